@@ -17,28 +17,28 @@
 //! * The core does not change its log between `CoreToSync::Cut` and `SyncToCore::CutDone`.
 //! * The core sends a new member list before it handles another `ControlToCore` request.
 
-mod ladder;
+mod counters;
+mod durability;
 mod members;
 mod outlet;
 mod repair;
 mod stages;
 mod wake;
-mod words;
 
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-pub use self::ladder::{Durability, Rung};
+pub use self::durability::{Durability, Rung};
 pub use self::members::{ListInForce, ListOrder, Weighed};
 pub use self::outlet::{Inlet, Outlet, ServiceEvent, outlet};
-pub use repair::{RepairOrder, RepairReport};
-pub use stages::{EntryStages, STAGES_TABLE, Stage};
-pub use wake::{CoreWakers, NoWake, Wake};
-pub use words::{
+pub use counters::{
     Cell, Column, EventWords, FollowerWords, Layout, Shared, SharedPage, SharedWords, StageWords,
     Table, ThreadOf, ThreadWords,
 };
+pub use repair::{RepairOrder, RepairReport};
+pub use stages::{EntryStages, STAGES_TABLE, Stage};
+pub use wake::{CoreWakers, NoWake, Wake};
 
 use crate::frame::Predecessor;
 use crate::frame::controls::{GroupControl, InForce, Who};

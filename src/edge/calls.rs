@@ -281,7 +281,7 @@ mod tests {
             }
         }
 
-        fn cut(&mut self) {
+        fn disconnect(&mut self) {
             self.up = false;
             self.there.clear();
             self.back.clear();
@@ -323,10 +323,10 @@ mod tests {
                     self.up = true;
                     self.calls.connected(self.life);
                 }
-                12 => self.cut(),
+                12 => self.disconnect(),
                 13 if self.random.below(8) == 0 => {
                     // Each executing request either finished just before the restart or is lost.
-                    self.cut();
+                    self.disconnect();
                     self.life += 1;
                     self.served = Served::new(self.life);
                     for (_, body) in std::mem::take(&mut self.working) {

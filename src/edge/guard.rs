@@ -30,14 +30,14 @@ pub enum Admission {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Guard {
     highest: Option<Token>,
-    heard: Nanos,
+    last_received: Nanos,
 }
 
 impl Guard {
     /// Starts a guard with the `highest` token that it had persisted.
     #[must_use]
     pub const fn new(now: Nanos, highest: Option<Token>) -> Self {
-        Self { highest, heard: now }
+        Self { highest, last_received: now }
     }
 
     /// The highest token seen or reserved. Every lower one is rejected.
@@ -54,7 +54,7 @@ impl Guard {
         match self.highest {
             Some(seen) if token < seen => Err(self.refusal(now, seen)),
             before => {
-                (self.highest, self.heard) = (Some(token), now);
+                (self.highest, self.last_received) = (Some(token), now);
                 Ok(if before == Some(token) { Admission::Known } else { Admission::New })
             }
         }
@@ -68,7 +68,7 @@ impl Guard {
     pub fn speak(&mut self, now: Nanos, epoch: Epoch, silence_ns: u64) -> Result<(), Refusal> {
         let promised = Token { epoch, claim: Claim::Granted, incarnation: 0 };
         match self.highest {
-            Some(seen) if seen > promised || now.since(self.heard) < silence_ns => {
+            Some(seen) if seen > promised || now.since(self.last_received) < silence_ns => {
                 Err(self.refusal(now, seen))
             }
             _ => {
@@ -79,7 +79,7 @@ impl Guard {
     }
 
     fn refusal(&self, now: Nanos, seen: Token) -> Refusal {
-        Refusal { seen, silent_ns: now.since(self.heard) }
+        Refusal { seen, silent_ns: now.since(self.last_received) }
     }
 }
 

@@ -136,7 +136,7 @@ mod tests {
     }
 
     /// The edge's spans: start and end in seconds, tasks and state.
-    fn told(ledger: &Ledger) -> Vec<(u64, u64, u32, u8)> {
+    fn span_summary(ledger: &Ledger) -> Vec<(u64, u64, u32, u8)> {
         let one = |(_, span): (_, &SpanRecord)| {
             let [began, until] = [span.began, span.until].map(|ns| ns.get() / Nanos::SECOND);
             (began, until, span.tasks.get(), span.state)
@@ -157,7 +157,7 @@ mod tests {
         assert!(acts(&mut edge, 40, 5, Claim::Autonomous));
         let next = Ledger::new(Side::Edge, Some(*edge.record()));
         assert_eq!(
-            told(&next),
+            span_summary(&next),
             [(2, 5, 1, SpanRecord::ENDED), (10, 40, 0, SpanRecord::INTERRUPTED)]
         );
     }
@@ -171,11 +171,11 @@ mod tests {
             if epoch % 4 == 1 {
                 group.hear(edge.record());
                 group.hear(edge.record());
-                assert_eq!(told(&group), told(&edge));
+                assert_eq!(span_summary(&group), span_summary(&edge));
             }
         }
         group.hear(Ledger::new(Side::Edge, None).record());
-        let kept = told(&group);
+        let kept = span_summary(&group);
         assert_eq!((kept[0].0, kept[9]), (16, (25, 25, 0, SpanRecord::INTERRUPTED)));
     }
 }

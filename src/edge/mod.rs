@@ -17,33 +17,34 @@
 //!
 //! During a partition both sides may run modules, unless the profile is `strict`.
 
+mod agent;
 mod call;
 mod calls;
 mod client;
+mod cluster_locations;
+mod cluster_side;
 mod copier;
-mod crew;
 mod guard;
 mod guard_wire;
 mod journal;
 mod ledger;
 mod log_wire;
-mod master;
-mod masters;
+mod message;
 mod negotiation;
-mod outpost;
 mod profile;
 #[cfg(test)]
 mod random;
 mod reception;
 mod site;
+mod supervisor;
 mod task;
 mod token;
 mod watch;
 #[cfg(feature = "io")]
 mod window;
 mod wire;
-mod word;
 
+pub use agent::{Outpost, OutpostOutput, next_life};
 pub use call::{CALL_MS, CallFrame, ModuleCall};
 pub use calls::{
     CALLS_MAX, CallId, Calls, End, Life, Request, Response, Served, Verdict as Serving,
@@ -51,8 +52,9 @@ pub use calls::{
 pub use client::{
     Ask, AskFrame, Change, ChangeFrame, Hail, HailFrame, Pointed, Pointer, PointerFrame,
 };
+pub use cluster_locations::{FORMER_NS, Masters, MastersOutput, Sight, Wish};
+pub use cluster_side::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
 pub use copier::Copier;
-pub use crew::{Crew, CrewOutput, Job, ModuleState, Terms};
 pub use guard::{Admission, Guard, Refusal};
 pub use guard_wire::{
     AnswerFrame, GuardAnswer, GuardQuestion, QuestionFrame, answer_text, question_text,
@@ -60,13 +62,12 @@ pub use guard_wire::{
 pub use journal::{JOURNAL_MAX, Journal};
 pub use ledger::{Ledger, spans};
 pub use log_wire::{Here, LOG_START_BYTES, LogFrame, LogPiece, LogWant, WantFrame};
-pub use master::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
-pub use masters::{FORMER_NS, Masters, MastersOutput, Sight, Wish};
+pub use message::{LinkId, Word};
 pub use negotiation::{Facts, Hello, Rule, Situation, Verdict};
-pub use outpost::{Outpost, OutpostOutput, next_life};
 pub use profile::{Assignment, Profile};
 pub use reception::{Reception, Refused, Route, Step};
 pub use site::{Site, SiteInput, SiteOutput, SiteRecord};
+pub use supervisor::{Crew, CrewOutput, Job, ModuleState, Terms};
 pub use task::{
     Act, Charge, EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskEnd, TaskFrame, Told, is_task_text,
 };
@@ -79,4 +80,3 @@ pub use window::{Window, WindowError};
 pub use wire::{
     EDGE_FRAME_BYTES_MAX, EdgeFrame, EdgeFrameError, Knock, KnockFrame, Turned, WordFrame,
 };
-pub use word::{LinkId, Word};

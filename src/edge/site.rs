@@ -99,7 +99,7 @@ pub struct Site {
     /// Since the last agreement, the modules have run well past the lease because the edge was paused.
     overran: bool,
     /// The token that the modules were last told to use. `drives` is the one they are using.
-    told: Option<Token>,
+    announced: Option<Token>,
     drives: Option<Token>,
 }
 
@@ -117,7 +117,7 @@ impl Site {
             agreed: None,
             decided: false,
             overran: false,
-            told: None,
+            announced: None,
             drives: None,
         }
     }
@@ -131,7 +131,7 @@ impl Site {
     /// The token with which the modules should run.
     #[must_use]
     pub const fn token(&self) -> Option<Token> {
-        self.told
+        self.announced
     }
 
     /// The persisted record.
@@ -166,7 +166,7 @@ impl Site {
                 self.link = Link::Silent;
                 (self.offer, self.agreed) = (None, None);
                 // An edge that was acting alone before it restarted resumes doing so.
-                self.decided |= self.record.alone && self.may_act_alone();
+                self.decided |= self.record.alone && self.may_act_autonomously();
             }
             SiteInput::Expired { late } => {
                 self.overran |= late && self.drives.is_some();
@@ -184,15 +184,15 @@ impl Site {
                 }
             }
             SiteInput::Drives(token) => self.drives = token,
-            SiteInput::Refused(token) => self.decided &= self.told != Some(token),
+            SiteInput::Refused(token) => self.decided &= self.announced != Some(token),
         }
     }
 
     /// The next action, or `None` until another event arrives.
     pub fn poll(&mut self) -> Option<SiteOutput> {
         let token = self.wanted();
-        if token != self.told {
-            self.told = token;
+        if token != self.announced {
+            self.announced = token;
             return Some(SiteOutput::Drive(token));
         }
         if self.writing.is_some() {
@@ -215,7 +215,8 @@ impl Site {
     /// The hello for a new connection.
     fn hello(&self) -> Hello {
         let SiteRecord { epoch, owner, alone, .. } = self.record;
-        let (alone, runs) = (alone || self.overran, self.drives.is_some() && self.told.is_some());
+        let (alone, runs) =
+            (alone || self.overran, self.drives.is_some() && self.announced.is_some());
         let leased = self.record.profile.lease_ns().is_some();
         Hello { epoch, owner, alone, runs, forgot: self.forgot, leased }
     }
@@ -240,16 +241,20 @@ impl Site {
     fn due(&self) -> Option<SiteRecord> {
         match (self.offer, self.link) {
             // The modules must stop before the edge agrees to give up the location.
-            (Some(_), _) if self.yields() && (self.drives.is_some() || self.told.is_some()) => None,
+            (Some(_), _)
+                if self.yields() && (self.drives.is_some() || self.announced.is_some()) =>
+            {
+                None
+            }
             (Some(next), _) => Some(next.into()),
-            (None, Link::Silent) if !self.record.alone && self.may_act_alone() => {
+            (None, Link::Silent) if !self.record.alone && self.may_act_autonomously() => {
                 Some(SiteRecord { alone: true, ..self.record })
             }
             _ => None,
         }
     }
 
-    fn may_act_alone(&self) -> bool {
+    fn may_act_autonomously(&self) -> bool {
         !self.forgot && self.record.profile.acts_alone(self.record.owner == Some(Side::Edge))
     }
 }

@@ -237,7 +237,7 @@ const UNTAKEN: u8 = 3;
 const CLAIM: u8 = 4;
 
 /// The `facts` field of a reply's header.
-pub(super) fn answer_facts(answer: &Response<Told>) -> u8 {
+pub(super) fn answer_flags(answer: &Response<Told>) -> u8 {
     let Some(Told { end, charge }) = &answer.result else { return 0 };
     let end = match end {
         TaskEnd::Done(_) => DONE,

@@ -46,7 +46,7 @@ enum State {
 pub struct SiteWatch {
     state: State,
     /// When the cluster was last heard. Initially, when the edge started.
-    heard: Nanos,
+    last_received: Nanos,
     /// The cluster has heard the edge at this time or later.
     confirmed: Nanos,
     silent: bool,
@@ -56,7 +56,7 @@ impl SiteWatch {
     /// A monitor that dials at once.
     #[must_use]
     pub const fn new(now: Nanos) -> Self {
-        Self { state: State::Waiting(now), heard: now, confirmed: Nanos(0), silent: false }
+        Self { state: State::Waiting(now), last_received: now, confirmed: Nanos(0), silent: false }
     }
 
     /// Reports that the connection is up.
@@ -64,12 +64,12 @@ impl SiteWatch {
         if let State::Dialling(since) = self.state {
             self.confirmed = since; // the cluster has answered the hello of this attempt
         }
-        (self.state, self.heard, self.silent) = (State::Up { beat_at: now }, now, false);
+        (self.state, self.last_received, self.silent) = (State::Up { beat_at: now }, now, false);
     }
 
     /// Reports that a message arrived.
     pub const fn heard(&mut self, now: Nanos) {
-        self.heard = now;
+        self.last_received = now;
     }
 
     /// Reports that the cluster has echoed the heartbeat that was sent at `said`.
@@ -88,7 +88,7 @@ impl SiteWatch {
     /// The time since the cluster was last heard.
     #[must_use]
     pub fn silent_ns(&self, now: Nanos) -> u64 {
-        now.since(self.heard)
+        now.since(self.last_received)
     }
 
     /// Reports that the connection closed or an attempt failed. Returns `Silent` once per outage: when
@@ -97,7 +97,7 @@ impl SiteWatch {
         let since = match self.state {
             State::Up { .. } => {
                 // It worked until now. Redial at once, since most breaks are brief.
-                (self.state, self.heard) = (State::Waiting(now), now);
+                (self.state, self.last_received) = (State::Waiting(now), now);
                 return None;
             }
             State::Dialling(since) => since,
@@ -105,17 +105,17 @@ impl SiteWatch {
         };
         let spread = random % (2 * RETRY_SPREAD_NS);
         let overdue = now.since(since) >= RETRY_NS;
-        let first = !self.silent && now.since(self.heard) < SILENCE_NS;
+        let first = !self.silent && now.since(self.last_received) < SILENCE_NS;
         // Schedule one attempt for the moment when the three seconds have passed.
         let next = if first {
-            self.heard.plus(SILENCE_NS)
+            self.last_received.plus(SILENCE_NS)
         } else if overdue {
             now
         } else {
             since.plus(RETRY_NS - RETRY_SPREAD_NS + spread)
         };
         self.state = State::Waiting(next);
-        let silent = !self.silent && since.since(self.heard) >= SILENCE_NS;
+        let silent = !self.silent && since.since(self.last_received) >= SILENCE_NS;
         self.silent |= silent;
         silent.then_some(WatchOutput::Silent)
     }
@@ -123,7 +123,7 @@ impl SiteWatch {
     /// The next action that is due, if any.
     pub fn poll(&mut self, now: Nanos) -> Option<WatchOutput> {
         match self.state {
-            State::Up { .. } if now.since(self.heard) >= SILENCE_NS => {
+            State::Up { .. } if now.since(self.last_received) >= SILENCE_NS => {
                 self.state = State::Waiting(now);
                 Some(WatchOutput::Close)
             }
@@ -143,7 +143,7 @@ impl SiteWatch {
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         match self.state {
-            State::Up { beat_at } => beat_at.min(self.heard.plus(SILENCE_NS)),
+            State::Up { beat_at } => beat_at.min(self.last_received.plus(SILENCE_NS)),
             State::Dialling(_) => Nanos(u64::MAX),
             State::Waiting(at) => at,
         }

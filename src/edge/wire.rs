@@ -7,14 +7,14 @@ use super::call::{CallFrame, ModuleCall, append_call, read_call};
 use super::calls::{Life, Request, Response};
 use super::client::{Ask, AskFrame, Change, ChangeFrame, Hail, HailFrame, Pointer, PointerFrame};
 use super::log_wire::{LOG_FRAME_BYTES_MAX, LogFrame, LogPiece, LogWant, WantFrame};
+use super::message::Word;
 use super::negotiation::{Facts, Hello};
 use super::profile::{Assignment, Profile};
 use super::task::{
-    EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, Told, answer_facts, append_answer, append_task,
+    EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, Told, answer_flags, append_answer, append_task,
     read_answer, read_task,
 };
 use super::token::{Epoch, Side};
-use super::word::Word;
 use crate::frame::locations::{Record, RecordId, is_id};
 use crate::limits::LOCATION_RECORDS_MAX;
 
@@ -30,7 +30,7 @@ const _: () = assert!(size_of::<WordFrame>() + size_of::<Record>() <= EDGE_FRAME
 /// Larger epochs are invalid. An assignment uses only one, so real epochs never get near this.
 const EPOCH_MAX: u64 = 1 << 62;
 
-const KNOCK: u8 = 1;
+const EDGE_HELLO: u8 = 1;
 const WELCOME: u8 = 2;
 const TURNED: u8 = 3;
 const BEAT: u8 = 4;
@@ -43,7 +43,7 @@ const RECORD: u8 = 10;
 const TASK: u8 = 11;
 const ANSWER: u8 = 12;
 const CALL: u8 = 13;
-const HAIL: u8 = 14;
+const CLIENT_HELLO: u8 = 14;
 const ASK: u8 = 15;
 const POINTER: u8 = 16;
 const CHANGE: u8 = 17;
@@ -162,10 +162,10 @@ pub enum EdgeFrame {
 pub struct EdgeFrameError(pub &'static str);
 
 /// The bits of the `facts` field, first for [`Hello`] and an assignment's owner.
-mod fact {
+mod flag {
     pub(super) const EDGE: u8 = 1;
     pub(super) const GROUP: u8 = 2;
-    pub(super) const ALONE: u8 = 4;
+    pub(super) const AUTONOMOUS: u8 = 4;
     pub(super) const RUNS: u8 = 8;
     pub(super) const FORGOT: u8 = 16;
     pub(super) const LEASED: u8 = 32;
@@ -179,22 +179,22 @@ mod fact {
 
 /// Combines the bits whose condition is true.
 fn bits<const N: usize>(facts: [(bool, u8); N]) -> u8 {
-    facts.iter().filter(|(is, _)| *is).map(|(_, fact)| fact).sum()
+    facts.iter().filter(|(is, _)| *is).map(|(_, flag)| flag).sum()
 }
 
-const fn owner_facts(owner: Option<Side>) -> u8 {
+const fn owner_flags(owner: Option<Side>) -> u8 {
     match owner {
         None => 0,
-        Some(Side::Edge) => fact::EDGE,
-        Some(Side::Master) => fact::GROUP,
+        Some(Side::Edge) => flag::EDGE,
+        Some(Side::Master) => flag::GROUP,
     }
 }
 
 fn owner_of(facts: u8) -> Result<Option<Side>, EdgeFrameError> {
-    match facts & (fact::EDGE | fact::GROUP) {
+    match facts & (flag::EDGE | flag::GROUP) {
         0 => Ok(None),
-        fact::EDGE => Ok(Some(Side::Edge)),
-        fact::GROUP => Ok(Some(Side::Master)),
+        flag::EDGE => Ok(Some(Side::Edge)),
+        flag::GROUP => Ok(Some(Side::Master)),
         _ => Err(EdgeFrameError("owner")),
     }
 }
@@ -203,7 +203,7 @@ impl EdgeFrame {
     /// Appends the encoded frame to `to`.
     pub fn append(&self, to: &mut Vec<u8>) {
         let (kind, facts, number) = match self {
-            Self::Knock(knock) => (KNOCK, 0, knock.life),
+            Self::Knock(knock) => (EDGE_HELLO, 0, knock.life),
             Self::Welcome(leadership) => (WELCOME, 0, *leadership),
             Self::Turned(Turned::Elsewhere) => (TURNED, 0, 0),
             Self::Turned(Turned::Refused) => (TURNED, 1, 0),
@@ -211,32 +211,32 @@ impl EdgeFrame {
             Self::Word(Word::Greet(hello)) => {
                 let Hello { epoch, owner, alone, runs, forgot, leased } = *hello;
                 let flags = bits([
-                    (alone, fact::ALONE),
-                    (runs, fact::RUNS),
-                    (forgot, fact::FORGOT),
-                    (leased, fact::LEASED),
+                    (alone, flag::AUTONOMOUS),
+                    (runs, flag::RUNS),
+                    (forgot, flag::FORGOT),
+                    (leased, flag::LEASED),
                 ]);
-                (GREET, owner_facts(owner) | flags, epoch.0)
+                (GREET, owner_flags(owner) | flags, epoch.0)
             }
             Self::Word(Word::Facts(group)) => {
                 let facts = bits([
-                    (group.neither == Side::Master, fact::NEITHER),
-                    (group.master_holds, fact::HOLDS),
-                    (group.master_loads, fact::LOADS),
-                    (group.window_open, fact::WINDOW),
-                    (group.pinned, fact::PINNED),
+                    (group.neither == Side::Master, flag::NEITHER),
+                    (group.master_holds, flag::HOLDS),
+                    (group.master_loads, flag::LOADS),
+                    (group.window_open, flag::WINDOW),
+                    (group.pinned, flag::PINNED),
                 ]);
                 (FACTS, facts, group.epoch.0)
             }
-            Self::Word(Word::Offer(next)) => (OFFER, owner_facts(Some(next.owner)), next.epoch.0),
+            Self::Word(Word::Offer(next)) => (OFFER, owner_flags(Some(next.owner)), next.epoch.0),
             Self::Word(Word::Agree(epoch)) => (AGREE, 0, epoch.0),
             Self::Word(Word::Replaced) => (REPLACED, 0, 0),
             Self::List(count) => (LIST, 0, *count as u64),
             Self::Record(_) => (RECORD, 0, 0),
             Self::Task(_, request) => (TASK, request.body.act as u8, request.id),
-            Self::Answer(answer) => (ANSWER, answer_facts(answer), answer.id),
+            Self::Answer(answer) => (ANSWER, answer_flags(answer), answer.id),
             Self::Call(request) => (CALL, 0, request.id),
-            Self::Hail(hail) => (HAIL, hail.changes.into(), hail.until_s),
+            Self::Hail(hail) => (CLIENT_HELLO, hail.changes.into(), hail.until_s),
             Self::Ask(ask) => (ASK, ask.pass_on.into(), ask.id),
             Self::Pointer(pointer) => (POINTER, pointer.facts(), pointer.id),
             Self::Change(change) => (CHANGE, 0, change.order),
@@ -285,8 +285,8 @@ impl EdgeFrame {
         let Ok((head, behind)) = WordFrame::read_from_prefix(bytes) else { return Ok(None) };
         let whole = usize::from(head.length.get());
         let (least, has_more) = match head.kind {
-            KNOCK => (size_of::<KnockFrame>(), false),
-            HAIL => (size_of::<HailFrame>(), false),
+            EDGE_HELLO => (size_of::<KnockFrame>(), false),
+            CLIENT_HELLO => (size_of::<HailFrame>(), false),
             RECORD => (size_of::<WordFrame>(), true),
             ANSWER => (size_of::<EndFrame>(), true),
             TASK => (size_of::<TaskFrame>(), true),
@@ -314,7 +314,7 @@ impl EdgeFrame {
         }
         let Some(all) = bytes.get(..whole) else { return Ok(None) };
         let frame = match head.kind {
-            KNOCK => Self::Knock(Knock::read(all)?),
+            EDGE_HELLO => Self::Knock(Knock::read(all)?),
             RECORD => {
                 let record = Record::read(&behind[..whole - size_of::<WordFrame>()]);
                 let record = record.map_err(|error| EdgeFrameError(error.0))?;
@@ -329,18 +329,18 @@ impl EdgeFrame {
             }
             CALL => Self::Call(Box::new(read_call(all)?)),
             ANSWER => Self::Answer(read_answer(all)?),
-            HAIL => Self::Hail(Box::new(Hail::read(all)?)),
+            CLIENT_HELLO => Self::Hail(Box::new(Hail::read(all)?)),
             ASK => Self::Ask(Box::new(Ask::read(all)?)),
             POINTER => Self::Pointer(Pointer::read(all)?),
             CHANGE => Self::Change(Box::new(Change::read(all)?)),
             WANT => Self::Want(LogWant::read(all)?),
             LOG => Self::Log(Box::new(LogPiece::read(all)?)),
-            _ => Self::read_word(&head)?,
+            _ => Self::read_message(&head)?,
         };
         Ok(Some((frame, whole)))
     }
 
-    fn read_word(head: &WordFrame) -> Result<Self, EdgeFrameError> {
+    fn read_message(head: &WordFrame) -> Result<Self, EdgeFrameError> {
         let (facts, number) = (head.facts, head.number.get());
         if number > EPOCH_MAX && head.kind != WELCOME {
             return Err(EdgeFrameError("epoch"));
@@ -354,18 +354,18 @@ impl EdgeFrame {
             GREET => Self::Word(Word::Greet(Hello {
                 epoch,
                 owner: owner_of(facts)?,
-                alone: facts & fact::ALONE != 0,
-                runs: facts & fact::RUNS != 0,
-                forgot: facts & fact::FORGOT != 0,
-                leased: facts & fact::LEASED != 0,
+                alone: facts & flag::AUTONOMOUS != 0,
+                runs: facts & flag::RUNS != 0,
+                forgot: facts & flag::FORGOT != 0,
+                leased: facts & flag::LEASED != 0,
             })),
             FACTS => Self::Word(Word::Facts(Facts {
                 epoch,
-                master_holds: facts & fact::HOLDS != 0,
-                master_loads: facts & fact::LOADS != 0,
-                window_open: facts & fact::WINDOW != 0,
-                pinned: facts & fact::PINNED != 0,
-                neither: if facts & fact::NEITHER == 0 { Side::Edge } else { Side::Master },
+                master_holds: facts & flag::HOLDS != 0,
+                master_loads: facts & flag::LOADS != 0,
+                window_open: facts & flag::WINDOW != 0,
+                pinned: facts & flag::PINNED != 0,
+                neither: if facts & flag::NEITHER == 0 { Side::Edge } else { Side::Master },
             })),
             OFFER => {
                 let owner = owner_of(facts)?.ok_or(EdgeFrameError("owner"))?;
@@ -572,6 +572,6 @@ mod tests {
                 rest = &rest[read.1..];
             }
         }
-        assert!(kinds.into_iter().eq(KNOCK..=LOG), "each kind has one");
+        assert!(kinds.into_iter().eq(EDGE_HELLO..=LOG), "each kind has one");
     }
 }

@@ -60,7 +60,7 @@ impl SparseIndex {
     }
 
     /// Removes every frame that starts at or above `position`.
-    pub(crate) fn cut(&mut self, position: Position) {
+    pub(crate) fn truncate(&mut self, position: Position) {
         let keep = self.entries.partition_point(|entry| entry.position < position);
         self.entries.truncate(keep);
         self.next =
@@ -69,7 +69,7 @@ impl SparseIndex {
 
     /// Empties the index for the next segment that uses it.
     pub(crate) fn clear(&mut self) {
-        self.cut(Position(0));
+        self.truncate(Position(0));
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
         for n in 0..16 {
             index.record(before(n * 65_536, n));
         }
-        index.cut(Position(5 * 65_536));
+        index.truncate(Position(5 * 65_536));
         assert_eq!(index.at_or_below(Position(u64::MAX)), Some(before(4 * 65_536, 4)));
         index.record(before(5 * 65_536, 50));
         assert_eq!(index.at_or_below(Position(u64::MAX)), Some(before(5 * 65_536, 50)));

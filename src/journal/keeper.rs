@@ -274,11 +274,11 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             Stage::Durable(file, offset) => (self.fill(file, offset), KeeperStep::DurableFile),
             Stage::Hot(offset) => (self.populate(offset), KeeperStep::HotSegment),
             Stage::Made(memory, view) => {
-                self.tell_sync(memory, view);
+                self.send_to_syncer(memory, view);
                 return usize::from(matches!(self.stage, Stage::Opened(_)));
             }
             Stage::Opened(memory) => {
-                self.tell_core(memory);
+                self.send_to_core(memory);
                 return usize::from(matches!(self.stage, Stage::Idle));
             }
         };
@@ -368,7 +368,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         }
     }
 
-    fn tell_sync(&mut self, memory: H::Memory, view: H::View) {
+    fn send_to_syncer(&mut self, memory: H::Memory, view: H::View) {
         let opened = SegmentOpened { base: self.next, view };
         self.stage = match self.link.to_sync.try_send(opened) {
             Ok(()) => Stage::Opened(memory),
@@ -376,7 +376,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         };
     }
 
-    fn tell_core(&mut self, memory: H::Memory) {
+    fn send_to_core(&mut self, memory: H::Memory) {
         let ready = SegmentReady { base: self.next, memory };
         match self.link.to_core.try_send(ready) {
             Ok(()) => self.next = self.next.plus(self.settings.segment_bytes),

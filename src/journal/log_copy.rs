@@ -121,7 +121,7 @@ impl<D: Disk> LogCopy<D> {
             if let Err(CopyError::Host(error)) = last.follow() {
                 return Err(error);
             }
-            last.cut()?;
+            last.truncate()?;
         }
         copy.go_on()?;
         Ok(copy)
@@ -196,7 +196,7 @@ impl<D: Disk> LogCopy<D> {
     /// [`CopyError`].
     pub fn take(&mut self, from: Position, bytes: &[u8]) -> Result<(), CopyError> {
         if let Some(last) = self.last.as_mut().filter(|last| from == last.end.position) {
-            last.cut()?; // drop the partial frame, which is being resent
+            last.truncate()?; // drop the partial frame, which is being resent
         }
         let mut rest = if from == self.come() { bytes } else { &[] };
         while !rest.is_empty()
@@ -205,7 +205,7 @@ impl<D: Disk> LogCopy<D> {
             let room = last.segment_end().since(last.come) as usize;
             let (here, more) = rest.split_at(rest.len().min(room));
             if let Err(error) = last.take(here) {
-                last.cut()?;
+                last.truncate()?;
                 return Err(error);
             }
             rest = more;
@@ -283,7 +283,7 @@ impl<F: DurableFile> Last<F> {
     }
 
     /// Discards the bytes after the last complete frame.
-    fn cut(&mut self) -> io::Result<()> {
+    fn truncate(&mut self) -> io::Result<()> {
         if self.come == self.end.position {
             return Ok(());
         }

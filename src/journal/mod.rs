@@ -19,7 +19,6 @@
 
 pub mod backup;
 pub mod cover;
-mod cut;
 pub mod files;
 pub mod heap;
 pub mod hot;
@@ -53,6 +52,7 @@ pub mod service_name;
 pub mod snapshot;
 pub mod syncer;
 pub mod terms;
+mod truncate;
 
 pub use heap::{HeapHotTier, HeapMemory, HeapView};
 pub use hot::{HotLog, HotSettings};

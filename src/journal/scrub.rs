@@ -325,14 +325,14 @@ impl<D: Disk> Scrubber<D> {
             }
             Some(Some(_)) if !walk.doubts() => (Work::Segment(walk), bytes),
             Some(Some(trouble)) => {
-                let flaw = Self::of_trouble(walk.base, &trouble);
+                let flaw = Self::from_read_error(walk.base, &trouble);
                 self.found(&mut walk, flaw);
                 (self.leave(walk, None, reach), bytes)
             }
         }
     }
 
-    fn of_trouble(base: Position, trouble: &Trouble) -> Flaw {
+    fn from_read_error(base: Position, trouble: &Trouble) -> Flaw {
         let position = trouble.position;
         let what = match &trouble.cause {
             Cause::Frame(error) => Wrong::Frame(*error),

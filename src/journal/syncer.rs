@@ -32,13 +32,13 @@ use std::sync::Arc;
 
 use zerocopy::FromBytes;
 
-use super::cut::{self, CutFailure};
 use super::memory::{Disk, DurableFile, SegmentView, segment_name};
 use super::node_state::NodeStateStore;
 use super::seal::Seal;
 use super::segment_file::{file_offset, seal_base, write_header, write_seal};
 use super::segment_header::{Content, SegmentHeader};
 use super::terms::{TermStartAt, TermTable};
+use super::truncate::{self, TruncationFailure};
 use crate::frame::payload::TermStart;
 use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::limits::FRAME_HEADER_BYTES;
@@ -128,13 +128,13 @@ pub struct Syncer<D: Disk, V> {
     terms: TermTable,
     gathering_since: Option<Nanos>,
     settle_at: Option<Nanos>,
-    cut: Option<PendingCut>,
+    truncation: Option<PendingTruncation>,
     outbox: Outbox,
     failure: Option<SyncFailure>,
 }
 
 #[derive(Clone, Copy)]
-struct PendingCut {
+struct PendingTruncation {
     at: Predecessor,
     end: Position,
     epoch: CutEpoch,
@@ -145,7 +145,7 @@ struct PendingCut {
 #[derive(Default)]
 struct Outbox {
     durable: Option<SyncToCore>,
-    cut_done: Option<SyncToCore>,
+    truncation_done: Option<SyncToCore>,
     failed: Option<SyncToCore>,
 }
 
@@ -191,7 +191,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             terms: TermTable::new(start.terms),
             gathering_since: None,
             settle_at: None,
-            cut: None,
+            truncation: None,
             outbox: Outbox::default(),
             failure: None,
         };
@@ -214,13 +214,14 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             self.add_view(opened.base, opened.view);
             work += 1;
         }
-        if self.cut.is_none()
-            && self.outbox.cut_done.is_none()
+        if self.truncation.is_none()
+            && self.outbox.truncation_done.is_none()
             && let Some(CoreToSync::Cut { at, end, epoch }) = mail(&self.link.from_core)
         {
-            self.cut = Some(PendingCut { at, end, epoch, retry_at: now });
+            self.truncation = Some(PendingTruncation { at, end, epoch, retry_at: now });
         }
-        let done = if self.cut.is_some() { self.cut(now) } else { self.sync(now, verified) };
+        let done =
+            if self.truncation.is_some() { self.truncate(now) } else { self.sync(now, verified) };
         match done {
             Ok(done) => work += done,
             Err(failure) => {
@@ -240,7 +241,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             return None;
         }
         let gathered = self.gathering_since.map(|since| since.plus(self.settings.group_delay_ns));
-        let retry = self.cut.as_ref().map(|cut| cut.retry_at);
+        let retry = self.truncation.as_ref().map(|pending| pending.retry_at);
         // `step` serves only the first of these that is set. The time of a later one may be in the past.
         retry.or(gathered).or(self.settle_at)
     }
@@ -251,7 +252,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     pub fn settled(&self) -> Option<Predecessor> {
         let verified = self.verified()?;
         (self.failure.is_none()
-            && self.cut.is_none()
+            && self.truncation.is_none()
             && verified <= self.durable.position
             && self.certain == self.durable.position)
             .then_some(self.durable)
@@ -290,7 +291,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     /// Whether a truncation is postponed, normally because the disk is too full to save the suffix.
     #[must_use]
     pub fn cut_waits_for_space(&self) -> bool {
-        self.cut.is_some()
+        self.truncation.is_some()
     }
 
     /// The end of the verified log, or `None` if the core is in another truncation epoch.
@@ -495,8 +496,10 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         }
     }
 
-    fn cut(&mut self, now: Nanos) -> Result<usize, SyncFailure> {
-        let Some(pending) = self.cut.take_if(|cut| now >= cut.retry_at) else { return Ok(0) };
+    fn truncate(&mut self, now: Nanos) -> Result<usize, SyncFailure> {
+        let Some(pending) = self.truncation.take_if(|pending| now >= pending.retry_at) else {
+            return Ok(0);
+        };
         let (at, end, epoch) = (pending.at, pending.end, pending.epoch);
         // Sync the entries that stay first, so that the truncation record refers to durable bytes.
         while self.durable.position < at.position {
@@ -506,7 +509,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             self.make_durable(at.position)?;
         }
         self.terms.cut(at.position);
-        let request = cut::Cut {
+        let request = truncate::TruncationRequest {
             at,
             end,
             epoch,
@@ -521,14 +524,14 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         };
         // The truncation opens the files itself, and a file must never have two descriptors.
         self.files.clear();
-        match cut::execute(&self.disk, &self.node_state, &self.views, &request) {
+        match truncate::execute(&self.disk, &self.node_state, &self.views, &request) {
             Ok(()) => {}
-            Err(CutFailure::Wait) => return Ok(self.postpone(&pending, now)),
-            Err(CutFailure::Final(failure)) => return Err(failure),
+            Err(TruncationFailure::Wait) => return Ok(self.postpone(&pending, now)),
+            Err(TruncationFailure::Final(failure)) => return Err(failure),
         }
         self.durable = at;
         self.certain = at.position;
-        self.seal_number += cut::CUT_SEALS;
+        self.seal_number += truncate::TRUNCATION_SEALS;
         self.epoch = epoch;
         self.gathering_since = None;
         self.settle_at = None;
@@ -536,13 +539,13 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         // This replaces any unsent report of the previous epoch, which is now obsolete.
         let durable = Durable(at.position);
         self.outbox.durable = Some(SyncToCore::Durable { epoch, durable });
-        self.outbox.cut_done = Some(SyncToCore::CutDone { epoch });
+        self.outbox.truncation_done = Some(SyncToCore::CutDone { epoch });
         Ok(1)
     }
 
-    fn postpone(&mut self, pending: &PendingCut, now: Nanos) -> usize {
+    fn postpone(&mut self, pending: &PendingTruncation, now: Nanos) -> usize {
         let retry_at = now.plus(self.settings.full_retry_ns);
-        self.cut = Some(PendingCut { retry_at, ..*pending });
+        self.truncation = Some(PendingTruncation { retry_at, ..*pending });
         0
     }
 
@@ -561,7 +564,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
 impl Outbox {
     fn send<V>(&mut self, link: &SyncLink<V>) -> usize {
         let mut sent = 0;
-        for report in [&mut self.cut_done, &mut self.durable, &mut self.failed] {
+        for report in [&mut self.truncation_done, &mut self.durable, &mut self.failed] {
             let Some(message) = *report else { continue };
             // If the channel is full, retry in the next step. If the core has gone, drop the report.
             if link.to_core.is_full() {

@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering::{Relaxed, Release};
 use core::sync::atomic::{AtomicU64, fence};
 
-use super::words::{Layout, SharedWords, StageWords};
+use super::counters::{Layout, SharedWords, StageWords};
 use crate::frame::Predecessor;
 use crate::limits::STAGE_ROWS;
 use crate::types::{Chain, Nanos, Sequence};

@@ -54,7 +54,7 @@ impl ChannelMac {
         self.invitation
     }
 
-    pub(super) fn welcome_tag(&self, welcome: &WelcomeBody) -> u64 {
+    pub(super) fn welcome_mac(&self, welcome: &WelcomeBody) -> u64 {
         self.tag(&[&[WELCOME], welcome.as_bytes()])
     }
 
@@ -81,7 +81,7 @@ impl ChannelMac {
         loop {
             let (part, rest) = bytes.split_at(bytes.len().min(room));
             self.sent += 1;
-            let tag = self.datagram_tag(self.side, &header, self.sent.into(), part);
+            let tag = self.datagram_mac(self.side, &header, self.sent.into(), part);
             let prefix = [lane.session, lane.epoch, self.sent.into(), tag.into()];
             network.send(to, &header, prefix.as_bytes(), part);
             if rest.is_empty() {
@@ -101,12 +101,12 @@ impl ChannelMac {
     ) -> Option<(u64, &'a [u8])> {
         let ([counter, tag], bytes) = <[U64; 2]>::read_from_prefix(body).ok()?;
         let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
-        let valid = self.datagram_tag(sender, header, counter, bytes) == tag.get();
+        let valid = self.datagram_mac(sender, header, counter, bytes) == tag.get();
         valid.then_some((counter.get(), bytes))
     }
 
     /// The MAC need not cover the lane header, because the key belongs to one session and epoch.
-    fn datagram_tag(
+    fn datagram_mac(
         &self,
         sender: Side,
         header: &DatagramHeader,

@@ -103,7 +103,7 @@ pub struct LaneEnd {
     sender: Sender,
     path: PathMtu,
     /// When the last valid datagram arrived.
-    heard: Nanos,
+    last_received: Nanos,
     /// The peer's newest send stamp, and when it arrived.
     echo: (Nanos, Nanos),
     /// Deadline for the next acknowledgement; `u64::MAX` if none is pending.
@@ -111,7 +111,7 @@ pub struct LaneEnd {
     /// When the last status was sent.
     status_sent: Nanos,
     /// The window end that was last advertised.
-    told_window_end: Position,
+    advertised_window_end: Position,
 }
 
 impl LaneEnd {
@@ -149,11 +149,11 @@ impl LaneEnd {
             input: LaneIn::new(lane),
             sender: Sender::new(sender, Position(0)),
             path: PathMtu::new(usize::MAX),
-            heard: Nanos(0),
+            last_received: Nanos(0),
             echo: (Nanos(0), Nanos(0)),
             status_due: Nanos(u64::MAX),
             status_sent: Nanos(0),
-            told_window_end: Position(0),
+            advertised_window_end: Position(0),
         };
         end.begin(Nanos(0), SessionId(0), 0, nowhere);
         end
@@ -170,11 +170,11 @@ impl LaneEnd {
         self.receiver.set_limit(now, Position(self.window_bytes));
         self.sender.restart(Position(0), Position(0));
         self.sender.spoke(now);
-        self.heard = now;
+        self.last_received = now;
         self.echo = (Nanos(0), now);
         self.status_due = Nanos(u64::MAX);
         self.status_sent = now;
-        self.told_window_end = self.receiver.window_end();
+        self.advertised_window_end = self.receiver.window_end();
     }
     /// Makes the lane that has just begun send and require this MAC.
     pub(crate) fn protect(&mut self, mac: ChannelMac) {
@@ -225,7 +225,7 @@ impl LaneEnd {
             DatagramKind::Heartbeat => {
                 self.receiver.on_tail(now, header.position());
                 // This may be a window probe: the last window update may have been lost.
-                self.told_window_end = Position(0);
+                self.advertised_window_end = Position(0);
                 self.status_due = now;
                 Ok(())
             }
@@ -241,7 +241,7 @@ impl LaneEnd {
             return outcome;
         }
         self.on_report(now, &Report::received(Received(header.commit())))?;
-        self.heard = now;
+        self.last_received = now;
         if header.stamp() > self.echo.0 {
             self.echo = (header.stamp(), now);
         }
@@ -358,7 +358,7 @@ impl LaneEnd {
             return calls;
         }
         let spoke = calls > 0;
-        if spoke && !self.has_much_room_to_tell() && !self.has_long_been_silent(now) {
+        if spoke && !self.window_update_is_due() && !self.has_long_been_silent(now) {
             // The datagrams just sent carried the acknowledgement, so no status is needed.
             self.status_due = Nanos(u64::MAX);
         } else if spoke || now >= self.status_due {
@@ -370,7 +370,7 @@ impl LaneEnd {
                 None => network.send(to, &header, lane.as_bytes(), status.as_bytes()),
             }
             calls += 1;
-            (self.status_sent, self.told_window_end) = (now, window_end);
+            (self.status_sent, self.advertised_window_end) = (now, window_end);
             self.status_due = Nanos(u64::MAX);
         }
         calls
@@ -405,7 +405,7 @@ impl LaneEnd {
     /// When the last valid datagram arrived.
     #[must_use]
     pub fn heard(&self) -> Nanos {
-        self.heard
+        self.last_received
     }
     #[must_use]
     pub fn sender(&self) -> &Sender {
@@ -476,12 +476,12 @@ impl LaneEnd {
         let front = self.input.look(pool, received).unwrap_or(Position(0));
         let room = self.input.consumed().plus(self.window_bytes);
         self.receiver.set_limit(now, room.max(front));
-        if self.has_much_room_to_tell() {
+        if self.window_update_is_due() {
             self.status_due = self.status_due.min(now);
         }
     }
-    fn has_much_room_to_tell(&self) -> bool {
-        self.receiver.window_end().since(self.told_window_end) >= self.window_bytes / 2
+    fn window_update_is_due(&self) -> bool {
+        self.receiver.window_end().since(self.advertised_window_end) >= self.window_bytes / 2
     }
     fn has_long_been_silent(&self, now: Nanos) -> bool {
         now.since(self.status_sent) >= STATUS_EVERY_NS

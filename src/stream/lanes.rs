@@ -91,10 +91,10 @@ impl Opened {
 
 /// The node's side of one lane.
 #[derive(Clone, Debug)]
-struct NodeLane {
+struct NodeChannel {
     end: LaneEnd,
     output: LaneOut,
-    life: Life,
+    state: ChannelState,
     /// Whether it is in the ready list.
     ready: bool,
     /// Whether it is in the dirty list.
@@ -103,17 +103,17 @@ struct NodeLane {
 
 /// The lifecycle state of a channel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Life {
+enum ChannelState {
     Closed,
     Open,
     /// Closes after the next transmission.
-    Leaving,
+    Closing,
 }
 
 /// The table of a node's client channels, with their shared memory pools.
 #[derive(Clone, Debug)]
 pub struct NodeLanes {
-    lanes: Box<[NodeLane]>,
+    lanes: Box<[NodeChannel]>,
     input_pool: Pool,
     output_pool: Pool,
     index: SessionIndex,
@@ -131,10 +131,10 @@ impl NodeLanes {
     #[must_use]
     pub fn new(settings: &LanesSettings) -> Self {
         assert!(settings.lanes > 0 && settings.lanes < u32::MAX as usize);
-        let lane = |lane: u32| NodeLane {
+        let lane = |lane: u32| NodeChannel {
             end: LaneEnd::new(&settings.end, lane, settings.seed ^ u64::from(lane)),
             output: LaneOut::new(lane, settings.buffer_bytes),
-            life: Life::Closed,
+            state: ChannelState::Closed,
             ready: false,
             dirty: false,
         };
@@ -177,7 +177,7 @@ impl NodeLanes {
         }
         let number = self.free.pop().ok_or(OpenError::Full)?;
         let lane = &mut self.lanes[number as usize];
-        lane.life = Life::Open;
+        lane.state = ChannelState::Open;
         lane.end.begin(now, session, epoch, peer);
         self.index.insert(session.0, number);
         self.deadlines.by(number, lane.end.deadline());
@@ -190,8 +190,8 @@ impl NodeLanes {
     /// Closes a channel and frees its buffers.
     pub fn close(&mut self, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
-        assert!(slot.life != Life::Closed, "a lane is closed once");
-        slot.life = Life::Closed;
+        assert!(slot.state != ChannelState::Closed, "a lane is closed once");
+        slot.state = ChannelState::Closed;
         slot.end.clear_input(&mut self.input_pool);
         slot.output.clear(&mut self.output_pool);
         self.index.remove(slot.end.session().0);
@@ -208,8 +208,8 @@ impl NodeLanes {
     /// request. If that acknowledgement is lost, the client's retry is refused as an unknown session.
     pub fn close_after_last_word(&mut self, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
-        assert!(slot.life != Life::Closed, "a lane is closed once");
-        slot.life = Life::Leaving;
+        assert!(slot.state != ChannelState::Closed, "a lane is closed once");
+        slot.state = ChannelState::Closing;
         slot.end.acknowledge_now();
         if !slot.dirty {
             slot.dirty = true;
@@ -223,7 +223,7 @@ impl NodeLanes {
         for number in 0..self.lanes.len() as u32 {
             let slot = &mut self.lanes[number as usize];
             (slot.ready, slot.dirty) = (false, false);
-            if slot.life != Life::Closed {
+            if slot.state != ChannelState::Closed {
                 self.close(LaneIndex(number));
             }
         }
@@ -237,7 +237,7 @@ impl NodeLanes {
     #[inline(always)]
     pub(crate) fn find_again(&mut self, session: SessionId) -> Option<LaneIndex> {
         let recent = &self.lanes[self.recent.0 as usize];
-        if recent.life == Life::Closed || recent.end.session() != session {
+        if recent.state == ChannelState::Closed || recent.end.session() != session {
             self.recent = self.find(session)?;
         }
         Some(self.recent)
@@ -245,13 +245,17 @@ impl NodeLanes {
     /// All open lanes.
     pub fn open_lanes(&self) -> impl Iterator<Item = LaneIndex> + '_ {
         let numbers = (0..).zip(&self.lanes);
-        numbers.filter(|(_, lane)| lane.life != Life::Closed).map(|(number, _)| LaneIndex(number))
+        numbers
+            .filter(|(_, lane)| lane.state != ChannelState::Closed)
+            .map(|(number, _)| LaneIndex(number))
     }
     /// The first open channel whose index is at least `from`.
     #[must_use]
     pub fn open_from(&self, from: LaneIndex) -> Option<LaneIndex> {
         let mut numbers = (from.0..).zip(&self.lanes[from.0 as usize..]);
-        numbers.find(|(_, lane)| lane.life != Life::Closed).map(|(number, _)| LaneIndex(number))
+        numbers
+            .find(|(_, lane)| lane.state != ChannelState::Closed)
+            .map(|(number, _)| LaneIndex(number))
     }
     #[must_use]
     pub fn open_count(&self) -> usize {
@@ -310,7 +314,7 @@ impl NodeLanes {
     /// Returns a channel to the front of the ready list, because its message cannot be handled yet.
     pub fn put_back(&mut self, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
-        if slot.life != Life::Closed && !slot.ready {
+        if slot.state != ChannelState::Closed && !slot.ready {
             slot.ready = true;
             self.ready.push_front(lane.0);
         }
@@ -399,14 +403,14 @@ impl NodeLanes {
         let mut done = 0;
         while done < lanes_max {
             let Some(number) = self.dirty.pop_front() else { break };
-            let NodeLane { end, output, dirty, life, .. } = &mut self.lanes[number as usize];
+            let NodeChannel { end, output, dirty, state, .. } = &mut self.lanes[number as usize];
             *dirty = false;
             let scratch = &mut self.scratch[..whole.min(SCRATCH_BYTES)];
             let mut bytes = PoolBytes { output, pool: &self.output_pool, scratch };
             end.transmit(now, network, template, &mut bytes);
             sent(end);
             done += 1;
-            if *life == Life::Leaving {
+            if *state == ChannelState::Closing {
                 self.close(LaneIndex(number));
             } else {
                 self.deadlines.by(number, end.deadline());
@@ -432,9 +436,9 @@ impl NodeLanes {
         [&self.input_pool, &self.output_pool]
     }
 
-    fn lane(&self, lane: LaneIndex) -> &NodeLane {
+    fn lane(&self, lane: LaneIndex) -> &NodeChannel {
         let slot = &self.lanes[lane.0 as usize];
-        assert!(slot.life != Life::Closed, "the lane is open");
+        assert!(slot.state != ChannelState::Closed, "the lane is open");
         slot
     }
 

@@ -75,7 +75,7 @@ impl Secret {
         (self.hash)(&self.bytes, &parts)
     }
 
-    fn hello_tag(&self, hello: &HelloBody, invitation: U64) -> [u8; 16] {
+    fn hello_mac(&self, hello: &HelloBody, invitation: U64) -> [u8; 16] {
         let hash = (self.hash)(&self.bytes, &[b"hello\0", hello.as_bytes(), invitation.as_bytes()]);
         core::array::from_fn(|n| hash[n])
     }
@@ -143,7 +143,7 @@ impl HelloProof {
     /// Returns the leader's end of the channel if the proof was made with `secret`.
     #[must_use]
     pub fn verify(&self, hello: &HelloBody, secret: &Secret) -> Option<ChannelMac> {
-        let valid = equal_tags(secret.hello_tag(hello, self.invitation), self.tag);
+        let valid = equal_tags(secret.hello_mac(hello, self.invitation), self.tag);
         valid.then(|| secret.channel(Side::Leader, hello.nonce, hello.epoch, self.invitation))
     }
 }
@@ -166,7 +166,7 @@ impl WelcomeProof {
     /// Proves that the leader knows the channel's key.
     #[must_use]
     pub fn new(mac: &ChannelMac, welcome: &WelcomeBody) -> Self {
-        Self { invitation: mac.invitation().into(), tag: mac.welcome_tag(welcome).into() }
+        Self { invitation: mac.invitation().into(), tag: mac.welcome_mac(welcome).into() }
     }
 }
 
@@ -188,7 +188,7 @@ impl Prover {
     #[must_use]
     pub fn prove(&self, hello: &HelloBody, invitation: u64) -> HelloProof {
         let invitation = invitation.into();
-        let tag = self.secret.hello_tag(hello, invitation);
+        let tag = self.secret.hello_mac(hello, invitation);
         HelloProof { credential: self.credential, invitation, tag }
     }
 
@@ -197,6 +197,6 @@ impl Prover {
     pub fn accept(&self, welcome: &WelcomeBody, proof: &[u8]) -> Option<ChannelMac> {
         let proof = WelcomeProof::ref_from_bytes(proof).ok()?;
         let mac = self.secret.channel(Side::Client, welcome.nonce, welcome.epoch, proof.invitation);
-        (mac.welcome_tag(welcome) == proof.tag.get()).then_some(mac)
+        (mac.welcome_mac(welcome) == proof.tag.get()).then_some(mac)
     }
 }

@@ -29,14 +29,14 @@ struct Route {
     session: u64,
     client: SocketAddr,
     /// When the client last sent a datagram.
-    heard: Nanos,
+    last_received: Nanos,
     /// Replay windows for datagrams from the leader and from the client, in that order.
     came: [LaneWindow; 2],
 }
 
 impl Route {
-    fn new(nonce: u64, epoch: u64, client: SocketAddr, heard: Nanos) -> Self {
-        Self { nonce, epoch, session: 0, client, heard, came: [LaneWindow::default(); 2] }
+    fn new(nonce: u64, epoch: u64, client: SocketAddr, last_received: Nanos) -> Self {
+        Self { nonce, epoch, session: 0, client, last_received, came: [LaneWindow::default(); 2] }
     }
 }
 
@@ -82,7 +82,7 @@ impl Routes {
             if epoch > route.epoch {
                 route.came = [LaneWindow::default(); 2];
             }
-            (route.client, route.epoch, route.heard) = (client, epoch, now);
+            (route.client, route.epoch, route.last_received) = (client, epoch, now);
             return true;
         }
         let Some(number) = self.take_free(now) else { return false };
@@ -121,7 +121,7 @@ impl Routes {
         let route = &mut self.table[number as usize];
         let known = route.client == client && route.epoch == lane.epoch.get();
         if known {
-            route.heard = now;
+            route.last_received = now;
         }
         known
     }
@@ -153,7 +153,7 @@ impl Routes {
 
     fn take_free(&mut self, now: Nanos) -> Option<u32> {
         if self.free.is_empty() {
-            let idle = |route: &Route| now.since(route.heard) >= ROUTE_IDLE_NS;
+            let idle = |route: &Route| now.since(route.last_received) >= ROUTE_IDLE_NS;
             let number = self.table.iter().position(idle)?;
             self.remove(number as u32);
         }

@@ -280,7 +280,7 @@ impl Sender {
             if from >= to {
                 continue;
             }
-            if self.is_on_its_way(now, answered_ns, to_receiver, from, to) {
+            if self.is_in_flight(now, answered_ns, to_receiver, from, to) {
                 outcome.suppressed += 1;
             } else if self.repairs.len() == self.settings.repairs_max {
                 outcome.dropped += 1;
@@ -422,7 +422,7 @@ impl Sender {
     }
 
     /// Whether this range is queued, or was sent to this receiver less than `answered_ns` ago.
-    fn is_on_its_way(
+    fn is_in_flight(
         &self,
         now: Nanos,
         answered_ns: u64,

@@ -16,9 +16,9 @@ pub const MANIFEST_NAME: &str = "backup.manifest";
 /// Version of the format that this program writes.
 pub const MANIFEST_VERSION: u32 = 1;
 /// What the first line begins with.
-const FIRST_WORDS: &str = "quorate backup ";
+const FIRST_LINE_PREFIX: &str = "quorate backup ";
 /// What the last line begins with.
-const LAST_WORD: &str = "crc ";
+const LAST_LINE_PREFIX: &str = "crc ";
 /// The largest valid manifest: enough for half a million segments.
 const MANIFEST_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
@@ -104,7 +104,7 @@ impl Manifest {
     /// The text of the manifest file.
     #[must_use]
     pub fn encode(&self) -> String {
-        let mut text = format!("{FIRST_WORDS}{MANIFEST_VERSION}\n");
+        let mut text = format!("{FIRST_LINE_PREFIX}{MANIFEST_VERSION}\n");
         let mut line = |name: &str, value: &dyn fmt::Display| {
             // Writing to a string never fails.
             let _ = writeln!(text, "{name} {value}");
@@ -123,7 +123,7 @@ impl Manifest {
             line("file", &format_args!("{name} {bytes} {crc:08x}"));
         }
         let crc = crc32c(0, text.as_bytes());
-        let _ = writeln!(text, "{LAST_WORD}{crc:08x}");
+        let _ = writeln!(text, "{LAST_LINE_PREFIX}{crc:08x}");
         text
     }
 
@@ -132,7 +132,8 @@ impl Manifest {
     /// # Errors
     /// [`ManifestError`]: the text is foreign, of another version, or damaged.
     pub fn decode(text: &[u8]) -> Result<Self, ManifestError> {
-        let words = text.strip_prefix(FIRST_WORDS.as_bytes()).ok_or(ManifestError::Foreign)?;
+        let words =
+            text.strip_prefix(FIRST_LINE_PREFIX.as_bytes()).ok_or(ManifestError::Foreign)?;
         // Check the version first, because another version may have a different checksum line.
         let version = words.split(|&byte| byte == b'\n').next().unwrap_or_default();
         if version != MANIFEST_VERSION.to_string().as_bytes() {
@@ -143,7 +144,7 @@ impl Manifest {
         let text = core::str::from_utf8(text).map_err(|_| damaged("it is not text"))?;
         let ends = text.strip_suffix('\n').and_then(|text| text.rfind('\n'));
         let (covered, last) = text.split_at(ends.map_or(0, |at| at + 1));
-        let found = last.strip_prefix(LAST_WORD).map(str::trim_end);
+        let found = last.strip_prefix(LAST_LINE_PREFIX).map(str::trim_end);
         let computed = format!("{:08x}", crc32c(0, covered.as_bytes()));
         if found != Some(computed.as_str()) {
             return Err(damaged("its checksum does not match"));

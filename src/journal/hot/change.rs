@@ -103,7 +103,7 @@ impl<M: SegmentMemory> HotLog<M> {
         if base < self.tail.position
             && let Err(reason) = self.adopt(&mut slot)
         {
-            self.segments.cut_index(base, Position(0));
+            self.segments.truncate_index(base, Position(0));
             return Err(AddError { memory: slot.memory, reason });
         }
         self.segments.push(slot);
@@ -202,7 +202,7 @@ impl<M: SegmentMemory> HotLog<M> {
         let segment_bytes = self.segments.bytes();
         let mut base = at.position.segment_base(segment_bytes);
         while base < old {
-            self.segments.cut_index(base, at.position);
+            self.segments.truncate_index(base, at.position);
             if let Some(slot) = self.segments.at_mut(base) {
                 slot.dirty_end = slot.dirty_end.max(old.since(base).min(segment_bytes));
             }

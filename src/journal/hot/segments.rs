@@ -125,8 +125,8 @@ impl<M> Segments<M> {
     }
 
     /// Removes the index entries at or above `position` from the segment that holds `within`.
-    pub(super) fn cut_index(&mut self, within: Position, position: Position) {
-        self.ring[self.number(within)].index.cut(position);
+    pub(super) fn truncate_index(&mut self, within: Position, position: Position) {
+        self.ring[self.number(within)].index.truncate(position);
     }
 
     /// Adds the next segment. The first one may have any base.

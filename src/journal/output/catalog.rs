@@ -99,7 +99,7 @@ pub(super) struct Catalog {
     pub(super) segments: VecDeque<Segment>,
     pub(super) generation: Generation,
     pub(super) ends: VecDeque<GenerationEnd>,
-    pub(super) keeper_fails: bool,
+    pub(super) maintenance_fails: bool,
 }
 
 impl Catalog {

@@ -22,7 +22,7 @@ mod catalog;
 pub mod format;
 #[doc(hidden)]
 pub mod inspect;
-mod keeper;
+mod maintenance;
 mod queue;
 mod reader;
 mod recovery;
@@ -36,7 +36,7 @@ mod writer;
 
 use std::io;
 
-pub use self::keeper::OutputKeeper;
+pub use self::maintenance::OutputKeeper;
 pub use self::queue::{OutputFloor, Producer, QueueWakers};
 pub use self::reader::{Cursor, OutputReader, ReadError};
 pub use self::recovery::{OutputStore, Reopened};

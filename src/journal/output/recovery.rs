@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, bounded};
 
 use super::catalog::{Catalog, Segment, Store};
 use super::format::{INDEX_RECORD_BYTES, IndexFields};
-use super::keeper::{OutputKeeper, write_index};
+use super::maintenance::{OutputKeeper, write_index};
 use super::queue::{OutputFloor, Producer, Queue, QueueWakers};
 use super::reader::OutputReader;
 use super::scan::{Scan, invalid};

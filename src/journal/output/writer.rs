@@ -16,7 +16,7 @@ use crate::types::{Nanos, Timestamp};
 /// A new segment starts after this many runs, which bounds the index in memory.
 const SEGMENT_RUNS_MAX: usize = 128 * 1024;
 /// How often a writer that waits for the keeper checks again, ns.
-const KEEPER_POLL_NS: u64 = 2 * Nanos::MILLISECOND;
+const MAINTENANCE_POLL_NS: u64 = 2 * Nanos::MILLISECOND;
 /// With an age limit, a segment is closed after this fraction of the limit.
 const SEGMENTS_PER_AGE: u64 = 4;
 
@@ -99,7 +99,7 @@ impl<D: Disk> OutputWriter<D> {
         let backlog_is_full = catalog.unwritten_bytes >= settings.backlog_bytes;
         let rolls = (block_is_due && self.is_full()) || self.is_old(time);
         let waits = rolls && catalog.unindexed() >= UNINDEXED_SEGMENTS_MAX;
-        if backlog_is_full && (self.failing || (waits && catalog.keeper_fails)) {
+        if backlog_is_full && (self.failing || (waits && catalog.maintenance_fails)) {
             self.drop_backlog(&mut catalog);
             store.queue.wake_writer_after(self.seen, Some(0));
             return false;
@@ -110,7 +110,7 @@ impl<D: Disk> OutputWriter<D> {
         let stalled = waits && backlog_is_full;
         store.queue.wake_writer_after(self.seen, Some(wake_after).filter(|_| !stalled));
         if waits {
-            self.not_before = self.not_before.max(now.plus(KEEPER_POLL_NS));
+            self.not_before = self.not_before.max(now.plus(MAINTENANCE_POLL_NS));
             self.due = self.due.map(|due| due.min(now));
             return false;
         }

@@ -17,7 +17,6 @@ use super::{
     Boot, RecoveryError, RecoveryReport, RecoverySettings, io_error, judge, recover, settle,
 };
 use crate::frame::Predecessor;
-use crate::journal::cut::quarantine;
 use crate::journal::files::LogFiles;
 use crate::journal::memory::{Disk, HotTier, SegmentMemory};
 use crate::journal::node_state::{
@@ -27,6 +26,7 @@ use crate::journal::reader::{LogBytes, follow_chain};
 use crate::journal::recovery_table::{Decision, Finding};
 use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::journal::snapshot::{snapshots, verify};
+use crate::journal::truncate::quarantine;
 use crate::types::{CutEpoch, Position, Sequence};
 
 /// The result of recovering a log and stopping its node cleanly.

@@ -46,7 +46,7 @@ impl Known<'_> {
             .range(lowest..)
             .take_while(|(base, _)| **base <= tail || stop.finding == Finding::CutRecorded);
         let lost = |(base, found): &(&Position, &Found)| {
-            found.seals_lost && !self.torn_by_a_cut(**base, found)
+            found.seals_lost && !self.torn_by_truncation(**base, found)
         };
         reached.filter(lost).map(|(&base, _)| base).last()
     }
@@ -60,7 +60,7 @@ impl Known<'_> {
 
     /// Whether a truncation explains the file's corrupt seals. Once its own seal is durable, a truncation
     /// blanks the later files with both their seals. This excludes files that were started afterwards.
-    fn torn_by_a_cut(&self, base: Position, found: &Found) -> bool {
+    fn torn_by_truncation(&self, base: Position, found: &Found) -> bool {
         let cut = self.previous.and_then(|state| state.truncation);
         cut.is_some_and(|cut| {
             let begun_after = found.header.is_some_and(|header| header.cut_epoch >= cut.epoch);

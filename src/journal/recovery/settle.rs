@@ -11,12 +11,12 @@ use super::report::{CutReport, RecoveryReport};
 use super::scan::{NEW_SUFFIX, READ_BYTES, Scan};
 use super::{RecoveryError, RecoverySettings, io_error};
 use crate::frame::Predecessor;
-use crate::journal::cut::quarantine;
 use crate::journal::memory::{Disk, DurableFile, SegmentMemory, segment_name};
 use crate::journal::recovery_table::{Decision, Finding};
 use crate::journal::seal::Seal;
 use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
 use crate::journal::segment_header::{Content, SegmentHeader};
+use crate::journal::truncate::quarantine;
 use crate::types::{Commit, Generation, Position};
 
 /// Applies the result of the scan to the disk. Returns the number of the newest seal.
@@ -56,7 +56,8 @@ pub(super) fn foresee<D: Disk, M: SegmentMemory, V>(
     report: &mut RecoveryReport,
 ) {
     let settling = Settling { disk, settings, scan };
-    report.cut = settling.to_cut().map(|end| settling.cut_report(end, String::new()));
+    report.cut =
+        settling.truncation_end().map(|end| settling.truncation_report(end, String::new()));
     report.moved = scan.strays.iter().map(|&base| segment_name(base)).collect();
     if !settling.is_settled() {
         report.rewritten = settling.to_rewrite().map(|(base, ..)| base).collect();
@@ -101,7 +102,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
     }
 
     /// The end of the bytes to truncate, if there are any.
-    fn to_cut(&self) -> Option<Position> {
+    fn truncation_end(&self) -> Option<Position> {
         let Scan { tail, stop, .. } = self.scan;
         let end = match stop.finding {
             // The suffix was saved before the truncation was recorded.
@@ -112,7 +113,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         end.filter(|&end| end > tail.position)
     }
 
-    fn cut_report(&self, end: Position, kept_at: String) -> CutReport {
+    fn truncation_report(&self, end: Position, kept_at: String) -> CutReport {
         let from = self.scan.tail.position;
         let entries = damage::count_entries(self.disk, self.settings, self.scan, end);
         let promised = self.scan.decision == Decision::CutProvisional;
@@ -123,7 +124,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
     fn keep_aside(&self) -> Result<Option<CutReport>, RecoveryError> {
         let Scan { tail, stop, .. } = self.scan;
         let from_hot = stop.finding == Finding::HotBadFrame;
-        let Some(end) = self.to_cut() else { return Ok(None) };
+        let Some(end) = self.truncation_end() else { return Ok(None) };
         let header = SegmentHeader {
             content: Content::Quarantine,
             group: self.settings.group,
@@ -138,7 +139,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         });
         let kept_at =
             kept.map_err(io_error("saving", "the truncated entries"))?.unwrap_or_default();
-        Ok(Some(self.cut_report(end, kept_at)))
+        Ok(Some(self.truncation_report(end, kept_at)))
     }
 
     /// Moves files that do not adjoin the log to `quarantine/`, unchanged.

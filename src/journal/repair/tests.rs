@@ -29,7 +29,7 @@ fn good_log(rig: &Rig) -> Vec<u8> {
 }
 
 /// Repairs a segment from a peer that has `log`. Also returns the number of bytes requested.
-fn mend(
+fn repair_from_peer(
     disk: &MemoryDisk,
     base: u64,
     far: FarSide,
@@ -92,7 +92,8 @@ fn corruption_in_any_part_of_a_file_is_repaired() {
         let good = rig.disk.bytes(&name(SEGMENT)).unwrap();
         injury(&rig.disk);
         let damaged = rig.disk.bytes(&name(SEGMENT));
-        let (mended, asked) = mend(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
+        let (mended, asked) =
+            repair_from_peer(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
         assert_eq!(mended.kept_at.is_some(), damaged.is_some(), "{what}");
         if let (Some(kept), Some(damaged)) = (&mended.kept_at, damaged) {
             let kept = rig.disk.bytes(kept).unwrap();
@@ -118,9 +119,9 @@ fn oldest_file_is_repaired_from_its_own_header() {
     let log = good_log(&rig);
     rig.disk.remove(&name(0)).unwrap();
     rig.disk.rot(&name(SEGMENT), 9000, |b| b[0] ^= 1);
-    mend(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
+    repair_from_peer(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
     rig.disk.rot(&name(SEGMENT), 20, |b| b[0] ^= 1);
-    let refused = mend(&rig.disk, SEGMENT, FarSide::NextFile, &log);
+    let refused = repair_from_peer(&rig.disk, SEGMENT, FarSide::NextFile, &log);
     assert!(matches!(refused, Err(RepairError::NearSide)), "{refused:?}");
 }
 
@@ -131,14 +132,14 @@ fn a_file_that_ends_the_log_is_repaired_up_to_its_seal() {
     let certain = *rig.ends.range(..).next_back().unwrap().1;
     rig.disk.rot(&name(SEGMENT), 4096 + 5000, |b| b[0] ^= 1);
     assert!(rig.start().is_err());
-    mend(&rig.disk, SEGMENT, FarSide::Seal(certain), &log).unwrap();
+    repair_from_peer(&rig.disk, SEGMENT, FarSide::Seal(certain), &log).unwrap();
     rig.start().unwrap();
     assert_eq!(rig.tail(), certain);
 }
 
 /// Repairs a running node's last file while the log grows, and cuts the power after `stops_after`
 /// disk changes. Returns whether the node then starts without another repair.
-fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool {
+fn repaired_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool {
     let mut rig = Rig::started();
     rig.fill_to(SEGMENT + 20_000);
     rig.sync_all();
@@ -169,7 +170,7 @@ fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool 
     // Repair at start fixes any corruption that the crash left.
     let whole = rig.start().is_ok();
     if !whole {
-        mend(&rig.disk, SEGMENT, FarSide::Seal(certain), &log).unwrap();
+        repair_from_peer(&rig.disk, SEGMENT, FarSide::Seal(certain), &log).unwrap();
         rig.start().unwrap();
     }
     assert!(rig.tail().position >= certain.position);
@@ -185,8 +186,8 @@ fn active_segment_is_patched_in_place() {
         |disk| disk.rot(&name(SEGMENT), 4096 + 19_000, |b| b[..900].fill(3)),
     ];
     for injury in injuries {
-        assert!(mended_while_written(injury, u64::MAX));
-        let whole = (0..12).filter(|&changes| mended_while_written(injury, changes)).count();
+        assert!(repaired_while_written(injury, u64::MAX));
+        let whole = (0..12).filter(|&changes| repaired_while_written(injury, changes)).count();
         assert!(whole > 0, "the power may fail at any change");
     }
 }
@@ -239,7 +240,7 @@ fn adjacent_corrupt_files_are_repaired_together() {
             }
         }
         let first = rotten.start * SEGMENT;
-        let alone = mend(&rig.disk, first, FarSide::NextFile, &log);
+        let alone = repair_from_peer(&rig.disk, first, FarSide::NextFile, &log);
         assert!(matches!(alone, Err(RepairError::FarSide)), "{alone:?}");
         let repair = || Repair::new(&rig.disk, GROUP, SEGMENT, Position(first), FarSide::NextFile);
         // The last corrupt file does not end below `reach`, so it must not be touched.
@@ -343,7 +344,7 @@ fn repair_survives_a_power_loss_at_any_step() {
                     rig.start(),
                     Err(crate::journal::recovery::RecoveryError::Damage { .. })
                 ));
-                mend(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
+                repair_from_peer(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
                 rig.start().unwrap();
             }
             assert!(rig.tail().position.0 > 2 * SEGMENT);
@@ -366,7 +367,7 @@ proptest! {
                 bytes.iter_mut().take(length).for_each(|byte| *byte ^= change);
             });
         }
-        mend(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
+        repair_from_peer(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
         let now = rig.disk.bytes(&name(SEGMENT)).unwrap();
         prop_assert!(now[4096..] == log[SEGMENT as usize..2 * SEGMENT as usize]);
         rig.start().unwrap();

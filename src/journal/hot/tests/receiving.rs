@@ -108,7 +108,7 @@ impl Follower {
 
 /// What the network does to one datagram.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum Delivery {
     Lost,
     Once,
     Twice,
@@ -116,15 +116,15 @@ enum Fate {
     Foreign,
 }
 
-fn fates() -> impl Strategy<Value = Vec<(Fate, u16)>> {
-    let fate = prop_oneof![
-        2 => Just(Fate::Lost),
-        12 => Just(Fate::Once),
-        2 => Just(Fate::Twice),
-        2 => (0_usize..1400, 1_u8..).prop_map(|(byte, xor)| Fate::Corrupted { byte, xor }),
-        1 => Just(Fate::Foreign),
+fn deliveries() -> impl Strategy<Value = Vec<(Delivery, u16)>> {
+    let delivery = prop_oneof![
+        2 => Just(Delivery::Lost),
+        12 => Just(Delivery::Once),
+        2 => Just(Delivery::Twice),
+        2 => (0_usize..1400, 1_u8..).prop_map(|(byte, xor)| Delivery::Corrupted { byte, xor }),
+        1 => Just(Delivery::Foreign),
     ];
-    prop::collection::vec((fate, any::<u16>()), 1..200)
+    prop::collection::vec((delivery, any::<u16>()), 1..200)
 }
 
 fn sender_of(lengths: &[usize]) -> HotLog<HeapMemory> {
@@ -170,7 +170,7 @@ proptest! {
         lengths in prop::collection::vec(
             prop_oneof![6 => 0_usize..300, 2 => 300_usize..3000, 1 => 20_000_usize..40_000], 1..120),
         sizes in prop::collection::vec(1_usize..1400, 1..20),
-        fates in fates(),
+        deliveries in deliveries(),
     ) {
         let sender = sender_of(&lengths);
         let whole = image(&sender);
@@ -180,29 +180,29 @@ proptest! {
         for n in 0.. {
             let size = sizes[n % sizes.len()];
             let Some(chunk) = sender.chunk(at, sender.tail().position, size) else { break };
-            let (fate, order) = fates[n % fates.len()];
+            let (delivery, order) = deliveries[n % deliveries.len()];
             // A datagram overtakes up to a dozen others.
-            datagrams.push((n * 4 + usize::from(order % 50), at, chunk, fate));
+            datagrams.push((n * 4 + usize::from(order % 50), at, chunk, delivery));
             at = chunk.next;
         }
         datagrams.sort_by_key(|&(order, ..)| order);
         let mut follower = Follower::new(3);
-        for (_, from, chunk, fate) in datagrams {
-            match fate {
-                Fate::Lost => {}
-                Fate::Once => follower.take(from, chunk.bytes, chunk.pads, &sender),
-                Fate::Twice => {
+        for (_, from, chunk, delivery) in datagrams {
+            match delivery {
+                Delivery::Lost => {}
+                Delivery::Once => follower.take(from, chunk.bytes, chunk.pads, &sender),
+                Delivery::Twice => {
                     follower.take(from, chunk.bytes, chunk.pads, &sender);
                     follower.take(from, chunk.bytes, chunk.pads, &sender);
                 }
-                Fate::Corrupted { byte, xor } => {
+                Delivery::Corrupted { byte, xor } => {
                     let mut bytes = chunk.bytes.to_vec();
                     if let Some(length) = bytes.len().checked_sub(1) {
                         bytes[byte.min(length)] ^= xor;
                     }
                     follower.take(from, &bytes, chunk.pads, &sender);
                 }
-                Fate::Foreign => {
+                Delivery::Foreign => {
                     let to = foreign.tail().position;
                     if let Some(stale) = foreign.chunk(from, to, chunk.bytes.len()) {
                         follower.take(from, stale.bytes, stale.pads, &sender);

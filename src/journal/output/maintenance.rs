@@ -41,7 +41,7 @@ impl<D: Disk> OutputKeeper<D> {
         let closed = self.sync(now).and_then(|()| self.rebuild_index());
         // Purging frees space, so it must not depend on writing.
         let result = closed.and(self.purge(time).map_err(|error| ("delete", error)));
-        self.store.lock().keeper_fails = result.is_err();
+        self.store.lock().maintenance_fails = result.is_err();
         let failed_before = self.retry_at.take().is_some();
         if let Err((action, error)) = result {
             self.retry_at = Some(now.plus(RETRY_NS));

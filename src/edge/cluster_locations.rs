@@ -9,12 +9,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::master::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
+use super::cluster_side::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
+use super::message::{LinkId, Word};
 use super::negotiation::Verdict;
 use super::profile::Profile;
 use super::token::{Epoch, Side, Token};
 use super::watch::{BEAT_NS, RETRY_NS, SILENCE_NS};
-use super::word::{LinkId, Word};
 use crate::frame::controls::Who;
 use crate::frame::locations::{
     AssignmentRecord, Body, Kept, LocationRecord, Ordered, Record, RecordId,
@@ -111,9 +111,9 @@ struct Place {
     /// The instance of the edge that was accepted last.
     life: u64,
     /// When the edge was last heard. Initially, when this leader loaded the location.
-    heard: Nanos,
+    last_received: Nanos,
     /// The timestamp of the edge's last heartbeat on this connection, by the edge's clock.
-    said: u64,
+    heartbeat_sent_at: u64,
     silent: bool,
     beat_at: Nanos,
     /// The time by which former leaders have stopped their modules.
@@ -174,8 +174,8 @@ impl Place {
             by: Who::default(),
             link: None,
             life: 0,
-            heard: now,
-            said: 0,
+            last_received: now,
+            heartbeat_sent_at: 0,
             silent: false,
             beat_at: now,
             clear_at: now.plus(FORMER_NS),
@@ -214,9 +214,9 @@ impl Place {
     fn deadline(&self) -> Nanos {
         let asks = self.asks.map_or(Nanos(u64::MAX), |asks| asks.at);
         let edge = match self.link {
-            Some(_) => self.beat_at.min(self.heard.plus(SILENCE_NS)).min(self.clear_at()),
+            Some(_) => self.beat_at.min(self.last_received.plus(SILENCE_NS)).min(self.clear_at()),
             None if self.silent => Nanos(u64::MAX),
-            None => self.heard.plus(self.silence_ns()),
+            None => self.last_received.plus(self.silence_ns()),
         };
         edge.min(asks).min(self.loaded_at())
     }
@@ -322,7 +322,7 @@ impl Masters {
             return true;
         }
         let before = (place.link.replace(link), core::mem::replace(&mut place.life, life));
-        (place.heard, place.beat_at, place.said) = (now, now, 0);
+        (place.last_received, place.beat_at, place.heartbeat_sent_at) = (now, now, 0);
         self.links.insert(link, number);
         if let (Some(old), old_life) = before {
             self.links.remove(&old);
@@ -332,7 +332,7 @@ impl Masters {
                 self.out.push_back(MastersOutput::Close(old));
             }
         }
-        self.tell(now, number, MasterInput::Broken);
+        self.handle_input(now, number, MasterInput::Broken);
         true
     }
 
@@ -346,21 +346,21 @@ impl Masters {
     pub fn hear(&mut self, now: Nanos, link: LinkId, word: Word) {
         let Some(number) = self.links.get(&link).copied() else { return };
         if let Some(place) = self.places.get_mut(&number) {
-            place.heard = now;
+            place.last_received = now;
         }
         match word {
-            Word::Beat(said) => {
+            Word::Beat(heartbeat_sent_at) => {
                 if let Some(place) = self.places.get_mut(&number) {
-                    place.said = said;
+                    place.heartbeat_sent_at = heartbeat_sent_at;
                 }
             }
             Word::Greet(hello) => {
                 if let Some(place) = self.places.get_mut(&number) {
                     (place.silent, place.asks) = (false, None);
                 }
-                self.tell(now, number, MasterInput::Greeted(hello));
+                self.handle_input(now, number, MasterInput::Greeted(hello));
             }
-            Word::Agree(epoch) => self.tell(now, number, MasterInput::Agreed(epoch)),
+            Word::Agree(epoch) => self.handle_input(now, number, MasterInput::Agreed(epoch)),
             Word::Facts(_) | Word::Offer(_) | Word::Replaced => {
                 self.out.push_back(MastersOutput::Close(link));
                 self.broken(now, link);
@@ -374,7 +374,7 @@ impl Masters {
             if let Some(place) = self.places.get_mut(&number) {
                 place.link = None;
             }
-            self.tell(now, number, MasterInput::Broken);
+            self.handle_input(now, number, MasterInput::Broken);
         }
     }
 
@@ -384,12 +384,12 @@ impl Masters {
             Some(token) => self.running.insert(number, token),
             None => self.running.remove(&number),
         };
-        self.tell(now, number, MasterInput::Drives(token));
+        self.handle_input(now, number, MasterInput::Drives(token));
     }
 
     /// Reports that a guard rejected the cluster's `token` because it has seen a higher one.
     pub fn refused(&mut self, now: Nanos, number: usize, token: Token, seen: Token) {
-        self.tell(now, number, MasterInput::Refused(token, seen.epoch));
+        self.handle_input(now, number, MasterInput::Refused(token, seen.epoch));
     }
 
     /// Reports that the guard with index `guard` now rejects tokens below `epoch`.
@@ -402,13 +402,13 @@ impl Masters {
         }
         if asks.spoke.count_ones() as usize == all {
             place.asks = None;
-            self.tell(now, number, MasterInput::Spoken(epoch));
+            self.handle_input(now, number, MasterInput::Spoken(epoch));
         }
     }
 
     /// Reports that the restore window of a place opened or closed.
     pub fn window(&mut self, now: Nanos, number: usize, open: bool) {
-        self.tell(now, number, MasterInput::Window(open));
+        self.handle_input(now, number, MasterInput::Window(open));
     }
 
     /// Handles an operator's request for a location.
@@ -438,7 +438,7 @@ impl Masters {
             (Wish::Seen, _) => MasterInput::Seen,
         };
         place.by = by;
-        self.tell(now, number, input);
+        self.handle_input(now, number, input);
         Ok(())
     }
 
@@ -451,7 +451,7 @@ impl Masters {
             linked: place.link.is_some(),
             loads: place.master.loads(),
             settled: place.master.settled(),
-            silent_ns: now.since(place.heard),
+            silent_ns: now.since(place.last_received),
         })
     }
 
@@ -496,10 +496,10 @@ impl Masters {
 
     fn look(&mut self, now: Nanos, number: usize) {
         if self.places.get(&number).is_some_and(|place| now >= place.clear_at()) {
-            self.tell(now, number, MasterInput::Cleared);
+            self.handle_input(now, number, MasterInput::Cleared);
         }
         if self.places.get(&number).is_some_and(|place| now >= place.loaded_at()) {
-            self.tell(now, number, MasterInput::Loaded);
+            self.handle_input(now, number, MasterInput::Loaded);
         }
         let Some(place) = self.places.get_mut(&number) else { return };
         if let Some(asks) = place.asks.as_mut().filter(|asks| now >= asks.at) {
@@ -507,7 +507,7 @@ impl Masters {
             let ask = MastersOutput::AskGuards(number, asks.epoch, place.timeout_ns);
             self.out.push_back(ask);
         }
-        let quiet = now.since(place.heard);
+        let quiet = now.since(place.last_received);
         match place.link {
             Some(link) if quiet >= SILENCE_NS => {
                 self.out.push_back(MastersOutput::Close(link));
@@ -515,11 +515,11 @@ impl Masters {
             }
             Some(link) if now >= place.beat_at => {
                 place.beat_at = now.plus(BEAT_NS);
-                self.out.push_back(MastersOutput::Say(link, Word::Beat(place.said)));
+                self.out.push_back(MastersOutput::Say(link, Word::Beat(place.heartbeat_sent_at)));
             }
             None if !place.silent && quiet >= place.silence_ns() => {
                 place.silent = true;
-                self.tell(now, number, MasterInput::Silent);
+                self.handle_input(now, number, MasterInput::Silent);
             }
             _ => {}
         }
@@ -530,7 +530,7 @@ impl Masters {
         self.out.pop_front()
     }
 
-    fn tell(&mut self, now: Nanos, number: usize, input: MasterInput) {
+    fn handle_input(&mut self, now: Nanos, number: usize, input: MasterInput) {
         if let Some(place) = self.places.get_mut(&number) {
             place.master.handle(input);
             self.go_on(now, number);

@@ -9,11 +9,11 @@
 use std::collections::VecDeque;
 
 use super::calls::Life;
+use super::message::Word;
 use super::negotiation::{Hello, Situation, Verdict};
 use super::site::{Site, SiteInput, SiteOutput, SiteRecord};
 use super::token::Token;
 use super::watch::{SiteWatch, WatchOutput};
-use super::word::Word;
 use crate::types::Nanos;
 
 /// An action that the edge agent asks its host to perform.

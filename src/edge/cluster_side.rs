@@ -36,7 +36,7 @@ pub struct MasterRecord {
 
 impl MasterRecord {
     /// Whether the cluster owns the location, by agreement or by failover.
-    const fn gives_master(&self) -> bool {
+    const fn cluster_owns(&self) -> bool {
         self.alone || matches!(self.owner, Some(Side::Master))
     }
 }
@@ -162,7 +162,7 @@ pub struct Master {
     /// Both sides owned the location when the edge connected, and the incident is not yet in the log.
     double: bool,
     seen: bool,
-    told: Option<Token>,
+    announced: Option<Token>,
     drives: Option<Token>,
 }
 
@@ -189,7 +189,7 @@ impl Master {
             spoken: None,
             double: false,
             seen: false,
-            told: None,
+            announced: None,
             drives: None,
         }
     }
@@ -258,7 +258,7 @@ impl Master {
             MasterInput::Pinned(pinned) => self.pinned = pinned,
             MasterInput::Wanted(side) => self.wanted = Some(side).filter(|side| !self.has(*side)),
             MasterInput::Refused(token, seen) => {
-                self.refused |= self.edge.is_none() && self.told == Some(token);
+                self.refused |= self.edge.is_none() && self.announced == Some(token);
                 self.seen_epoch = self.seen_epoch.max(seen);
             }
             MasterInput::Spoken(epoch) => {
@@ -276,8 +276,8 @@ impl Master {
     /// The next action, or `None` until another event arrives.
     pub fn poll(&mut self) -> Option<MasterOutput> {
         let token = self.wanted_token();
-        if token != self.told {
-            self.told = token;
+        if token != self.announced {
+            self.announced = token;
             return Some(MasterOutput::Drive(token));
         }
         if self.logging.is_some() {
@@ -294,8 +294,8 @@ impl Master {
                 self.double = situation.is_double(record.offered);
                 self.loading = false; // the awaited edge has connected
                 let verdict = situation.decide();
-                let told = MasterOutput::Decided(situation.group, verdict);
-                (Stage::Decided(verdict.owner), Some(told))
+                let announced = MasterOutput::Decided(situation.group, verdict);
+                (Stage::Decided(verdict.owner), Some(announced))
             }
             Stage::Decided(owner @ Side::Edge) if self.keeps(hello) => {
                 let same = Assignment { epoch: record.epoch, owner, profile: record.profile };
@@ -416,7 +416,7 @@ impl Master {
 
     /// Whether the cluster owns the location, by agreement or by failover.
     const fn holds(&self) -> bool {
-        self.record.gives_master()
+        self.record.cluster_owns()
     }
 
     /// Whether `side` owns the location and is not about to lose it. An operator's request for that side
@@ -434,7 +434,7 @@ impl Master {
     fn wanted_token(&self) -> Option<Token> {
         let owner = self.edge.and_then(|(_, stage)| stage.owner());
         // A pending record may release the location, even if the edge has disconnected since.
-        let lets_go = self.logging.is_some_and(|next| !next.gives_master());
+        let lets_go = self.logging.is_some_and(|next| !next.cluster_owns());
         if self.loading || !self.holds() || lets_go || owner == Some(Side::Edge) {
             return None;
         }

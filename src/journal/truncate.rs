@@ -35,11 +35,11 @@ const COPY_BYTES: usize = 256 * 1024;
 /// A truncation writes both seal slots, so that if one is corrupted before the next batch, the other
 /// still shows that the truncation is complete. With only the record, recovery would repeat it and
 /// remove any entries written since.
-pub(super) const CUT_SEALS: u64 = 2;
+pub(super) const TRUNCATION_SEALS: u64 = 2;
 
 /// The parameters of a truncation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Cut {
+pub(super) struct TruncationRequest {
     /// The end of the log after the truncation.
     pub(super) at: Predecessor,
     /// The end of the log before the truncation.
@@ -48,7 +48,7 @@ pub(super) struct Cut {
     /// The durable position before the truncation. It is not below `at`.
     pub(super) durable: Position,
     pub(super) log_start: Position,
-    /// The number of the first of the [`CUT_SEALS`] seals that complete the truncation.
+    /// The number of the first of the [`TRUNCATION_SEALS`] seals that complete the truncation.
     pub(super) seal_number: u64,
     pub(super) group: GroupId,
     pub(super) segment_bytes: u64,
@@ -60,7 +60,7 @@ pub(super) struct Cut {
 
 /// Why a truncation did not complete.
 #[derive(Debug)]
-pub(super) enum CutFailure {
+pub(super) enum TruncationFailure {
     /// There is no space to save the suffix, or one of its segments has no view yet. Nothing changed.
     Wait,
     /// A write or sync failed.
@@ -72,60 +72,60 @@ pub(super) fn execute<D: Disk, V: SegmentView>(
     disk: &D,
     node_state: &NodeStateStore<D::File>,
     views: &VecDeque<(Position, V)>,
-    cut: &Cut,
-) -> Result<(), CutFailure> {
+    request: &TruncationRequest,
+) -> Result<(), TruncationFailure> {
     assert!(
-        cut.log_start <= cut.at.position
-            && cut.at.position <= cut.durable
-            && cut.durable <= cut.end,
-        "what stays is on the disk: {cut:?}"
+        request.log_start <= request.at.position
+            && request.at.position <= request.durable
+            && request.durable <= request.end,
+        "what stays is on the disk: {request:?}"
     );
-    if cut.saves {
-        save(disk, views, cut)?;
+    if request.saves {
+        save(disk, views, request)?;
     }
-    let truncation = Truncation { at: cut.at, epoch: cut.epoch };
+    let truncation = Truncation { at: request.at, epoch: request.epoch };
     match node_state.update(|state| state.truncate(truncation)) {
         Ok(_) => {}
         Err(NodeStateError::Refused(refused)) => panic!("cuts come one after the other: {refused}"),
         Err(error) => {
             let error = io::Error::other(error.to_string());
             let action = "recording the truncation".to_owned();
-            return Err(CutFailure::Final(SyncFailure { action, error }));
+            return Err(TruncationFailure::Final(SyncFailure { action, error }));
         }
     }
-    cut_files(disk, cut).map_err(CutFailure::Final)
+    truncate_files(disk, request).map_err(TruncationFailure::Final)
 }
 
 /// Saves the suffix.
 fn save<D: Disk, V: SegmentView>(
     disk: &D,
     views: &VecDeque<(Position, V)>,
-    cut: &Cut,
-) -> Result<(), CutFailure> {
-    let segment_bytes = cut.segment_bytes;
+    request: &TruncationRequest,
+) -> Result<(), TruncationFailure> {
+    let segment_bytes = request.segment_bytes;
     // Durable bytes are read back from their files, the rest from the hot segments.
-    let mut base = cut.durable.segment_base(segment_bytes);
-    while base < cut.end {
+    let mut base = request.durable.segment_base(segment_bytes);
+    while base < request.end {
         if !views.iter().any(|(known, _)| *known == base) {
-            return Err(CutFailure::Wait);
+            return Err(TruncationFailure::Wait);
         }
         base = base.plus(segment_bytes);
     }
-    let mut pieces = Pieces { disk, views, cut, file: None };
+    let mut pieces = Pieces { disk, views, request, file: None };
     let header = SegmentHeader {
         content: Content::Quarantine,
-        group: cut.group,
-        generation: cut.generation,
+        group: request.group,
+        generation: request.generation,
         segment_bytes,
-        before: cut.at,
-        cut_epoch: cut.epoch,
+        before: request.at,
+        cut_epoch: request.epoch,
     };
-    match quarantine(disk, &header, cut.end, |from, bytes| pieces.read(from, bytes)) {
+    match quarantine(disk, &header, request.end, |from, bytes| pieces.read(from, bytes)) {
         Ok(_) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(CutFailure::Wait),
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(TruncationFailure::Wait),
         Err(error) => {
             let action = "saving the truncated entries".to_owned();
-            Err(CutFailure::Final(SyncFailure { action, error }))
+            Err(TruncationFailure::Final(SyncFailure { action, error }))
         }
     }
 }
@@ -134,17 +134,17 @@ fn save<D: Disk, V: SegmentView>(
 struct Pieces<'a, D: Disk, V> {
     disk: &'a D,
     views: &'a VecDeque<(Position, V)>,
-    cut: &'a Cut,
+    request: &'a TruncationRequest,
     file: Option<(Position, D::File)>,
 }
 
 impl<D: Disk, V: SegmentView> Pieces<'_, D, V> {
     /// Reads from `from`, within one segment and one source. Returns the number of bytes read.
     fn read(&mut self, from: Position, bytes: &mut [u8]) -> io::Result<usize> {
-        let base = from.segment_base(self.cut.segment_bytes);
-        let durable = self.cut.durable;
-        let source_end = if from < durable { durable } else { self.cut.end };
-        let end = source_end.min(base.plus(self.cut.segment_bytes));
+        let base = from.segment_base(self.request.segment_bytes);
+        let durable = self.request.durable;
+        let source_end = if from < durable { durable } else { self.request.end };
+        let end = source_end.min(base.plus(self.request.segment_bytes));
         let length = bytes.len().min(end.since(from) as usize);
         let bytes = &mut bytes[..length];
         if from < durable {
@@ -227,9 +227,10 @@ fn quarantine_name<D: Disk>(
 }
 
 /// Zeroes the suffix in the segment files and writes the new seals.
-fn cut_files<D: Disk>(disk: &D, cut: &Cut) -> Result<(), SyncFailure> {
-    let (at, durable, segment_bytes) = (cut.at.position, cut.durable, cut.segment_bytes);
-    let sealed = seal_base(at, cut.log_start, segment_bytes);
+fn truncate_files<D: Disk>(disk: &D, request: &TruncationRequest) -> Result<(), SyncFailure> {
+    let (at, durable, segment_bytes) =
+        (request.at.position, request.durable, request.segment_bytes);
+    let sealed = seal_base(at, request.log_start, segment_bytes);
     let first = at.segment_base(segment_bytes);
     if at > first {
         let mut file = open(disk, first)?;
@@ -238,7 +239,7 @@ fn cut_files<D: Disk>(disk: &D, cut: &Cut) -> Result<(), SyncFailure> {
             .map_err(failed("cutting", first))?;
         file.sync().map_err(failed("syncing", first))?;
     }
-    seal_cut(disk, cut, sealed)?;
+    seal_truncation(disk, request, sealed)?;
     let mut base = if at > first { first.plus(segment_bytes) } else { first };
     while base < durable {
         let mut file = open(disk, base)?;
@@ -252,30 +253,34 @@ fn cut_files<D: Disk>(disk: &D, cut: &Cut) -> Result<(), SyncFailure> {
     Ok(())
 }
 
-fn seal_cut<D: Disk>(disk: &D, cut: &Cut, sealed: Position) -> Result<(), SyncFailure> {
+fn seal_truncation<D: Disk>(
+    disk: &D,
+    request: &TruncationRequest,
+    sealed: Position,
+) -> Result<(), SyncFailure> {
     let seal = Seal {
-        number: cut.seal_number,
-        epoch: cut.epoch,
-        certain: cut.at,
-        claimed: cut.at,
-        known_commit: cut.commit.min(Commit(cut.at.position)),
+        number: request.seal_number,
+        epoch: request.epoch,
+        certain: request.at,
+        claimed: request.at,
+        known_commit: request.commit.min(Commit(request.at.position)),
     };
     let mut file = open(disk, sealed)?;
-    if cut.at.position == cut.log_start {
+    if request.at.position == request.log_start {
         // The first file is empty and may have no header yet. The header identifies the log.
         let header = SegmentHeader {
             content: Content::Segment,
-            group: cut.group,
-            generation: cut.generation,
-            segment_bytes: cut.segment_bytes,
-            before: cut.at,
-            cut_epoch: cut.epoch,
+            group: request.group,
+            generation: request.generation,
+            segment_bytes: request.segment_bytes,
+            before: request.at,
+            cut_epoch: request.epoch,
         };
         write_header(&mut file, &header).map_err(failed("writing the header of", sealed))?;
     }
-    for number in cut.seal_number..cut.seal_number + CUT_SEALS {
+    for number in request.seal_number..request.seal_number + TRUNCATION_SEALS {
         let seal = Seal { number, ..seal };
-        write_seal(&mut file, &seal, cut.group).map_err(failed("sealing", sealed))?;
+        write_seal(&mut file, &seal, request.group).map_err(failed("sealing", sealed))?;
         file.sync().map_err(failed("syncing", sealed))?;
     }
     Ok(())
