@@ -67,7 +67,7 @@ impl World {
 
     /// Cuts data traffic from the leader to every follower with a nonzero priority. Nodes that cannot
     /// lead then have newer logs.
-    pub(super) fn tell_last_story(&mut self) {
+    pub(super) fn schedule_last_story(&mut self) {
         let Some(node) = self.leader() else { return };
         for other in (0..self.plan.nodes).filter(|&other| other != node) {
             if self.plan.priorities[other] > 0 {
@@ -85,7 +85,7 @@ impl World {
     }
 
     /// Schedules the faults of a story, and the next story after it.
-    pub(super) fn tell_story(&mut self) {
+    pub(super) fn schedule_story(&mut self) {
         let stories = self.plan.stories.len() as u64;
         let story = self.plan.stories[self.fault_random.below(stories) as usize];
         let pace = self.plan.pace;
@@ -96,7 +96,7 @@ impl World {
         self.trace.line(self.now, || format!("story: {story:?}"));
         let end = strikes.iter().map(|(at, strike)| at + strike.lasts_ns).max().unwrap_or(0);
         if story.lags_first() {
-            self.tell_last_story();
+            self.schedule_last_story();
         }
         for (at, strike) in strikes {
             let strike = if story.follows_the_lead() { strike } else { self.aim(&strike) };
@@ -130,7 +130,7 @@ impl World {
         self.rotten[node] = None;
         self.checks.wiped(node);
         self.blank |= 1 << node;
-        self.strangers &= !(1 << node);
+        self.foreign_disks &= !(1 << node);
         if !self.plan.observers[node] {
             self.founders |= 1 << node;
         }

@@ -16,7 +16,7 @@ use crate::types::Nanos;
 
 /// The result of a request, in the form that the checkers use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Told {
+pub(super) enum ClientResult {
     /// The command was applied.
     Placed {
         /// The command's id.
@@ -41,7 +41,7 @@ pub(super) enum Told {
 pub(super) struct Ended {
     /// When the request was given to the library, in simulated time.
     pub(super) sent_at: Nanos,
-    pub(super) told: Told,
+    pub(super) told: ClientResult,
 }
 
 /// A request without an answer.
@@ -155,7 +155,7 @@ impl SimClient {
         self.library.poll(local, |answer| {
             let Some(Waiting { number, sent_at, resumed, .. }) = waiting.remove(&answer.request)
             else {
-                ended.push(Ended { sent_at: now, told: Told::Wrong(answer.outcome) });
+                ended.push(Ended { sent_at: now, told: ClientResult::Wrong(answer.outcome) });
                 return;
             };
             let first = waiting.keys().next().copied();
@@ -163,14 +163,14 @@ impl SimClient {
             if let (Some(Request::Command(first)), Request::Command(this)) = pair
                 && first < this
             {
-                ended.push(Ended { sent_at, told: Told::OutOfOrder { number } });
+                ended.push(Ended { sent_at, told: ClientResult::OutOfOrder { number } });
                 return;
             }
-            let told = told(answer.request, number, answer.outcome, answer.reply);
-            if let Told::Placed { place, .. } = told {
+            let told = classify_reply(answer.request, number, answer.outcome, answer.reply);
+            if let ClientResult::Placed { place, .. } = told {
                 *wrote = (*wrote).max(Some((answer.sequence, place)));
             }
-            *resolved += u64::from(resumed && matches!(told, Told::Placed { .. }));
+            *resolved += u64::from(resumed && matches!(told, ClientResult::Placed { .. }));
             ended.push(Ended { sent_at, told });
         });
         self.answered += (ended.len() - before) as u64;
@@ -253,17 +253,19 @@ fn library(
     Client::new(settings, network).expect("the defaults work")
 }
 
-fn told(request: Request, number: u64, outcome: Outcome, reply: &[u8]) -> Told {
+fn classify_reply(request: Request, number: u64, outcome: Outcome, reply: &[u8]) -> ClientResult {
     let word = reply.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
     match (request, outcome, word) {
-        (Request::Command(_), Outcome::Applied, Some(place)) => Told::Placed { number, place },
+        (Request::Command(_), Outcome::Applied, Some(place)) => {
+            ClientResult::Placed { number, place }
+        }
         (Request::Command(_), Outcome::Rejected { code }, _)
             if code == REFUSED.0 && Ledger::refuses(number) =>
         {
-            Told::Refused { number }
+            ClientResult::Refused { number }
         }
-        (Request::Query(_), Outcome::Applied, Some(count)) => Told::Counted { count },
-        (_, Outcome::Forgotten | Outcome::Unknown, _) => Told::Unknown,
-        (_, outcome, _) => Told::Wrong(outcome),
+        (Request::Query(_), Outcome::Applied, Some(count)) => ClientResult::Counted { count },
+        (_, Outcome::Forgotten | Outcome::Unknown, _) => ClientResult::Unknown,
+        (_, outcome, _) => ClientResult::Wrong(outcome),
     }
 }

@@ -131,7 +131,7 @@ pub(super) fn draw_hand_over(random: &mut Prng, plan: &Plan) -> (u64, Strike) {
 }
 
 /// Draws the durability changes of a run and their times. About a sixth of the runs have some.
-pub(super) fn draw_ladder(plan: &Plan) -> Vec<(u64, Strike)> {
+pub(super) fn draw_durability_policy(plan: &Plan) -> Vec<(u64, Strike)> {
     let mut random = Prng::new(plan.seed ^ 0x4C41_4444);
     let some = random.below(6) == 0 && plan.has(Fault::Ladder);
     let count = if some { 1 + random.below(8) } else { 0 };

@@ -26,19 +26,19 @@ struct Inbox {
     /// By node: the last hint that started a probe.
     hinted_at: Vec<Option<Nanos>>,
     /// By node: the last control message.
-    heard_at: Vec<Nanos>,
+    received_at: Vec<Nanos>,
 }
 
 impl Hints {
     pub(super) fn new(seed: u64, nodes: usize) -> Self {
-        let (hinted_at, heard_at) = (vec![None; nodes], vec![Nanos(0); nodes]);
-        let inbox = Inbox { waiting: Vec::new(), hinted_at, heard_at };
+        let (hinted_at, received_at) = (vec![None; nodes], vec![Nanos(0); nodes]);
+        let inbox = Inbox { waiting: Vec::new(), hinted_at, received_at };
         Self { random: Prng::new(seed ^ 0x4849_4E54), nodes: vec![inbox; nodes] }
     }
 
     /// Records a control message that `node` received.
     pub(super) fn heard(&mut self, node: usize, from: NodeId, local: Nanos) {
-        if let Some(at) = self.nodes[node].heard_at.get_mut(usize::from(from.0)) {
+        if let Some(at) = self.nodes[node].received_at.get_mut(usize::from(from.0)) {
             *at = local;
         }
     }
@@ -114,7 +114,7 @@ impl World {
             return Ok(());
         };
         let index = usize::from(leader.0);
-        let silent_ns = local.since(glance.heard.max(inbox.heard_at[index]));
+        let silent_ns = local.since(glance.heard.max(inbox.received_at[index]));
         let probed_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at));
         if silent_ns < 2 * self.plan.heartbeat_ns || probed_ns < self.plan.heartbeat_ns {
             let text = format!(

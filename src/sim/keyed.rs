@@ -16,7 +16,7 @@ use crate::stream::guard::{ControlTag, Guard};
 use crate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
 
 /// Log2 of the datagram counter range that each process instance gets.
-const LIFE_DATAGRAMS_LOG2: u32 = 40;
+const INSTANCE_DATAGRAMS_LOG2: u32 = 40;
 
 /// Whether a datagram parses, belongs to this group, and has a valid MAC or none.
 pub(super) fn is_whole(bytes: &[u8]) -> bool {
@@ -42,7 +42,7 @@ fn keys() -> Keyring {
 /// The authenticator for a socket of process instance `life`.
 pub(super) fn guard(plan: &Plan, life: u64) -> Guard {
     let keys = plan.is_keyed().then(keys);
-    Guard::new(GROUP, keys, life << LIFE_DATAGRAMS_LOG2, None).plant(plan.mutants())
+    Guard::new(GROUP, keys, life << INSTANCE_DATAGRAMS_LOG2, None).plant(plan.mutants())
 }
 
 /// Records every datagram that one process accepts, and detects forgeries and replays among them.
@@ -70,7 +70,7 @@ impl Witness {
     }
 
     /// Audits an accepted control datagram.
-    pub(super) fn letter(&mut self, bytes: &[u8]) {
+    pub(super) fn control_datagram(&mut self, bytes: &[u8]) {
         let Ok((_, behind)) = ControlTag::ref_from_suffix(bytes) else { return };
         self.tag(KeyKind::Group, behind.key_id, bytes);
         self.number(behind.node.get(), behind.counter.get());
@@ -89,7 +89,7 @@ impl Witness {
 
     fn number(&mut self, node: u16, number: u64) {
         let newest = self.lives.entry(node).or_default();
-        let life = number >> LIFE_DATAGRAMS_LOG2;
+        let life = number >> INSTANCE_DATAGRAMS_LOG2;
         if life < *newest {
             self.wrong = Some(format!("{number} of node {node} is of life {life}, not {newest}"));
         }

@@ -78,7 +78,11 @@ impl World {
 
     /// Drives location ownership. These runs have no edges, so the leader takes each location after its
     /// timeout. Checks that no other node has used the token, and that its epoch is in the log.
-    pub(super) fn charge_locations(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
+    pub(super) fn drive_location_ownership(
+        &mut self,
+        node: usize,
+        local: Nanos,
+    ) -> Result<(), Violation> {
         let process = self.machines[node].process.as_mut().expect("it runs");
         if process.masters.leads() && !process.control.leads() {
             process.masters.resign();

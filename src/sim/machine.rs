@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::catch_up::CatchUpMessage;
 use super::clock::Clock;
 use super::keyed::{Witness, guard};
-use super::lane::LaneLetter;
 use super::ledger::Ledger;
 use super::members::changes;
 use super::output::{SimOutput, output_failed};
@@ -64,7 +64,7 @@ use crate::types::{
 pub(super) const GROUP: GroupId = GroupId(0x5147_0001);
 pub(super) const SESSIONS_MAX: usize = 32;
 /// Size of the client channel buffer pool in full-length and in short runs, in bytes.
-const LANE_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
+const CHANNEL_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
 const REPLY_BYTES_MAX: usize = 64;
 /// Capacity for timers and for events in short runs. Nodes restart so often there that clearing
 /// larger tables would dominate the run time.
@@ -95,17 +95,17 @@ impl Part {
 
 /// A thread's wake-up flag, which the core sets.
 #[derive(Debug, Default)]
-pub(super) struct Bell(AtomicBool);
+pub(super) struct WakeFlag(AtomicBool);
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-impl Bell {
+impl WakeFlag {
     /// Returns and clears the flag.
-    pub(super) fn rang(&self) -> bool {
+    pub(super) fn take(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
 }
@@ -135,16 +135,16 @@ pub(super) struct Process {
     pub(super) incoming: Incoming<MemoryFile>,
     /// The replay worker, which takes snapshots, if the run has one.
     pub(super) worker: Option<Worker>,
-    pub(super) mender: Mender<MemoryDisk>,
+    pub(super) repair_worker: Mender<MemoryDisk>,
     pub(super) repairs: Repairs,
     pub(super) disk_watch: DiskWatch,
     pub(super) control_link: ControlLink,
     pub(super) syncer: Syncer<MemoryDisk, HeapView>,
-    pub(super) keeper: Keeper<MemoryDisk, HeapHotTier>,
+    pub(super) allocator: Keeper<MemoryDisk, HeapHotTier>,
     pub(super) store: Arc<NodeStateStore<MemoryFile>>,
     pub(super) shared: Shared,
-    pub(super) control_bell: Arc<Bell>,
-    pub(super) sync_bell: Arc<Bell>,
+    pub(super) control_wake: Arc<WakeFlag>,
+    pub(super) sync_wake: Arc<WakeFlag>,
     /// The hard state that the control thread is writing, and when the write completes.
     pub(super) persisting: Option<(Promise, Nanos)>,
     /// A core status that control sampled before it was delayed, and the time of the sample.
@@ -195,7 +195,7 @@ pub(super) struct Started {
     /// The node's files had been damaged.
     pub(super) rotted: bool,
     /// The disk is from another bootstrap, so its state does not count in this cluster.
-    pub(super) stranger: bool,
+    pub(super) foreign_disk: bool,
     /// The generation that the node opened to continue alone.
     pub(super) opened: Option<Opened>,
 }
@@ -236,9 +236,9 @@ pub(super) struct Machine {
     /// The process instance counter. Events for an earlier instance are ignored.
     pub(super) life: u64,
     /// Datagrams that wait at the control thread's socket.
-    pub(super) letters: VecDeque<Rc<[u8]>>,
+    pub(super) control_datagrams: VecDeque<Rc<[u8]>>,
     /// Received catch-up messages, each with its sender.
-    pub(super) lane_letters: VecDeque<(usize, LaneLetter)>,
+    pub(super) catch_up_inbox: VecDeque<(usize, CatchUpMessage)>,
     /// When each thread runs next.
     pub(super) wake_at: [Nanos; 4],
     /// By thread: it does not run before this time.
@@ -274,8 +274,8 @@ impl Machine {
             repairing: None,
             forgot: false,
             life: 0,
-            letters: VecDeque::new(),
-            lane_letters: VecDeque::new(),
+            control_datagrams: VecDeque::new(),
+            catch_up_inbox: VecDeque::new(),
             wake_at: [Nanos(u64::MAX); 4],
             paused_until: [Nanos(0); 4],
             disk_stalls_until: Nanos(0),
@@ -300,8 +300,8 @@ impl Machine {
         (self.process, self.repairing) = (None, None);
         self.disk.crash_process();
         self.port.borrow_mut().clear();
-        self.letters.clear();
-        self.lane_letters.clear();
+        self.control_datagrams.clear();
+        self.catch_up_inbox.clear();
         self.wake_at = [Nanos(u64::MAX); 4];
         self.paused_until = [Nanos(0); 4];
         self.twist.store(0, Ordering::Relaxed);
@@ -379,7 +379,7 @@ impl Machine {
             recovered.state = store.update(NodeState::observe).map_err(RecoveryError::NodeState)?;
         }
         if let Some(why) = self.alone.take() {
-            recovered = self.go_alone(plan, (&store, &settings, boot), recovered, why)?;
+            recovered = self.continue_alone(plan, (&store, &settings, boot), recovered, why)?;
         }
         let opened = self.opening.take();
         let opened = opened.filter(|opened| opened.generation == recovered.last.generation);
@@ -395,7 +395,7 @@ impl Machine {
             rolled_back: was_voter && rollback.is_some(),
             installed,
             rotted: false,
-            stranger: false,
+            foreign_disk: false,
             opened,
         };
         self.life += 1;
@@ -403,14 +403,14 @@ impl Machine {
         Ok(started)
     }
 
-    /// Builds the start-up state and the core's start parameters. With `output_bell`, also opens the
+    /// Builds the start-up state and the core's start parameters. With `output_wake`, also opens the
     /// output store.
     pub(super) fn bring_up(
         &mut self,
         plan: &Plan,
         recovered: &Recovered<HeapMemory, HeapView>,
         limits: StateLimits,
-        output_bell: Option<&Arc<Bell>>,
+        output_wake: Option<&Arc<WakeFlag>>,
     ) -> Result<BroughtUp, RecoveryError> {
         let ledger = Ledger::of(plan, Arc::clone(&self.twist), self.build);
         let mut state = State::new(ledger, limits);
@@ -419,8 +419,8 @@ impl Machine {
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
         let mut replayed = log.replay(Commit::default(), recovered.tail.position, &mut state);
         let (commit, mut output) = (recovered.known_commit.position(), None);
-        if let (Ok(restored), Some(bell)) = (&replayed, output_bell) {
-            output = Some(self.open_output(plan, (&state, restored.at), commit, bell)?);
+        if let (Ok(restored), Some(wake_flag)) = (&replayed, output_wake) {
+            output = Some(self.open_output(plan, (&state, restored.at), commit, wake_flag)?);
         }
         replayed = replayed.and_then(|restored| {
             let at = log.apply_with(restored.at, commit, u64::MAX, &mut state, |state, end| {
@@ -460,7 +460,12 @@ impl Machine {
     }
 
     /// The worker that scrubs and repairs its files.
-    pub(super) fn mender(&self, plan: &Plan, shared: &Shared, now: Nanos) -> Mender<MemoryDisk> {
+    pub(super) fn repair_worker(
+        &self,
+        plan: &Plan,
+        shared: &Shared,
+        now: Nanos,
+    ) -> Mender<MemoryDisk> {
         let (group, segment_bytes) = (GROUP, plan.segment_bytes);
         let interval_ns = if plan.rots() { SCRUB_NS.0 } else { SCRUB_NS.1 };
         let settings = ScrubSettings { group, segment_bytes, interval_ns };
@@ -483,9 +488,9 @@ impl Machine {
         let (core_link, control_link, sync_link, keeper_link) = link();
         let shared: Shared = Arc::new(SharedWords::default());
         let core_settings = core_settings(plan, seed, recovered.identity());
-        let bell = plan.publishes().then(Arc::<Bell>::default);
+        let wake_flag = plan.publishes().then(Arc::<WakeFlag>::default);
         let (state, start, output) =
-            self.bring_up(plan, &recovered, core_settings.limits, bell.as_ref())?;
+            self.bring_up(plan, &recovered, core_settings.limits, wake_flag.as_ref())?;
         self.output_lost |= self.is_failing();
         let mut settings = control_settings(plan, self.node, seed, &recovered);
         let durability = in_force(&state, plan.durability)[GroupControl::Durability.index()];
@@ -509,10 +514,10 @@ impl Machine {
             views,
         );
         let (disk, tier, words) = (self.disk.clone(), self.tier.clone(), Arc::clone(&shared));
-        let keeper =
-            Keeper::new(disk, tier, keeper_link, words, keeper_settings(plan), lowest, next);
-        let (control_bell, sync_bell) = (Arc::<Bell>::default(), Arc::<Bell>::default());
-        let wakers = CoreWakers { control: control_bell.clone(), sync: sync_bell.clone() };
+        let allocator =
+            Keeper::new(disk, tier, keeper_link, words, allocator_settings(plan), lowest, next);
+        let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
+        let wakers = CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() };
         let (network, words) = (self.network(plan), Arc::clone(&shared));
         let own = NodeId(self.node as u16);
         let granted = agreed(&log, &state, start.applied.0, own).is_some();
@@ -521,9 +526,9 @@ impl Machine {
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let (outlet, inlet) = outlet();
         core.set_outlet(plan.effects().then_some(outlet));
-        let output = output.zip(bell).map(|(output, bell)| {
+        let output = output.zip(wake_flag).map(|(output, wake_flag)| {
             core.set_output(output.tap);
-            SimOutput::new(output.store, bell)
+            SimOutput::new(output.store, wake_flag)
         });
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         let recorder = self.records(plan).map(|records| {
@@ -550,16 +555,16 @@ impl Machine {
             lane: Lane::new(seed, NodeId(self.node as u16), nodes()),
             changes: changes(plan, self.node, granted),
             change: None,
-            mender: self.mender(plan, &shared, boot_time),
+            repair_worker: self.repair_worker(plan, &shared, boot_time),
             repairs: Repairs::new(!seed, NodeId(self.node as u16), nodes(), plan.segment_bytes),
             disk_watch: DiskWatch::new(DISK),
             control_link,
             syncer,
-            keeper,
+            allocator,
             store,
             shared,
-            control_bell,
-            sync_bell,
+            control_wake,
+            sync_wake,
             persisting: None,
             looked: None,
             stopping: Stopping::No,
@@ -586,7 +591,7 @@ impl Process {
     }
 }
 
-fn keeper_settings(plan: &Plan) -> KeeperSettings {
+fn allocator_settings(plan: &Plan) -> KeeperSettings {
     KeeperSettings { segments_ahead: 1, ..KeeperSettings::new(plan.segment_bytes) }
 }
 
@@ -682,7 +687,7 @@ fn core_settings(plan: &Plan, seed: u64, identity: crate::link::Identity) -> Cor
         hash_interval: HASH_INTERVAL,
         in_flight_max: plan.in_flight as u64,
         session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
-        lane_pool_bytes: if plan.is_short() { LANE_POOL_BYTES.1 } else { LANE_POOL_BYTES.0 },
+        lane_pool_bytes: if plan.is_short() { CHANNEL_POOL_BYTES.1 } else { CHANNEL_POOL_BYTES.0 },
         limits: limits(plan),
         lanes_max: SESSIONS_MAX,
         seed,

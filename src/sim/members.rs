@@ -109,19 +109,19 @@ impl Process {
     }
 
     /// Handles a notification from the core, after every member list that was sent before it.
-    pub(super) fn take_fact(&mut self, now: Nanos, fact: CoreToControl) {
+    pub(super) fn handle_notification(&mut self, now: Nanos, notification: CoreToControl) {
         self.take_lists(now);
-        if let CoreToControl::Weighed(known) = &fact {
+        if let CoreToControl::Weighed(known) = &notification {
             let present: Vec<_> = self.control.present().collect();
             self.changes.weighed(known, |node| present.contains(&node));
         }
-        self.control.handle(now, Input::Core(fact));
+        self.control.handle(now, Input::Core(notification));
     }
 
     /// Advances the pending member change. Returns whether it produced a request for the core.
-    fn change_members(&mut self, now: Nanos, solo_wait_ns: u64) -> bool {
+    fn change_members(&mut self, now: Nanos, designated_primary_wait_ns: u64) -> bool {
         let commit = Commit(Position(self.shared.words().commit.load(Acquire)));
-        self.control.agree(self.changes.pact(commit), solo_wait_ns);
+        self.control.agree(self.changes.pact(commit), designated_primary_wait_ns);
         self.changes.tick(now, self.control.leads());
         let mut told = false;
         while let Some(output) = self.changes.poll() {
@@ -175,7 +175,7 @@ impl World {
 
     /// Advances a node's pending member change, and counts it in the coverage when it is done.
     pub(super) fn change_members(&mut self, node: usize, local: Nanos) {
-        let wait_ns = self.plan.solo_wait_ns();
+        let wait_ns = self.plan.designated_primary_wait_ns();
         if self.process(node).change_members(local, wait_ns) {
             self.wake_soon(node, Part::Core);
         }

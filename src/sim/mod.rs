@@ -21,40 +21,40 @@
 
 mod acts;
 mod agenda;
+mod catch_up;
 pub mod check;
 mod client;
+mod client_pauses;
 mod clock;
 mod closing;
 mod coverage;
-mod doors;
+mod designated_primary;
 mod edges;
 mod faults;
+mod foreign_disks;
 mod hints;
 mod host_faults;
 mod keyed;
-mod lane;
 mod ledger;
 mod locations;
 mod machine;
 mod members;
-mod mend;
-mod naps;
 mod nemesis;
 mod odd_network;
 mod output;
 mod paths;
 mod plan;
 mod reader;
+mod repair;
 mod replay;
+mod restricted_clients;
 mod retention;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod scenarios;
-mod solo;
 mod startup_repair;
 mod steps;
 mod stories;
-mod strangers;
 mod survivors;
 #[cfg(test)]
 #[cfg(feature = "sim")]

@@ -71,15 +71,15 @@ impl World {
         self.draw_rot();
         self.draw_host_fault();
         self.draw_false_hints();
-        for (at, strike) in faults::draw_ladder(&self.plan) {
+        for (at, strike) in faults::draw_durability_policy(&self.plan) {
             self.memory_may_count = true;
             self.schedule(Nanos(at), Event::Strike(strike));
         }
         for (at, strike) in faults::draw_members(&self.plan) {
             self.schedule(Nanos(at), Event::Strike(strike));
         }
-        self.draw_door();
-        self.draw_nap();
+        self.draw_restriction();
+        self.draw_client_pause();
         self.begin_stories();
         self.schedule(Nanos(self.plan.chaos_ns), Event::Next(Phase::Calm));
     }
@@ -126,8 +126,8 @@ impl World {
                 self.dies_voting[node] = Some((self.now.plus(500 * Nanos::MILLISECOND), lasts_ns));
             }
             Fault::Replay => self.replay(node, sides),
-            Fault::OldWords => self.replay_old_words(node),
-            Fault::PullStall => self.stall_next_pull(lasts_ns),
+            Fault::OldWords => self.replay_old_acknowledgements(node),
+            Fault::PullStall => self.stall_next_log_sync(lasts_ns),
             Fault::OtherFounding => self.estrange(strike),
             Fault::Wipe => {
                 self.wipe(node);
@@ -173,7 +173,7 @@ impl World {
             }
             Fault::ClientDies => self.end_client(node % self.plan.clients, sides & 1 == 1),
             Fault::HandOver => self.hand_over(strike.other),
-            Fault::Nap => self.nap(strike),
+            Fault::Nap => self.pause_client(strike),
             Fault::Ladder => {
                 self.change_durability(sides);
                 self.change_location(sides);
@@ -217,7 +217,7 @@ impl World {
                 let shaky = |node: usize| {
                     let process = self.machines[node].process.as_ref();
                     process.is_none_or(|process| process.core.observe().provisional)
-                        || self.is_stranger(node)
+                        || self.has_foreign_disk(node)
                 };
                 let others = self.plan.voters().filter(|&node| node != strike.node);
                 others.filter(|&node| shaky(node)).count() + 1 < self.plan.majority()
@@ -393,10 +393,10 @@ impl World {
                     self.clients.iter_mut().for_each(|client| client.budget = 0);
                 }
                 if first {
-                    self.leave_one_door();
+                    self.restrict_one_client();
                 }
                 self.discard_stranded_logs();
-                if self.all_agree() && self.is_served_through_its_door() {
+                if self.all_agree() && self.restricted_client_is_served() {
                     self.phase = Phase::Over;
                     self.checks.finish(|node| self.belongs(node))?;
                     if self.plan.loses_its_quorum() {
@@ -501,7 +501,7 @@ impl World {
         });
         let first = ends.next().flatten();
         first.is_some()
-            && (0..self.plan.nodes).all(|node| self.is_mended(node) || !self.belongs(node))
+            && (0..self.plan.nodes).all(|node| self.is_repaired(node) || !self.belongs(node))
             && ends.all(|end| end == first)
             && !self.checks.is_contradicted()
             && !self.timers_are_overdue()
@@ -535,7 +535,8 @@ impl World {
             text += if client.is_satisfied() { "nothing open" } else { "waits" };
             let _ = write!(text, ", {:?}", client.library.counters());
         }
-        let damaged: Vec<_> = (0..self.plan.nodes).filter(|&node| !self.is_mended(node)).collect();
+        let damaged: Vec<_> =
+            (0..self.plan.nodes).filter(|&node| !self.is_repaired(node)).collect();
         let contradicted = self.checks.is_contradicted();
         let overdue = self.timers_are_overdue();
         let _ = write!(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::check::Violation;
 use super::ledger::Ledger;
-use super::machine::{Bell, GROUP, Machine, Part};
+use super::machine::{GROUP, Machine, Part, WakeFlag};
 use super::plan::Plan;
 use super::world::World;
 use crate::frame::skip::Skipped;
@@ -31,12 +31,12 @@ const ROTS_EVERY: u64 = 64;
 pub(super) struct SimOutput {
     pub(super) store: OutputStore<MemoryDisk>,
     pub(super) reader: OutputReader,
-    bell: Arc<Bell>,
+    wake_flag: Arc<WakeFlag>,
 }
 
 impl SimOutput {
-    pub(super) fn new(store: OutputStore<MemoryDisk>, bell: Arc<Bell>) -> Self {
-        Self { reader: store.reader(), store, bell }
+    pub(super) fn new(store: OutputStore<MemoryDisk>, wake_flag: Arc<WakeFlag>) -> Self {
+        Self { reader: store.reader(), store, wake_flag }
     }
 }
 
@@ -77,10 +77,10 @@ impl Machine {
         plan: &Plan,
         (state, at): (&State<Ledger>, Place),
         commit: Position,
-        bell: &Arc<Bell>,
+        wake_flag: &Arc<WakeFlag>,
     ) -> Result<OutputStart<MemoryDisk>, RecoveryError> {
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
-        let wakers = QueueWakers { core: Arc::new(NoWake), writer: bell.clone() };
+        let wakers = QueueWakers { core: Arc::new(NoWake), writer: wake_flag.clone() };
         let limit = commit.max(at.before.position);
         let mut start = OutputStart::open(&log, plan.output_settings(), wakers, limit)
             .map_err(output_failed)?;
@@ -96,7 +96,7 @@ impl World {
     /// After a step of the core: subscribers read, and the store's threads are woken.
     pub(super) fn follow_output(&mut self, node: usize) -> Result<(), Violation> {
         let Some(output) = &self.process(node).output else { return Ok(()) };
-        if output.bell.rang() {
+        if output.wake_flag.take() {
             self.wake_soon(node, Part::Keeper);
         }
         let machine = (&mut self.machines[node], self.plan.nodes);

@@ -86,7 +86,7 @@ impl Paths {
         plan: &Plan,
         (from, to): (Endpoint, Endpoint),
         control: bool,
-    ) -> [Option<Fate>; 2] {
+    ) -> [Option<Delivery>; 2] {
         let mut fates = [None; 2];
         if !self.is_open(from, to, control) {
             return fates;
@@ -97,7 +97,7 @@ impl Paths {
         let is_far = |end| matches!(end, Endpoint::Node(node) if plan.observers[node]);
         let far = if is_far(from) || is_far(to) { plan.far } else { (0, 0) };
         let copies = 1 + usize::from(chance(random, plan.duplicate));
-        for fate in &mut fates[..copies] {
+        for delivery in &mut fates[..copies] {
             // The loss and delay of remote observers persist after the faults end.
             if chance(random, plan.loss) || (far.1 > 0 && random.below(MILLION) < far.1) {
                 continue;
@@ -107,7 +107,7 @@ impl Paths {
                 if chance(random, plan.detour.0) { random.below(plan.detour.1) } else { 0 };
             let corrupt = chance(random, plan.corrupt);
             let after_ns = least + random.below(more) + detour + far.0;
-            *fate = Some(Fate { after_ns, corrupt });
+            *delivery = Some(Delivery { after_ns, corrupt });
         }
         fates
     }
@@ -115,7 +115,7 @@ impl Paths {
 
 /// How one copy of a datagram is delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Fate {
+pub(super) struct Delivery {
     pub(super) after_ns: u64,
     pub(super) corrupt: bool,
 }

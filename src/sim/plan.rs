@@ -229,7 +229,7 @@ impl Plan {
         plan.look_ns = [0, 0, 20 * MICROSECOND, 10 * Nanos::MILLISECOND][index(&mut random, 4)];
         plan.draw_hand_overs();
         if random.below(2) == 0 {
-            plan.tell(&mut random, given.is_none());
+            plan.select_stories(&mut random, given.is_none());
         } else {
             plan.draw_observers();
             plan.shrink_memory();
@@ -331,8 +331,8 @@ impl Plan {
         self.hand_over_gap_ns = [30, 200, 1_000][index(&mut random, 3)] * Nanos::MILLISECOND;
         let bit = Fault::HandOver.bit();
         self.faults = if random.below(3) == 0 { self.faults | bit } else { self.faults & !bit };
-        self.draw_doors();
-        self.draw_naps();
+        self.draw_restrictions();
+        self.draw_client_pauses();
     }
 
     /// Whether this kind of fault happens.
@@ -387,14 +387,14 @@ impl Plan {
     pub fn telling(seed: u64, story: Story) -> Self {
         let mut plan = Self::draw(seed, Some(story.size().unwrap_or(3)));
         let mut random = Prng::new(seed);
-        plan.tell(&mut random, false);
+        plan.select_stories(&mut random, false);
         plan.stories = vec![story];
         story.set_up(&mut plan, &mut random);
         plan
     }
 
     /// Selects stories, and adapts the run to them: busy clients, and usually few random faults.
-    fn tell(&mut self, random: &mut Prng, any_size: bool) {
+    fn select_stories(&mut self, random: &mut Prng, any_size: bool) {
         let mut story = Story::ALL[index(random, Story::ALL.len() as u64)];
         self.stories = vec![story];
         if random.below(4) == 0 {

@@ -13,20 +13,20 @@ const KEPT_MAX: usize = 512;
 /// The most datagrams of each kind that one fault replays.
 const BURST_MAX: usize = 48;
 
-/// How many leaderships' acknowledgements are kept per node. `WORDS_MAX` are kept for each.
-const REIGNS_MAX: usize = 4;
-const WORDS_MAX: usize = 128;
+/// How many leaderships' acknowledgements are kept per node. `ACKNOWLEDGEMENTS_MAX` are kept for each.
+const LEADERSHIPS_MAX: usize = 4;
+const ACKNOWLEDGEMENTS_MAX: usize = 128;
 
 /// Data datagrams, each with its sender.
-type Words = VecDeque<(usize, Rc<[u8]>)>;
+type Datagrams = VecDeque<(usize, Rc<[u8]>)>;
 
 /// The most recent datagrams sent to one node, oldest first.
 #[derive(Default)]
 pub(super) struct Captured {
     control: VecDeque<Rc<[u8]>>,
-    data: Words,
+    data: Datagrams,
     /// The most recent status messages that the node received as leader, by leadership.
-    reigns: VecDeque<(Leadership, Words)>,
+    leaderships: VecDeque<(Leadership, Datagrams)>,
 }
 
 impl Captured {
@@ -52,7 +52,7 @@ impl Captured {
 
     /// The control datagrams, oldest first.
     #[cfg(test)]
-    pub(super) fn letters(&self) -> Vec<Rc<[u8]>> {
+    pub(super) fn control_datagrams(&self) -> Vec<Rc<[u8]>> {
         self.control.iter().cloned().collect()
     }
 
@@ -63,7 +63,7 @@ impl Captured {
             return;
         }
         if kind == DatagramKind::Status && header.flags & FLAG_LANE == 0 {
-            self.words(header.leadership(), from, bytes);
+            self.capture_acknowledgement(header.leadership(), from, bytes);
         }
         if self.data.len() == KEPT_MAX {
             self.data.pop_front();
@@ -71,19 +71,21 @@ impl Captured {
         self.data.push_back((from, Rc::clone(bytes)));
     }
 
-    fn words(&mut self, of: Leadership, from: usize, bytes: &Rc<[u8]>) {
-        if self.reigns.iter().all(|(known, _)| *known < of) {
-            self.reigns.push_back((of, VecDeque::new()));
-            let old = self.reigns.len().saturating_sub(REIGNS_MAX);
-            self.reigns.drain(..old);
+    fn capture_acknowledgement(&mut self, of: Leadership, from: usize, bytes: &Rc<[u8]>) {
+        if self.leaderships.iter().all(|(known, _)| *known < of) {
+            self.leaderships.push_back((of, VecDeque::new()));
+            let old = self.leaderships.len().saturating_sub(LEADERSHIPS_MAX);
+            self.leaderships.drain(..old);
         }
-        let Some((_, words)) = self.reigns.iter_mut().find(|(known, _)| *known == of) else {
+        let Some((_, acknowledgements)) =
+            self.leaderships.iter_mut().find(|(known, _)| *known == of)
+        else {
             return; // a replayed status of an older leadership that is not kept
         };
-        if words.len() == WORDS_MAX {
-            words.pop_front();
+        if acknowledgements.len() == ACKNOWLEDGEMENTS_MAX {
+            acknowledgements.pop_front();
         }
-        words.push_back((from, Rc::clone(bytes)));
+        acknowledgements.push_back((from, Rc::clone(bytes)));
     }
 }
 
@@ -114,13 +116,15 @@ impl World {
     }
 
     /// Redelivers the status messages that `node` received as leader of older terms.
-    pub(super) fn replay_old_words(&mut self, node: usize) {
+    pub(super) fn replay_old_acknowledgements(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         let fence = process.core.observe().fence;
-        let reigns = self.captured[node].reigns.iter().filter(|(of, _)| *of < fence);
-        let words: Vec<_> = reigns.flat_map(|(_, words)| words.iter().cloned()).collect();
+        let leaderships = self.captured[node].leaderships.iter().filter(|(of, _)| *of < fence);
+        let acknowledgements: Vec<_> = leaderships
+            .flat_map(|(_, acknowledgements)| acknowledgements.iter().cloned())
+            .collect();
         let mut after = 0;
-        for (from, bytes) in words {
+        for (from, bytes) in acknowledgements {
             after += self.random.below(20_000);
             let (from, to) = (Endpoint::Node(from), Endpoint::Node(node));
             self.schedule(self.now.plus(after), Event::Arrive { from, to, bytes });

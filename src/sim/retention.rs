@@ -128,14 +128,14 @@ impl World {
             let taken = self.process(node).incoming.take(&disk, piece);
             taken.map_or(Fetched::Failed, Fetched::from)
         };
-        self.tell_lane(node, LaneInput::Fetched { number, what });
+        self.handle_catch_up_input(node, LaneInput::Fetched { number, what });
     }
 
     pub(super) fn resume_snapshot(&mut self, node: usize, number: u64) {
         let disk = self.machines[node].disk.clone();
         let taken = self.process(node).incoming.resume(&disk);
         let what = taken.map_or(Fetched::Failed, Fetched::from);
-        self.tell_lane(node, LaneInput::Fetched { number, what });
+        self.handle_catch_up_input(node, LaneInput::Fetched { number, what });
     }
 
     pub(super) fn discard_snapshot(&mut self, node: usize) {
@@ -148,7 +148,7 @@ impl World {
         let process = self.process(node);
         let seen = process.core.observe();
         if seen.commit.0 >= position || seen.tail.position >= position {
-            return self.tell_lane(node, LaneInput::NotInstalled);
+            return self.handle_catch_up_input(node, LaneInput::NotInstalled);
         }
         process.renews = Some(position);
         self.stop(node);

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use super::catch_up::CatchUpMessage;
 use super::check::Violation;
-use super::lane::LaneLetter;
 use super::machine::GROUP;
 use super::members::configured;
 use super::nemesis::Phase;
@@ -26,7 +26,7 @@ const TURN_NS: u64 = Nanos::MILLISECOND;
 /// A process that repairs its log and has not started its threads yet.
 pub(super) struct Repairing {
     machine: StartupRepair,
-    mender: Mender<MemoryDisk>,
+    repair_worker: Mender<MemoryDisk>,
     first_damaged: Position,
     certain: Predecessor,
     /// The time of its next step. Events that were scheduled for other times are ignored.
@@ -67,9 +67,9 @@ impl World {
         let repairs = Repairs::new(self.random.next_u64(), own, peers, plan.segment_bytes);
         let machine = StartupRepair::new(local, repairs, damaged.into_iter(), certain.position);
         let shared: Shared = Arc::new(SharedWords::default());
-        let mut mender = host.mender(plan, &shared, local);
-        mender.not_running(certain);
-        Some(Repairing { machine, mender, first_damaged, certain, turn_at: Nanos(u64::MAX) })
+        let mut repair_worker = host.repair_worker(plan, &shared, local);
+        repair_worker.not_running(certain);
+        Some(Repairing { machine, repair_worker, first_damaged, certain, turn_at: Nanos(u64::MAX) })
     }
 
     /// Schedules a step of a repairing node soon.
@@ -95,17 +95,17 @@ impl World {
             return Ok(());
         };
         let (clock, local) = (host.clock, host.clock.local(now));
-        let Repairing { machine, mender, .. } = &mut repairing;
-        let mut busy = mender.step(local) > 0;
-        while let Some(report) = mender.poll_report() {
+        let Repairing { machine, repair_worker, .. } = &mut repairing;
+        let mut busy = repair_worker.step(local) > 0;
+        while let Some(report) = repair_worker.poll_report() {
             machine.handle(local, report);
         }
-        self.read_repair_letters(node, machine);
+        self.receive_repair_messages(node, machine);
         let progress = machine.tick(local);
         while let Some(output) = machine.poll() {
             busy = true;
             match output {
-                RepairOutput::Order(order) => mender.obey(order),
+                RepairOutput::Order(order) => repair_worker.obey(order),
                 RepairOutput::Ask(to, request) => self.ask_for_repair(node, to, request),
                 RepairOutput::Event(event) => self.note_repair(node, &event),
             }
@@ -132,31 +132,31 @@ impl World {
         }
     }
 
-    fn read_repair_letters(&mut self, node: usize, machine: &mut StartupRepair) {
+    fn receive_repair_messages(&mut self, node: usize, machine: &mut StartupRepair) {
         let local = self.machines[node].clock.local(self.now);
-        for (from, letter) in core::mem::take(&mut self.machines[node].lane_letters) {
+        for (from, message) in core::mem::take(&mut self.machines[node].catch_up_inbox) {
             let from = NodeId(from as u16);
-            let answer = match letter {
-                LaneLetter::Request(LaneRequest::Range(range)) => {
+            let answer = match message {
+                CatchUpMessage::Request(LaneRequest::Range(range)) => {
                     self.serve(node, machine.source(), &range)
                 }
-                LaneLetter::Request(LaneRequest::Snapshot(request)) => {
+                CatchUpMessage::Request(LaneRequest::Snapshot(request)) => {
                     self.serve_snapshot(node, &request)
                 }
                 // Only a running core can look for a divergence point.
-                LaneLetter::Request(LaneRequest::Match(_)) => continue,
-                LaneLetter::Answer(answer) => {
+                CatchUpMessage::Request(LaneRequest::Match(_)) => continue,
+                CatchUpMessage::Answer(answer) => {
                     machine.lane(local, &LaneInput::Answered { from, answer });
                     continue;
                 }
-                LaneLetter::Broken => {
+                CatchUpMessage::Broken => {
                     machine.lane(local, &LaneInput::Broken(from));
                     continue;
                 }
             };
             let served = matches!(&answer, LaneAnswer::Bytes { bytes, .. } if !bytes.is_empty());
             self.coverage.hit("served-before-start", served.into());
-            self.send_lane(node, from, &LaneLetter::Answer(answer));
+            self.send_catch_up(node, from, &CatchUpMessage::Answer(answer));
         }
     }
 
@@ -164,10 +164,10 @@ impl World {
     fn ask_for_repair(&mut self, node: usize, to: NodeId, request: LaneRequest) {
         let peer = usize::from(to.0);
         if self.machines[peer].is_down() {
-            let refused = Event::Lane { from: peer, to: node, letter: LaneLetter::Broken };
+            let refused = Event::Lane { from: peer, to: node, letter: CatchUpMessage::Broken };
             self.schedule(self.now.plus(TURN_NS), refused);
         } else {
-            self.send_lane(node, to, &LaneLetter::Request(request));
+            self.send_catch_up(node, to, &CatchUpMessage::Request(request));
         }
     }
 
@@ -175,7 +175,7 @@ impl World {
     fn finish_repair(&mut self, node: usize, repaired: &Repairing) -> Result<(), Violation> {
         self.coverage.hit("repaired-at-start", 1);
         self.coverage.hit("repaired-without-leader", self.leader().is_none().into());
-        self.machines[node].lane_letters.clear();
+        self.machines[node].catch_up_inbox.clear();
         self.start(node)?;
         match &self.machines[node].repairing {
             Some(again) if again.first_damaged == repaired.first_damaged => {

@@ -30,7 +30,7 @@ const CONTROL_SLEEP_NS: (u64, u64) = (Nanos::MILLISECOND, 50 * Nanos::MILLISECON
 /// Longest sleep of the sync thread while there are unsynced bytes, ns.
 const SYNC_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
 /// Sleep of the segment allocator, ns.
-const KEEPER_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
+const ALLOCATOR_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
 /// The longest delay past a soft deadline, ns.
 const SOFT_NS: u64 = 2 * Nanos::MILLISECOND;
 /// The longest time until the supervisor restarts a process, ns.
@@ -50,7 +50,7 @@ impl World {
                 Ok(())
             }
             Part::Keeper => {
-                self.step_keeper(node);
+                self.step_allocator(node);
                 Ok(())
             }
             Part::Control => self.step_control(node),
@@ -69,7 +69,7 @@ impl World {
         let work = process.core.step(now);
         let observed = process.core.observe();
         self.trace.event(self.now, [observed.tail.position.0, observed.commit.0.0, work as u64]);
-        let (control, sync) = (process.control_bell.rang(), process.sync_bell.rang());
+        let (control, sync) = (process.control_wake.take(), process.sync_wake.take());
         let deadlines = process.core.deadlines();
         let clock = machine.clock;
         Violation::keyed(machine.port.borrow_mut().witness.wrong())?;
@@ -144,7 +144,7 @@ impl World {
         self.now < until
     }
 
-    fn step_keeper(&mut self, node: usize) {
+    fn step_allocator(&mut self, node: usize) {
         let local = self.machines[node].clock.local(self.now);
         if self.waits_for_disk(node, Part::Keeper) {
             return;
@@ -152,18 +152,18 @@ impl World {
         self.step_output(node, local);
         self.step_worker(node, local);
         let Some(process) = &mut self.machines[node].process else { return };
-        let worked = process.keeper.step(local) > 0;
+        let worked = process.allocator.step(local) > 0;
         let mail = process.core.has_mail();
-        self.mend(node, local);
+        self.step_repair_worker(node, local);
         let Some(process) = &mut self.machines[node].process else { return };
-        while let Some(event) = process.keeper.poll_event() {
+        while let Some(event) = process.allocator.poll_event() {
             let blocked = matches!(event, KeeperEvent::Blocked { .. });
             self.coverage.hit("segments-blocked", u64::from(blocked));
         }
         if mail {
             self.wake_soon(node, Part::Core);
         }
-        let sleep = if worked { self.random.below(200_000) + 1 } else { KEEPER_SLEEP_NS };
+        let sleep = if worked { self.random.below(200_000) + 1 } else { ALLOCATOR_SLEEP_NS };
         self.wake(node, Part::Keeper, self.now.plus(sleep));
     }
 
@@ -171,10 +171,12 @@ impl World {
     pub(super) fn control_arrives(&mut self, to: usize, bytes: Rc<[u8]>) {
         const WAITING_MAX: usize = 512;
         self.captured[to].control(&bytes);
-        if self.machines[to].process.is_none() || self.machines[to].letters.len() >= WAITING_MAX {
+        if self.machines[to].process.is_none()
+            || self.machines[to].control_datagrams.len() >= WAITING_MAX
+        {
             return;
         }
-        self.machines[to].letters.push_back(bytes);
+        self.machines[to].control_datagrams.push_back(bytes);
         let at = self.now.plus(self.random.below(50_000));
         self.wake(to, Part::Control, at);
     }
@@ -197,7 +199,7 @@ impl World {
         if self.is_held_up(node, local) {
             return Ok(());
         }
-        let letters = core::mem::take(&mut self.machines[node].letters);
+        let control_datagrams = core::mem::take(&mut self.machines[node].control_datagrams);
         if self.process(node).stopping != Stopping::No {
             self.step_stopping(node);
             return Ok(());
@@ -209,27 +211,29 @@ impl World {
         // After a delay, control continues with the stale sample and its time.
         let (glance, local) = process.looked.take().unwrap_or((fresh, local));
         process.control.handle(local, Input::Glance(glance));
-        for letter in letters {
-            self.open_letter(node, local, &letter)?;
+        for datagram in control_datagrams {
+            self.receive_control_datagram(node, local, &datagram)?;
         }
         self.check_clock(node);
         self.look_at_disk(node, local);
-        self.take_facts(node, local)?;
+        self.receive_notifications(node, local)?;
         if self.group_end.is_some() {
             self.see_group_stop(node, local);
         }
-        self.checks.cuts_are_kept(node, &self.machines[node].disk)?;
+        self.checks.truncations_are_saved(node, &self.machines[node].disk)?;
         self.tick_election(node, local, glance)?;
         self.upgrade_service(node)?;
         self.switch_level(node, local);
-        self.agree_on_solo(node, local);
+        self.agree_on_designated_primary(node, local);
         self.change_members(node, local);
-        self.charge_locations(node, local)?;
-        self.read_lane(node);
+        self.drive_location_ownership(node, local)?;
+        self.receive_catch_up(node);
         // The election and catch-up state machines can each produce input for the other.
-        let alive =
-            self.obey(node)? && self.obey_lane(node) && self.obey(node)? && self.obey_lane(node);
-        self.obey_repairs(node);
+        let alive = self.execute_election_outputs(node)?
+            && self.execute_catch_up_outputs(node)
+            && self.execute_election_outputs(node)?
+            && self.execute_catch_up_outputs(node);
+        self.execute_repair_outputs(node);
         if !alive {
             self.end(node, "halted");
             return Ok(());
@@ -250,36 +254,43 @@ impl World {
     }
 
     /// Handles the notifications from the core.
-    fn take_facts(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
+    fn receive_notifications(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         let facts: Vec<_> = self.process(node).control_link.from_core.try_iter().collect();
-        for fact in facts {
-            self.fact(node, &fact)?;
-            if let CoreToControl::Fenced { leadership, recency, .. } = fact {
+        for notification in facts {
+            self.check_notification(node, &notification)?;
+            if let CoreToControl::Fenced { leadership, recency, .. } = notification {
                 self.checks.ended_at_fence(node, leadership, recency.tail.0)?;
             }
-            match fact {
-                CoreToControl::Lane(fact) => self.tell_lane(node, LaneInput::Core(fact)),
+            match notification {
+                CoreToControl::Lane(notification) => {
+                    self.handle_catch_up_input(node, LaneInput::Core(notification))
+                }
                 CoreToControl::Fenced { leadership, .. } => {
-                    self.tell_lane(node, LaneInput::Fenced(leadership));
+                    self.handle_catch_up_input(node, LaneInput::Fenced(leadership));
                 }
                 CoreToControl::Opened(leadership) => {
                     self.lead_locations(node, local, leadership)?;
                 }
                 _ => {}
             }
-            self.process(node).closing.on_core(&fact);
-            self.process(node).take_fact(local, fact);
+            self.process(node).closing.on_core(&notification);
+            self.process(node).handle_notification(local, notification);
         }
         Ok(())
     }
 
     /// Authenticates, decodes and handles a control datagram.
-    fn open_letter(&mut self, node: usize, local: Nanos, letter: &[u8]) -> Result<(), Violation> {
+    fn receive_control_datagram(
+        &mut self,
+        node: usize,
+        local: Nanos,
+        datagram: &[u8],
+    ) -> Result<(), Violation> {
         let process = self.process(node);
         let ours = |bytes: &[u8]| is_ours(bytes, GROUP);
-        let Some(bytes) = process.guard.strip(letter, ours, |_| false) else { return Ok(()) };
+        let Some(bytes) = process.guard.strip(datagram, ours, |_| false) else { return Ok(()) };
         if process.guard.is_keyed() && ours(bytes) {
-            process.witness.letter(letter);
+            process.witness.control_datagram(datagram);
             Violation::keyed(process.witness.wrong())?;
         }
         let Ok((envelope, _)) = Envelope::decode(bytes, GROUP) else { return Ok(()) };
@@ -289,10 +300,10 @@ impl World {
         }
         if matches!(envelope.message, Message::Announce(_)) {
             self.process(node).versions.hear(envelope.from, ControlDatagram::versions(bytes));
-            self.hear_level(node, envelope.from, ControlDatagram::versions(bytes));
+            self.receive_level(node, envelope.from, ControlDatagram::versions(bytes));
         }
         self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
-        self.hear(node, local, envelope)
+        self.receive_envelope(node, local, envelope)
     }
 
     fn check_clock(&mut self, node: usize) {
@@ -313,12 +324,16 @@ impl World {
         }
     }
 
-    fn fact(&mut self, node: usize, fact: &CoreToControl) -> Result<(), Violation> {
-        self.trace.line(self.now, || format!("node {node}: {fact:?}"));
-        match fact {
+    fn check_notification(
+        &mut self,
+        node: usize,
+        notification: &CoreToControl,
+    ) -> Result<(), Violation> {
+        self.trace.line(self.now, || format!("node {node}: {notification:?}"));
+        match notification {
             CoreToControl::Event(CoreEvent::Cut { from, to, .. }) => {
                 self.coverage.hit("cut", 1);
-                self.checks.cut_told(node, *from, *to);
+                self.checks.truncation_reported(node, *from, *to);
             }
             CoreToControl::Fenced { leadership, recency, .. } => {
                 let now = self.process(node).core.observe();
@@ -349,7 +364,7 @@ impl World {
     }
 
     /// Executes the election's outputs. Returns false if the process must halt.
-    fn obey(&mut self, node: usize) -> Result<bool, Violation> {
+    fn execute_election_outputs(&mut self, node: usize) -> Result<bool, Violation> {
         let constants = GroupConstants::from_fn(|_| 0);
         while let Some(output) = self.process(node).control.poll() {
             match output {
@@ -359,7 +374,7 @@ impl World {
                         self.checks.fence_sent(node, to);
                     }
                     if let ControlToCore::Lead(_) = order {
-                        self.send_founding_level(node);
+                        self.send_bootstrap_level(node);
                     }
                     // The core drains its channel every duty cycle, so a full channel means that it is stuck.
                     if self.process(node).control_link.to_core.try_send(order).is_err() {
@@ -424,10 +439,10 @@ impl World {
                 Output::Pull { from, recency } => {
                     self.coverage.hit("pull", 1);
                     self.trace.line(self.now, || format!("node {node}: takes over {from:?}'s log"));
-                    self.tell_lane(node, LaneInput::Pull { from, recency });
+                    self.handle_catch_up_input(node, LaneInput::Pull { from, recency });
                 }
                 Output::Renew => self.stop(node),
-                Output::GoAlone => self.stop_to_go_alone(node),
+                Output::GoAlone => self.stop_to_continue_alone(node),
                 Output::Halt => return Ok(false),
             }
         }
@@ -484,8 +499,8 @@ impl World {
         self.record_hashes(node);
         let process = self.process(node);
         process.control_link.pass_over_lists();
-        while let Ok(fact) = process.control_link.from_core.try_recv() {
-            if let CoreToControl::Stopped { tail, commit } = fact {
+        while let Ok(notification) = process.control_link.from_core.try_recv() {
+            if let CoreToControl::Stopped { tail, commit } = notification {
                 process.stopping = Stopping::Said(tail, commit);
             }
         }
@@ -574,7 +589,12 @@ impl World {
 
     /// Delivers a control message, and checks that a follower that hears its leader does not help to
     /// depose it.
-    fn hear(&mut self, node: usize, local: Nanos, envelope: Envelope) -> Result<(), Violation> {
+    fn receive_envelope(
+        &mut self,
+        node: usize,
+        local: Nanos,
+        envelope: Envelope,
+    ) -> Result<(), Violation> {
         if let Some(worker) = &mut self.process(node).worker {
             worker.holdings.hear(&envelope);
         }
@@ -585,7 +605,7 @@ impl World {
         let before = follows && !control.is_led_by(envelope.from);
         control.handle(local, Input::Message(envelope));
         if let Message::StateHash { sequence, hash } = envelope.message {
-            self.checks.hash_heard(node, envelope.from, sequence, hash);
+            self.checks.hash_received(node, envelope.from, sequence, hash);
         }
         let control = &mut self.process(node).control;
         let asked = matches!(envelope.message, Message::VoteRequest { transfer: false, .. });
@@ -612,8 +632,8 @@ impl World {
         }
         match started {
             Ok(mut started) => {
-                started.stranger = self.is_stranger(node);
-                started.stateless |= started.stranger;
+                started.foreign_disk = self.has_foreign_disk(node);
+                started.stateless |= started.foreign_disk;
                 started.rotted = self.is_blank(node) && !started.stateless;
                 if let Some(opened) = &mut started.opened {
                     self.see_opened(node, opened);
@@ -695,7 +715,7 @@ impl World {
             self.pace.longest_wait_ns = self.pace.longest_wait_ns.max(waited_ns);
             self.checks.ended(self.now, ended)?;
             if let Some(lost) = &mut self.lost {
-                lost.hear(ended);
+                lost.record_reply(ended);
             }
         }
         self.transmit(Endpoint::Client(client));

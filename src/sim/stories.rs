@@ -180,7 +180,7 @@ impl Story {
             Self::Usurped => told.usurped(),
             Self::Forgetful => told.forgetful(),
             Self::Returning => told.returning(),
-            Self::LateWords => told.late_words(),
+            Self::LateWords => told.late_acknowledgements(),
             Self::LateLook => told.late_look(),
             Self::NeverLeads => told.never_leads(),
             Self::Dynasty => told.dynasty(),
@@ -300,7 +300,7 @@ impl Teller<'_> {
         }
     }
 
-    fn late_words(&mut self) {
+    fn late_acknowledgements(&mut self) {
         for round in 0..2 {
             let at = round * 300 * MS;
             let lasts = self.draw(50 * MS, 250 * MS);
@@ -323,7 +323,7 @@ impl Teller<'_> {
     }
 
     fn never_leads(&mut self) {
-        // The electable followers already lag: see `World::tell_last_story`.
+        // The electable followers already lag: see `World::schedule_last_story`.
         let at = self.draw(20 * MS, 55 * MS);
         let away = self.draw(300 * MS, 600 * MS);
         self.at(at, Fault::Isolate, 0, away);

@@ -17,13 +17,13 @@
 use std::collections::BTreeSet;
 
 use super::check::Violation;
-use super::client::{Ended, Told};
+use super::client::{ClientResult, Ended};
+use super::designated_primary::Log;
 use super::faults::{Fault, Strike};
 use super::machine::{Alone, GROUP, Machine, Part, standing};
 use super::members::configured;
 use super::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
 use super::plan::Plan;
-use super::solo::Log;
 use super::world::{Event, World};
 use crate::control::changes::Wish;
 use crate::control::disk::DiskState;
@@ -107,9 +107,9 @@ pub(super) fn survivors_list(
 
 impl Lost {
     /// Records a reply to a client.
-    pub(super) fn hear(&mut self, ended: &Ended) {
+    pub(super) fn record_reply(&mut self, ended: &Ended) {
         // Ignore earlier commands: replies from the lost nodes may still be in flight.
-        if let Told::Placed { number, .. } = ended.told
+        if let ClientResult::Placed { number, .. } = ended.told
             && ended.sent_at > self.since
         {
             self.answered.insert(number);

@@ -104,12 +104,12 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn hear_level(&mut self, node: usize, from: NodeId, build: Option<VersionRange>) {
+    pub(super) fn receive_level(&mut self, node: usize, from: NodeId, build: Option<VersionRange>) {
         let level = build.map_or(0, |build| self.plan.feature_level(build.newest));
         self.process(node).levels.hear(from, level);
     }
 
-    pub(super) fn send_founding_level(&mut self, node: usize) {
+    pub(super) fn send_bootstrap_level(&mut self, node: usize) {
         let process = self.process(node);
         let order = process.levels.bootstrap_request(process.changes.list());
         // If the channel is full, the request to lead fails too and ends the process.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use zerocopy::FromBytes;
 
 use super::agenda::{Agenda, Next, Sleeper};
+use super::catch_up::CatchUpMessage;
 use super::check::{Checks, Subscribers, Violation};
 use super::client::SimClient;
 use super::clock::Clock;
@@ -14,7 +15,6 @@ use super::coverage::Coverage;
 use super::faults::Strike;
 use super::hints::Hints;
 use super::keyed::is_whole;
-use super::lane::LaneLetter;
 use super::machine::{GROUP, Machine, Part};
 use super::nemesis::Phase;
 use super::paths::Paths;
@@ -78,7 +78,7 @@ pub(super) enum Event {
     /// A datagram between control threads arrives.
     Control { to: usize, bytes: Rc<[u8]> },
     /// A catch-up message arrives.
-    Lane { from: usize, to: usize, letter: LaneLetter },
+    Lane { from: usize, to: usize, letter: CatchUpMessage },
     /// Injects a random fault and schedules the next one.
     Drawn(Strike),
     /// Injects a fault that was scheduled in advance, for example by a story or script.
@@ -140,10 +140,10 @@ pub(super) struct World {
     pub(super) page_rotted: Vec<bool>,
     /// The durability changes in this run, so committed entries may exist only in memory.
     pub(super) memory_may_count: bool,
-    pub(super) door_random: Prng,
-    pub(super) nap_random: Prng,
+    pub(super) restriction_random: Prng,
+    pub(super) client_pause_random: Prng,
     /// The client that is restricted to one node in the last phase, and the reply count it must reach.
-    pub(super) behind_a_door: Option<(usize, u64)>,
+    pub(super) restricted_client: Option<(usize, u64)>,
     pub(super) machines: Vec<Machine>,
     pub(super) clients: Vec<SimClient>,
     pub(super) readers: Vec<SimReader>,
@@ -164,7 +164,7 @@ pub(super) struct World {
     /// Bit mask of the nodes that are stateless or damaged.
     pub(super) blank: u32,
     /// Bit mask of the nodes whose disk is from another bootstrap.
-    pub(super) strangers: u32,
+    pub(super) foreign_disks: u32,
     /// Stall the next core that receives log sync data before this time, for this many nanoseconds.
     pub(super) stalls_pulling: Option<(Nanos, u64)>,
     /// The node that acted at each location (by index) with each fencing token.
@@ -259,9 +259,9 @@ impl World {
             stranded: vec![false; plan.nodes],
             page_rotted: vec![false; plan.nodes],
             memory_may_count: false,
-            door_random: Prng::new(plan.seed ^ 0x4F50_454E),
-            nap_random: Prng::new(plan.seed ^ 0x4E41_5020),
-            behind_a_door: None,
+            restriction_random: Prng::new(plan.seed ^ 0x4F50_454E),
+            client_pause_random: Prng::new(plan.seed ^ 0x4E41_5020),
+            restricted_client: None,
             random,
             machines,
             clients,
@@ -277,7 +277,7 @@ impl World {
             dies_voting: vec![None; plan.nodes],
             doomed_until: vec![Nanos(0); plan.nodes],
             blank: 0,
-            strangers: 0,
+            foreign_disks: 0,
             stalls_pulling: None,
             captured: (0..plan.nodes).map(|_| Captured::default()).collect(),
             acted: BTreeMap::new(),
@@ -335,7 +335,7 @@ impl World {
         match event {
             Event::Arrive { from, to, bytes } => self.arrive(from, to, bytes),
             Event::Control { to, bytes } => self.control_arrives(to, bytes),
-            Event::Lane { from, to, letter } => self.lane_arrives(from, to, letter),
+            Event::Lane { from, to, letter } => self.catch_up_arrives(from, to, letter),
             Event::Drawn(strike) => {
                 self.draw_strike();
                 self.strike(&strike);
@@ -345,11 +345,11 @@ impl World {
                 self.strike(&strike);
             }
             Event::Door(strike) => {
-                self.draw_door();
+                self.draw_restriction();
                 self.strike(&strike);
             }
             Event::Nap(strike) => {
-                self.draw_nap();
+                self.draw_client_pause();
                 self.strike(&strike);
             }
             Event::Strike(strike) => self.strike(&strike),
@@ -367,8 +367,8 @@ impl World {
                 self.strike_host();
             }
             Event::Repair(node) => return self.step_repair(node),
-            Event::Story => self.tell_story(),
-            Event::LastStory => self.tell_last_story(),
+            Event::Story => self.schedule_story(),
+            Event::LastStory => self.schedule_last_story(),
             Event::Relent(strike) => self.relent(&strike),
             Event::Start(node) => return self.start(node),
             Event::Replace { node, life } => {

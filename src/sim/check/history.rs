@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Checked, Violation};
 use crate::link::Shared;
-use crate::sim::client::{Ended, Told};
+use crate::sim::client::{ClientResult, Ended};
 use crate::sim::ledger::Ledger;
 use crate::types::{Nanos, NodeId, Sequence, Timestamp};
 
@@ -117,7 +117,7 @@ impl History {
         self.diverged.iter().flatten().any(|hashes| hashes.values().any(contradicted))
     }
 
-    pub(super) fn hash_heard(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
+    pub(super) fn hash_received(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
         if let Some(hashes) = &mut self.diverged[node] {
             hashes.entry(after.0).or_default().1.insert(from, hash);
         }
@@ -169,7 +169,7 @@ impl History {
 
     pub(super) fn ended(&mut self, now: Nanos, ended: &Ended) -> Checked {
         let reached = match ended.told {
-            Told::Placed { number, place } => {
+            ClientResult::Placed { number, place } => {
                 if self.order.get(place as usize) != Some(&number) {
                     let text = format!("command {number:x} was told place {place}");
                     return Err(Violation::new("answered_too_early", text));
@@ -180,33 +180,33 @@ impl History {
                 }
                 place + 1
             }
-            Told::Counted { count } => {
+            ClientResult::Counted { count } => {
                 if count > self.commands() {
                     let text = format!("told {count} of {} commands", self.commands());
                     return Err(Violation::new("answered_too_early", text));
                 }
                 count
             }
-            Told::Refused { number } => {
+            ClientResult::Refused { number } => {
                 if self.known.contains(&number) {
                     let text = format!("command {number:x} was refused, and took effect");
                     return Err(Violation::new("wrong_answer", text));
                 }
                 return Ok(());
             }
-            Told::OutOfOrder { number } => {
+            ClientResult::OutOfOrder { number } => {
                 let text = format!("command {number:x} was answered before an earlier one");
                 return Err(Violation::new("wrong_answer", text));
             }
-            Told::Unknown => return Ok(()),
-            Told::Wrong(outcome) => {
+            ClientResult::Unknown => return Ok(()),
+            ClientResult::Wrong(outcome) => {
                 return Err(Violation::new("wrong_answer", format!("{outcome:?}")));
             }
         };
         let known = self.known_before(ended.sent_at);
         // A command is ordered after all commands known when it was sent; a query counts at least those.
         let least = match ended.told {
-            Told::Placed { .. } => known + 1,
+            ClientResult::Placed { .. } => known + 1,
             _ => known,
         };
         if reached < least {
@@ -214,12 +214,12 @@ impl History {
                 format!("{:?} sent at {}, when {known} were known", ended.told, ended.sent_at);
             return Err(Violation::new("linearizable", text));
         }
-        self.told(now, reached);
+        self.client_learned(now, reached);
         Ok(())
     }
 
     /// Records that a client has learned that `reached` commands were applied.
-    pub(super) fn told(&mut self, now: Nanos, reached: u64) {
+    pub(super) fn client_learned(&mut self, now: Nanos, reached: u64) {
         let highest = self.told.last().map_or(0, |(_, reached)| *reached);
         self.told.push((now, highest.max(reached)));
     }

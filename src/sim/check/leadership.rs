@@ -277,7 +277,7 @@ impl Leaderships {
         }
         known.ahead |= fence > known.promised;
         known.promised = fence;
-        known.member = started.stranger || !started.stateless;
+        known.member = started.foreign_disk || !started.stateless;
         let by = match (stateless, provisional) {
             (true, _) => Standing::Stateless,
             (false, true) => Standing::Provisional,

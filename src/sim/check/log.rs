@@ -70,24 +70,24 @@ struct Node {
     /// The node's incarnation. `committed_then` is the length of the committed log when it began.
     incarnation: Incarnation,
     committed_then: usize,
-    /// The newest fence sent to the core of this process. `pull_fence` is its value at the start of
+    /// The newest fence sent to the core of this process. `log_sync_fence` is its value at the start of
     /// the last log sync.
     fence_sent: Leadership,
-    pull_fence: Option<Leadership>,
+    log_sync_fence: Option<Leadership>,
     /// The core's fence at the last observation.
     fence_seen: Leadership,
     /// The fence and the tail when that fence was first observed, if the log was not allowed to grow.
     fenced_at: Option<(Leadership, Position)>,
-    cuts: Cuts,
+    truncations: Truncations,
 }
 
 /// The truncations of one process instance.
 #[derive(Default)]
-struct Cuts {
+struct Truncations {
     /// The epoch of each completed truncation.
     done: Vec<CutEpoch>,
     /// The range of each reported truncation.
-    told: Vec<(Position, Position)>,
+    reported: Vec<(Position, Position)>,
     looked_at: usize,
     /// The fence under which the current truncation began.
     fence: Option<Leadership>,
@@ -113,10 +113,10 @@ impl Logs {
             incarnation: Incarnation(0),
             committed_then: 1,
             fence_sent: Leadership::default(),
-            pull_fence: None,
+            log_sync_fence: None,
             fence_seen: Leadership::default(),
             fenced_at: None,
-            cuts: Cuts::default(),
+            truncations: Truncations::default(),
         };
         Self {
             plan: plan.clone(),
@@ -159,11 +159,11 @@ impl Logs {
     ) -> Checked {
         let known = &mut self.nodes[node];
         if observed.cutting_at.is_some() {
-            known.cuts.fence.get_or_insert(observed.fence);
+            known.truncations.fence.get_or_insert(observed.fence);
         } else if observed.cut_epoch != known.cut_epoch {
             known.cut_epoch = observed.cut_epoch;
-            let fence = known.cuts.fence.take().unwrap_or(observed.fence);
-            self.cut(node, core, fence)?;
+            let fence = known.truncations.fence.take().unwrap_or(observed.fence);
+            self.check_truncation(node, core, fence)?;
         }
         self.appended(node, core, observed)?;
         self.promises(node, observed);
@@ -181,10 +181,10 @@ impl Logs {
 
     /// Checks a truncation made under `fence`. A follower of an older leadership may truncate an entry
     /// that a newer leadership has committed, provided that it does not know of the commit.
-    fn cut(&mut self, node: usize, core: &SimCore, fence: Leadership) -> Checked {
+    fn check_truncation(&mut self, node: usize, core: &SimCore, fence: Leadership) -> Checked {
         let log = core.log();
         let known = &mut self.nodes[node];
-        known.cuts.done.push(known.cut_epoch);
+        known.truncations.done.push(known.cut_epoch);
         // A lost segment can take a term start and leave the padding before it, which holds no entry.
         let lone_padding = known.ends.last_chunk().and_then(|[before, last]| {
             let lone = before.sequence == last.sequence && before.term < last.term;
@@ -220,7 +220,7 @@ impl Logs {
         // Data requested before a fence must not be appended after it. One step may append (a
         // durability change, for example) and then fence; the fence reply then includes that entry.
         let fenced_before = observed.fence == known.fence_seen;
-        let pulls = known.pull_fence.is_some_and(|at| at >= observed.fence);
+        let pulls = known.log_sync_fence.is_some_and(|at| at >= observed.fence);
         if observed.doing == Doing::Idle && fenced_before && !pulls {
             let text = format!("the log of node {node} grows after the fence {}", observed.fence);
             return Err(Violation::new("fence", text));
@@ -248,7 +248,7 @@ impl Logs {
     fn promises(&mut self, node: usize, observed: &Observation) {
         let known = &mut self.nodes[node];
         if observed.fence != known.fence_seen {
-            let pulls = known.pull_fence.is_some_and(|at| at >= observed.fence);
+            let pulls = known.log_sync_fence.is_some_and(|at| at >= observed.fence);
             let rests = observed.doing == Doing::Idle && !pulls;
             known.fenced_at = rests.then_some((observed.fence, observed.tail.position));
         }
@@ -376,7 +376,7 @@ impl Logs {
         (to, tail): (Leadership, Position),
         now: &Observation,
     ) -> Checked {
-        let pulls = self.nodes[node].pull_fence.is_some_and(|at| at >= to);
+        let pulls = self.nodes[node].log_sync_fence.is_some_and(|at| at >= to);
         let stands = now.fence == to && now.doing == Doing::Idle && !pulls;
         if stands && now.tail.position > tail {
             let end = now.tail.position;
@@ -388,22 +388,22 @@ impl Logs {
 
     pub(super) fn take_over(&mut self, node: usize) {
         let known = &mut self.nodes[node];
-        known.pull_fence = Some(known.fence_sent);
+        known.log_sync_fence = Some(known.fence_sent);
     }
 
-    pub(super) fn cut_told(&mut self, node: usize, from: Position, to: Position) {
-        self.nodes[node].cuts.told.push((from, to));
+    pub(super) fn truncation_reported(&mut self, node: usize, from: Position, to: Position) {
+        self.nodes[node].truncations.reported.push((from, to));
     }
 
     /// Checks that every truncation was reported and has its own quarantine file of the right size.
-    pub(super) fn cuts_are_kept(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
-        let cuts = &mut self.nodes[node].cuts;
-        while let Some(epoch) = cuts.done.get(cuts.looked_at) {
-            let Some((from, to)) = cuts.told.get(cuts.looked_at) else {
+    pub(super) fn truncations_are_saved(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
+        let truncations = &mut self.nodes[node].truncations;
+        while let Some(epoch) = truncations.done.get(truncations.looked_at) {
+            let Some((from, to)) = truncations.reported.get(truncations.looked_at) else {
                 let text = format!("node {node} cut its log, number {}, and told nobody", epoch.0);
                 return Err(Violation::new("cut_kept", text));
             };
-            cuts.looked_at += 1;
+            truncations.looked_at += 1;
             let stem = format!("quarantine/{:08x}-{:016x}-{:016x}", epoch.0, from.0, to.0);
             // The name has a numeric suffix if an interrupted attempt left a file.
             let names = disk.list().unwrap_or_default().into_iter();
@@ -453,10 +453,10 @@ impl Logs {
             incarnation: Incarnation(0),
             committed_then: 1,
             fence_sent: Leadership::default(),
-            pull_fence: None,
+            log_sync_fence: None,
             fence_seen: Leadership::default(),
             fenced_at: None,
-            cuts: Cuts::default(),
+            truncations: Truncations::default(),
         };
     }
 
@@ -535,9 +535,9 @@ impl Logs {
         known.committed = known.committed.min(known.ends.len());
         known.durable = tail.position;
         known.promised = tail.position;
-        (known.fence_sent, known.pull_fence) = (started.fence, None);
+        (known.fence_sent, known.log_sync_fence) = (started.fence, None);
         (known.fence_seen, known.fenced_at) = (started.fence, None);
-        known.cuts = Cuts::default();
+        known.truncations = Truncations::default();
         // Recovery does not advance the cut epoch; the core continues from the node state.
         known.cut_epoch = started.cut_epoch;
         Ok(())

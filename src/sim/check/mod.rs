@@ -267,16 +267,16 @@ impl Checks {
     }
 
     /// Records a truncation event from the core of `node`.
-    pub(super) fn cut_told(&mut self, node: usize, from: Position, to: Position) {
-        self.logs.cut_told(node, from, to);
+    pub(super) fn truncation_reported(&mut self, node: usize, from: Position, to: Position) {
+        self.logs.truncation_reported(node, from, to);
     }
 
     /// Checks that every truncation on `node` was reported and saved in quarantine.
-    pub(super) fn cuts_are_kept(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
+    pub(super) fn truncations_are_saved(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
         if self.rests {
             return Ok(());
         }
-        self.logs.cuts_are_kept(node, disk)
+        self.logs.truncations_are_saved(node, disk)
     }
 
     /// Adopts a changed configuration for all nodes.
@@ -315,8 +315,8 @@ impl Checks {
     }
 
     /// Records a state hash that `node` received from a peer.
-    pub(super) fn hash_heard(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
-        self.history.hash_heard(node, from, after, hash);
+    pub(super) fn hash_received(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
+        self.history.hash_received(node, from, after, hash);
     }
 
     /// Whether any node's service has been made to diverge.
@@ -376,7 +376,7 @@ impl Checks {
         }
         self.locals.ended(&self.history, read, life, certain)?;
         if let (ReadOutcome::Answered, Some((count, _))) = (read.outcome, read.told) {
-            self.history.told(now, count);
+            self.history.client_learned(now, count);
         }
         Ok(())
     }

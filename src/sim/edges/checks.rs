@@ -13,7 +13,7 @@
 //!
 //! `strict_double` and `edge_refused` exempt an edge that was paused, voided, or fenced at a guard.
 
-use super::links::{Item, Way};
+use super::links::{Direction, Item};
 use super::sites::Gate;
 use super::world::EdgeWorld;
 use crate::edge::{Claim, MasterRecord, Side, Token};
@@ -72,7 +72,7 @@ impl EdgeWorld {
                 if self.touch(place, token).is_none() {
                     passed[1] = true;
                 } else if let Some(edge) = &mut self.sites[place].edge {
-                    edge.outpost.refused(token);
+                    edge.agent.refused(token);
                     self.coverage.hit("edge-refused", 1);
                     self.follow_edge(place);
                 }
@@ -174,7 +174,7 @@ impl EdgeWorld {
         let changes = site
             .edge
             .as_ref()
-            .is_some_and(|edge| edge.outpost.site().drives() != edge.outpost.site().token());
+            .is_some_and(|edge| edge.agent.site().drives() != edge.agent.site().token());
         (site.excused, site.forgot) = (site.excused && (changes || site.stands_until > now), false);
         if untold {
             self.broken(
@@ -219,9 +219,9 @@ impl EdgeWorld {
             let those = self.links.iter().filter(|(_, link)| link.site == site);
             let those: Vec<_> = those.map(|(id, link)| (*id, link.node, link.life)).collect();
             for (id, node, life) in those {
-                self.edge_hears(site, life, id, Item::End);
-                self.node_hears(node, id, Item::End);
-                self.close(id, Way::ToEdge, false);
+                self.edge_receives(site, life, id, Item::End);
+                self.node_receives(node, id, Item::End);
+                self.close(id, Direction::ToEdge, false);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::links::{Item, Way};
+use super::links::{Direction, Item};
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
 use crate::edge::{Claim, Epoch, LinkId, Masters, MastersOutput, Token};
@@ -150,7 +150,7 @@ impl EdgeWorld {
         let those = self.links.iter().filter(|(_, link)| link.node == node);
         let those: Vec<LinkId> = those.map(|(id, _)| *id).collect();
         for id in those {
-            self.close(id, Way::ToGroup, false);
+            self.close(id, Direction::ToGroup, false);
         }
         self.apply(node);
     }
@@ -190,7 +190,7 @@ impl EdgeWorld {
             let those = self.links.iter().filter(|(_, link)| link.node == node);
             let those: Vec<LinkId> = those.map(|(id, _)| *id).collect();
             for id in those {
-                self.close(id, Way::ToGroup, true);
+                self.close(id, Direction::ToGroup, true);
             }
         }
         (self.generation, self.term) = (self.generation + 1, self.term + 1);
@@ -209,14 +209,14 @@ impl EdgeWorld {
     }
 
     /// Delivers an item from an edge to a node.
-    pub(super) fn node_hears(&mut self, number: usize, id: LinkId, item: Item) {
+    pub(super) fn node_receives(&mut self, number: usize, id: LinkId, item: Item) {
         let node = &mut self.nodes[number];
         let local = node.clock.local(self.now);
         match item {
             Item::Word(word) => node.masters.hear(local, id, word),
             Item::End => {
                 node.masters.broken(local, id);
-                self.close(id, Way::ToGroup, false);
+                self.close(id, Direction::ToGroup, false);
             }
             Item::Welcome(_) => {}
         }
@@ -254,11 +254,13 @@ impl EdgeWorld {
         let local = self.nodes[number].clock.local(self.now);
         self.nodes[number].masters.tick(local);
         while let Some(output) = self.nodes[number].masters.poll() {
-            self.trace.line(self.now, || format!("node {number}: {}", told(&output)));
+            self.trace.line(self.now, || format!("node {number}: {}", describe_output(&output)));
             match output {
                 MastersOutput::Log(record) => self.order(number, &record),
-                MastersOutput::Say(link, word) => self.send(link, Way::ToEdge, Item::Word(word)),
-                MastersOutput::Close(link) => self.close(link, Way::ToGroup, true),
+                MastersOutput::Say(link, word) => {
+                    self.send(link, Direction::ToEdge, Item::Word(word))
+                }
+                MastersOutput::Close(link) => self.close(link, Direction::ToGroup, true),
                 MastersOutput::Decided(..) => {}
                 MastersOutput::Drive(place, token) => {
                     self.on_record(number, place, token);
@@ -297,7 +299,7 @@ fn untold(record: &Record) -> Record {
 }
 
 /// Formats an output for the trace.
-fn told(output: &MastersOutput) -> String {
+fn describe_output(output: &MastersOutput) -> String {
     match output {
         MastersOutput::Log(record) => format!("orders {:?} {:?}", record.head().id, record.body()),
         other => format!("{other:?}"),

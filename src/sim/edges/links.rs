@@ -11,7 +11,7 @@ const RESENT_NS: u64 = 200 * Nanos::MILLISECOND;
 
 /// A direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Way {
+pub(super) enum Direction {
     ToEdge = 0,
     ToGroup = 1,
 }
@@ -33,9 +33,9 @@ pub(super) struct Link {
     /// The process instance of the edge.
     pub(super) life: u64,
     pub(super) node: usize,
-    /// By [`Way`]: whether the receiving end is still open.
+    /// By [`Direction`]: whether the receiving end is still open.
     pub(super) open: [bool; 2],
-    under_way: [VecDeque<Item>; 2],
+    in_flight: [VecDeque<Item>; 2],
 }
 
 impl EdgeWorld {
@@ -43,24 +43,24 @@ impl EdgeWorld {
     pub(super) fn link(&mut self, site: usize, life: u64, node: usize) -> LinkId {
         self.linked += 1;
         let id = LinkId(self.linked);
-        let under_way = Default::default();
-        self.links.insert(id, Link { site, life, node, open: [true; 2], under_way });
+        let in_flight = Default::default();
+        self.links.insert(id, Link { site, life, node, open: [true; 2], in_flight });
         id
     }
 
     /// Queues an item on a connection, and schedules its arrival.
-    pub(super) fn send(&mut self, id: LinkId, way: Way, item: Item) {
+    pub(super) fn send(&mut self, id: LinkId, way: Direction, item: Item) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.under_way[way as usize].push_back(item);
+        link.in_flight[way as usize].push_back(item);
         let at = self.now.plus(self.random.below(20 * Nanos::MILLISECOND));
         self.schedule(at, Event::Arrive(id, way));
     }
 
     /// Closes the end that receives direction `hears`. With `says_so`, notifies the other end.
-    pub(super) fn close(&mut self, id: LinkId, hears: Way, says_so: bool) {
+    pub(super) fn close(&mut self, id: LinkId, hears: Direction, says_so: bool) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.open[hears as usize] = false;
-        let other = if hears == Way::ToEdge { Way::ToGroup } else { Way::ToEdge };
+        let other = if hears == Direction::ToEdge { Direction::ToGroup } else { Direction::ToEdge };
         if link.open == [false; 2] {
             self.links.remove(&id);
         } else if says_so {
@@ -69,21 +69,21 @@ impl EdgeWorld {
     }
 
     /// Delivers the next item on a connection, or retries later if the path is down.
-    pub(super) fn arrive(&mut self, id: LinkId, way: Way) {
+    pub(super) fn arrive(&mut self, id: LinkId, way: Direction) {
         let Some(link) = self.links.get_mut(&id) else { return };
         let (site, node, life) = (link.site, link.node, link.life);
         if !link.open[way as usize] {
-            link.under_way[way as usize].clear();
+            link.in_flight[way as usize].clear();
             return;
         }
         if !self.sites[site].path[way as usize] {
             self.schedule(self.now.plus(RESENT_NS), Event::Arrive(id, way));
             return;
         }
-        let Some(item) = link.under_way[way as usize].pop_front() else { return };
+        let Some(item) = link.in_flight[way as usize].pop_front() else { return };
         match way {
-            Way::ToEdge => self.edge_hears(site, life, id, item),
-            Way::ToGroup => self.node_hears(node, id, item),
+            Direction::ToEdge => self.edge_receives(site, life, id, item),
+            Direction::ToGroup => self.node_receives(node, id, item),
         }
     }
 }

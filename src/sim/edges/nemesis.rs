@@ -42,7 +42,7 @@ pub const EDGE_STATES: &[&str] = &[
 /// A fault or operator action. The first `usize` is the index of the location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
-    /// Sets which directions ([`Way`](super::links::Way)) work, and whether connections are reset.
+    /// Sets which [directions](super::links::Direction) work, and whether connections are reset.
     Path(usize, [bool; 2], bool),
     /// Holds an election. If true, the previous leader crashes.
     Election(bool),

@@ -547,7 +547,7 @@ fn guards_fence_an_edge_that_acted_alone_and_died() {
 }
 
 /// The last 200 trace lines of a seed.
-fn told(seed: u64) -> String {
+fn trace_tail(seed: u64) -> String {
     let lines = run_edges(&EdgePlan::draw(seed), true).lines;
     lines[lines.len().saturating_sub(200)..].join("\n")
 }
@@ -581,7 +581,7 @@ fn late_acceptance_of_an_offer_is_an_incident_unless_it_had_a_lease() {
 fn random_runs_pass_and_are_deterministic() {
     for seed in 0..400 {
         let outcome = run_edges(&EdgePlan::draw(seed), false);
-        assert_eq!(outcome.violation, None, "seed {seed}: {}", told(seed));
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", trace_tail(seed));
         if seed < 20 {
             let again = run_edges(&EdgePlan::draw(seed), true);
             assert_eq!(outcome.trace_hash, again.trace_hash, "seed {seed}");

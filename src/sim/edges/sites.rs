@@ -1,7 +1,7 @@
 //! A simulated location: its edge agent with disk and modules, its path to the cluster, and its guards.
 
 use super::group::Modules;
-use super::links::{Item, Way};
+use super::links::{Direction, Item};
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
 use crate::edge::{
@@ -23,7 +23,7 @@ pub(super) struct Place {
     pub(super) edge: Option<Edge>,
     /// The edge's host is paused until this time.
     pub(super) stands_until: Nanos,
-    /// By [`Way`]: whether packets get through.
+    /// By [`Direction`]: whether packets get through.
     pub(super) path: [bool; 2],
     /// While the path is down, connection attempts fail at once instead of timing out.
     pub(super) refuses: bool,
@@ -60,7 +60,7 @@ pub(super) struct Gate {
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) life: u64,
-    pub(super) outpost: Outpost,
+    pub(super) agent: Outpost,
     pub(super) link: Option<LinkId>,
     attempt: u64,
     pub(super) modules: Modules,
@@ -101,7 +101,7 @@ impl Place {
 
     /// Whether both sides have agreed on a lease: the edge stops before the cluster takes over.
     pub(super) fn is_leased(&self) -> bool {
-        let agreed = self.edge.as_ref().map(|edge| edge.outpost.site().record());
+        let agreed = self.edge.as_ref().map(|edge| edge.agent.site().record());
         agreed.is_some_and(|by| by.epoch == self.epoch && by.profile.lease_ns().is_some())
     }
 }
@@ -116,10 +116,10 @@ impl EdgeWorld {
         }
         place.starts += 1;
         let life = place.starts << 32 | drawn;
-        let outpost = Outpost::new(place.clock.local(self.now), life, place.disk);
+        let agent = Outpost::new(place.clock.local(self.now), life, place.disk);
         place.edge = Some(Edge {
             life,
-            outpost,
+            agent,
             link: None,
             attempt: 0,
             modules: Modules::default(),
@@ -143,7 +143,7 @@ impl EdgeWorld {
         // Unless it has persisted that it acted alone, nothing records what it did since its assignment.
         place.forgot |= place.disk.is_none_or(|record| !record.alone);
         if let Some(link) = edge.link {
-            self.close(link, Way::ToEdge, !power);
+            self.close(link, Direction::ToEdge, !power);
         }
         self.trace.line(self.now, || format!("edge {site} dies"));
     }
@@ -184,7 +184,7 @@ impl EdgeWorld {
             let node = &mut self.nodes[number];
             let local = node.clock.local(self.now);
             if node.masters.connected(local, &place, id, life) {
-                self.send(id, Way::ToEdge, Item::Welcome(attempt));
+                self.send(id, Direction::ToEdge, Item::Welcome(attempt));
                 self.follow_node(number);
                 return;
             }
@@ -202,13 +202,13 @@ impl EdgeWorld {
         };
         if edge.attempt == attempt && edge.link.is_none() {
             edge.attempt += 1;
-            edge.outpost.closed(local, random);
+            edge.agent.closed(local, random);
             self.follow_edge(site);
         }
     }
 
     /// Delivers an item from a node to an edge.
-    pub(super) fn edge_hears(&mut self, site: usize, life: u64, id: LinkId, item: Item) {
+    pub(super) fn edge_receives(&mut self, site: usize, life: u64, id: LinkId, item: Item) {
         let random = self.random.next_u64();
         let local = self.sites[site].clock.local(self.now);
         let Some(edge) = self.edge_now(site, life, Event::Hears(site, life, id, item)) else {
@@ -218,15 +218,15 @@ impl EdgeWorld {
             Item::Welcome(attempt) if edge.attempt == attempt && edge.link.is_none() => {
                 edge.link = Some(id);
                 edge.attempt += 1;
-                edge.outpost.connected(local);
+                edge.agent.connected(local);
             }
             // The edge has abandoned that attempt.
-            Item::Welcome(_) => self.close(id, Way::ToEdge, true),
-            Item::Word(word) if edge.link == Some(id) => edge.outpost.hear(local, word),
+            Item::Welcome(_) => self.close(id, Direction::ToEdge, true),
+            Item::Word(word) if edge.link == Some(id) => edge.agent.hear(local, word),
             Item::End if edge.link == Some(id) => {
                 edge.link = None;
-                edge.outpost.closed(local, random);
-                self.close(id, Way::ToEdge, false);
+                edge.agent.closed(local, random);
+                self.close(id, Direction::ToEdge, false);
             }
             _ => {}
         }
@@ -239,7 +239,7 @@ impl EdgeWorld {
         let local = self.sites[site].clock.local(self.now);
         let Some(edge) = self.edge_now(site, life, Event::Written(site, life)) else { return };
         let record = edge.writing.take();
-        edge.outpost.written(local);
+        edge.agent.written(local);
         let place = &mut self.sites[site];
         if keeps || place.disk.is_none() {
             place.disk = record;
@@ -259,7 +259,7 @@ impl EdgeWorld {
             edge.modules.late = edge.modules.token;
         }
         edge.modules.token = token;
-        edge.outpost.drives(token);
+        edge.agent.drives(token);
         if late {
             self.schedule(self.now.plus(2 * Nanos::SECOND), Event::StopsLate(None, site));
         }
@@ -271,9 +271,9 @@ impl EdgeWorld {
         let (now, clock) = (self.now, self.sites[site].clock);
         let Some(edge) = &mut self.sites[site].edge else { return };
         let life = edge.life;
-        edge.outpost.tick(clock.local(now));
+        edge.agent.tick(clock.local(now));
         while let Some(edge) = &mut self.sites[site].edge
-            && let Some(output) = edge.outpost.poll()
+            && let Some(output) = edge.agent.poll()
         {
             self.trace.line(now, || format!("edge {site}: {output:?}"));
             match output {
@@ -285,12 +285,12 @@ impl EdgeWorld {
                 }
                 OutpostOutput::Say(word) => {
                     if let Some(link) = edge.link {
-                        self.send(link, Way::ToGroup, Item::Word(word));
+                        self.send(link, Direction::ToGroup, Item::Word(word));
                     }
                 }
                 OutpostOutput::Close => {
                     if let Some(link) = edge.link.take() {
-                        self.close(link, Way::ToEdge, true);
+                        self.close(link, Direction::ToEdge, true);
                     }
                 }
                 OutpostOutput::Write(record) => {
@@ -319,7 +319,7 @@ impl EdgeWorld {
             }
         }
         let Some(edge) = &mut self.sites[site].edge else { return };
-        let at = clock.world(edge.outpost.deadline()).max(now.plus(Nanos::MILLISECOND));
+        let at = clock.world(edge.agent.deadline()).max(now.plus(Nanos::MILLISECOND));
         if at != edge.tick_at {
             edge.tick_at = at;
             self.schedule(at, Event::Edge(site, life, at));

@@ -6,7 +6,7 @@ use zerocopy::FromZeros;
 
 use super::checks::ACTS_NS;
 use super::group::{Node, id_of};
-use super::links::{Item, Link, Way};
+use super::links::{Direction, Item, Link};
 use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
 use super::sites::Place;
@@ -44,7 +44,7 @@ pub(super) enum Event {
     NodeDrives(usize, usize, u64, Option<Token>),
     /// A node's fencing request reaches a guard.
     Ask(usize, usize, usize, Epoch, u64),
-    Arrive(LinkId, Way),
+    Arrive(LinkId, Direction),
     /// An edge's connection attempt reaches the cluster.
     Knock(usize, u64, u64),
     Fails(usize, u64, u64),
@@ -205,7 +205,7 @@ impl EdgeWorld {
             Event::Arrive(link, way) => self.arrive(link, way),
             Event::Knock(site, life, attempt) => self.knock(site, life, attempt),
             Event::Fails(site, life, attempt) => self.fails(site, life, attempt),
-            Event::Hears(site, life, link, item) => self.edge_hears(site, life, link, item),
+            Event::Hears(site, life, link, item) => self.edge_receives(site, life, link, item),
             Event::Written(site, life) => self.written(site, life),
             Event::EdgeDrives(site, life, order, token) => {
                 self.edge_drives(site, life, order, token);

@@ -10,7 +10,10 @@ fn the_leader_dies_and_the_clients_go_on_with_another() {
     let played = Script::of(3).at(1000, Fault::Crash, 0, 2000).play();
     let leads = played.leads();
     assert!(leads.len() == 2 && leads[1].0 - 1000 < OUTAGE_MS, "{leads:?}");
-    assert!(played.answered(1000 + OUTAGE_MS, 3000) > 50, "g5: and in order, say the checkers");
+    assert!(
+        played.answered(1000 + OUTAGE_MS, 3000) > 50,
+        "commands are answered after the failover"
+    );
 }
 
 #[test]
@@ -27,7 +30,7 @@ fn three_leadership_transfers_under_load_keep_the_command_order() {
         script = script.at(1000 + 400 * turn, Fault::HandOver, 1, 0);
     }
     let leads = script.play().leads();
-    assert_eq!(leads.len(), 4, "g6, g8: there and back, with commands under way: {leads:?}");
+    assert_eq!(leads.len(), 4, "each transfer under load elects a leader: {leads:?}");
     assert!(leads.windows(2).all(|pair| pair[0].1 != pair[1].1));
 }
 
@@ -48,7 +51,7 @@ fn nodes_that_never_lead_vote_and_acknowledge() {
     let played = script.at(1000, Fault::Crash, 1, 1000).at(2500, Fault::Crash, 0, 300).play();
     assert!(played.answered(1100, 2000) > 20, "one that never leads makes a quorum");
     assert!(played.leads().iter().all(|(_, node)| *node == 0));
-    assert_eq!(played.leads().len(), 2, "g84: the only one that may lead is back");
+    assert_eq!(played.leads().len(), 2, "the only eligible node leads again");
     assert_eq!(played.answered(2510, 2790), 0);
 }
 
@@ -143,7 +146,7 @@ fn bridged_partition_elects_a_leader() {
 #[test]
 fn paused_leader_is_replaced() {
     let played = Script::of(3).at(1000, Fault::Pause, 0, 600).play();
-    assert_eq!(played.leads().len(), 2, "d9: what it does when it wakes, the checkers see");
+    assert_eq!(played.leads().len(), 2, "another node replaces the paused leader");
 }
 
 #[test]

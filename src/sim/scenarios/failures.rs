@@ -65,12 +65,12 @@ fn old_votes(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut stage = script.stage();
     stage.until(1950)?;
     assert!(stage.serves(1));
-    let letters = stage.world.captured[1].letters();
+    let control_datagrams = stage.world.captured[1].control_datagrams();
     let is_vote = |bytes: &Rc<[u8]>| {
-        let letter = Envelope::decode(bytes, GROUP).map(|(letter, _)| letter.message);
-        matches!(letter, Ok(Message::Vote { granted: true, standing: Standing::Clean, .. }))
+        let datagram = Envelope::decode(bytes, GROUP).map(|(datagram, _)| datagram.message);
+        matches!(datagram, Ok(Message::Vote { granted: true, standing: Standing::Clean, .. }))
     };
-    let votes: Vec<_> = letters.into_iter().filter(is_vote).collect();
+    let votes: Vec<_> = control_datagrams.into_iter().filter(is_vote).collect();
     assert!(!votes.is_empty(), "by these it was elected");
     stage.until(2690)?;
     let before = stage.seen(1).fence;

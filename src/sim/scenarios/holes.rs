@@ -82,7 +82,10 @@ fn a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_appl
     for turn in 0..4 {
         let dies = 800 + 700 * turn;
         for client in 0..3 {
-            assert!(played.heard_by(client, dies + OUTAGE_MS, dies + 700) > 5, "client {client}");
+            assert!(
+                played.replies_received(client, dies + OUTAGE_MS, dies + 700) > 5,
+                "client {client}"
+            );
         }
     }
     played.assert_in_order();

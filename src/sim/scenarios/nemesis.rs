@@ -37,7 +37,7 @@ fn run_waits_for_the_repair_of_a_frame_in_the_first_segment() -> Result<(), Viol
     let mut stage = long_log(3).serving();
     stage.isolate(1);
     corrupt_first_segment(&mut stage, 1)?;
-    assert!(!stage.world.is_mended(1));
+    assert!(!stage.world.is_repaired(1));
     assert_eq!(stage.end()?.outcome.coverage.of("file-repaired"), 1);
     Ok(())
 }

@@ -72,7 +72,7 @@ impl About {
 /// Corrupts the first segment of node 1 once, after its log has moved on.
 fn rot(world: &mut World, rotten: &mut bool) {
     let Some(process) = &mut world.machines[1].process else { return };
-    let (reach, segment) = (process.mender.scrub().reach(), world.plan.segment_bytes);
+    let (reach, segment) = (process.repair_worker.scrub().reach(), world.plan.segment_bytes);
     if !*rotten && reach.0 > 2 * segment {
         *rotten = true;
         let machine = &world.machines[1];

@@ -30,9 +30,9 @@ fn commands_under_way_while_the_majority_stops_three_times() {
 #[test]
 fn two_nodes_without_an_override_never_lead_alone() {
     let played = without(2, 1..2);
-    assert_eq!(played.answered(1200, 3000), 0, "g17: nothing hangs for ever either");
+    assert_eq!(played.answered(1200, 3000), 0, "no command is answered without the peer");
     let played = without(2, 0..1);
-    assert_eq!(played.answered(1001, 3000), 0, "g18: the second does not promote itself");
+    assert_eq!(played.answered(1001, 3000), 0, "the follower does not promote itself");
     assert!(played.leads().iter().all(|(at, _)| *at < 1000 || *at >= 3000));
 }
 
@@ -96,9 +96,12 @@ fn leadership_transfer_fails_in_a_minority_partition() {
 fn isolated_leader_stops_before_its_successor_leads() {
     let played = Script::of(3).at(1000, Fault::Isolate, 0, 1500).play();
     let lost = played.lines("Quorum { present: false }")[0].0;
-    assert!((1100..1250).contains(&lost), "g114: {lost}");
+    assert!((1100..1250).contains(&lost), "the leader noticed the lost quorum at {lost} ms");
     let next = played.leads()[1].0;
-    assert!(next >= lost && next < 1375, "g101: {next}, after the old one is silent");
+    assert!(
+        next >= lost && next < 1375,
+        "the successor leads at {next} ms, the old leader stopped at {lost} ms"
+    );
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl Played {
     }
 
     /// The number of replies that `client` received between these times, ms.
-    pub(super) fn heard_by(&self, client: usize, from: u64, to: u64) -> usize {
+    pub(super) fn replies_received(&self, client: usize, from: u64, to: u64) -> usize {
         let lines = self.lines(&format!("client {client}: Ended"));
         lines.iter().filter(|(at, _)| (from..to).contains(at)).count()
     }
@@ -171,16 +171,16 @@ fn parted_with_a_client() -> Script {
 #[test]
 fn a_leader_cut_off_with_a_client_that_reads_answers_it_nothing_while_another_leads() {
     let played = parted_with_a_client().play();
-    assert!(played.heard_by(0, 500, 1000) > 20, "it reads");
+    assert!(played.replies_received(0, 500, 1000) > 20, "it reads");
     let next = played.leads()[1].0;
     assert!((1000..1400).contains(&next), "{next}");
-    assert_eq!(played.heard_by(0, 1010, 2190), 0, "no quorum echoes what it would answer");
-    assert!(played.heard_by(1, next + 50, 2190) > 10, "the others are answered");
+    assert_eq!(played.replies_received(0, 1010, 2190), 0, "no quorum echoes what it would answer");
+    assert!(played.replies_received(1, next + 50, 2190) > 10, "the others are answered");
     // With the planted bug, the partitioned leader answers it.
     let mut script = parted_with_a_client();
     script.plan.mutant = Some(Mutant::AnswerWithoutQuorum);
     let played = Played { outcome: super::run_script(&script.plan, &script.strikes) };
-    assert!(played.heard_by(0, 1010, 2190) > 0);
+    assert!(played.replies_received(0, 1010, 2190) > 0);
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Vi
             for (from, bytes) in said.datagrams() {
                 here.arrives(from, node, &bytes);
             }
-            for bytes in said.letters() {
+            for bytes in said.control_datagrams() {
                 here.world.schedule(here.world.now, Event::Control { to: node, bytes });
             }
         }

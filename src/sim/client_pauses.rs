@@ -1,4 +1,4 @@
-//! Clients that pause (*nap*) for longer than their session timeout, so that the leader expires their
+//! Clients that pause for longer than their session timeout, so that the leader expires their
 //! sessions.
 
 use super::faults::{Fault, Strike};
@@ -16,7 +16,7 @@ const SESSION_TIMEOUT_NS: u64 = Nanos::SECOND;
 
 impl Plan {
     /// Enables client pauses in a quarter of the runs, using a separate random generator.
-    pub(super) fn draw_naps(&mut self) {
+    pub(super) fn draw_client_pauses(&mut self) {
         let happens = Prng::new(self.seed ^ 0x4E41_5053).below(4) == 0;
         let bit = Fault::Nap.bit();
         self.faults = if happens { self.faults | bit } else { self.faults & !bit };
@@ -27,11 +27,11 @@ impl Plan {
 }
 
 impl World {
-    pub(super) fn draw_nap(&mut self) {
+    pub(super) fn draw_client_pause(&mut self) {
         if !self.plan.has(Fault::Nap) {
             return;
         }
-        let random = &mut self.nap_random;
+        let random = &mut self.client_pause_random;
         let at = self.now.plus(random.below(2 * GAP_NS) + 1);
         let strike = Strike {
             fault: Fault::Nap,
@@ -47,7 +47,7 @@ impl World {
     }
 
     /// Pauses a client.
-    pub(super) fn nap(&mut self, strike: &Strike) {
+    pub(super) fn pause_client(&mut self, strike: &Strike) {
         let client = strike.sides as usize;
         let until = self.now.plus(strike.lasts_ns);
         self.clients[client].asleep_until = until;

@@ -1,4 +1,4 @@
-//! A machine that returns with a disk from another bootstrap of the cluster (a *stranger*). It keeps
+//! A machine that returns with a disk from another bootstrap of the cluster. It keeps
 //! that hard state and is refused here, until the operator gives it an empty disk.
 
 use super::faults::Strike;
@@ -22,7 +22,7 @@ impl World {
         let generation = Generation { random, ..of.generation };
         self.wipe(node);
         self.machines[node].found_apart(Leadership { generation, ..of });
-        self.strangers |= 1 << node;
+        self.foreign_disks |= 1 << node;
         self.trace.line(self.now, || format!("node {node}: a disk of {generation:?}"));
         let at = self.now.plus(1 + draw % START_NS);
         self.schedule(at, Event::Start(node));
@@ -31,15 +31,15 @@ impl World {
 
     /// Acts as the operator, and gives such a node an empty disk.
     pub(super) fn end_estrangement(&mut self, node: usize) {
-        if self.is_stranger(node) {
+        if self.has_foreign_disk(node) {
             self.wipe(node);
             self.schedule(self.now.plus(1), Event::Start(node));
         }
     }
 
     /// Whether the node's disk is from another bootstrap.
-    pub(super) fn is_stranger(&self, node: usize) -> bool {
-        self.strangers & 1 << node != 0
+    pub(super) fn has_foreign_disk(&self, node: usize) -> bool {
+        self.foreign_disks & 1 << node != 0
     }
 }
 

@@ -39,7 +39,7 @@ impl World {
             return;
         }
         let Some(process) = &mut self.machines[node].process else { return };
-        let (reach, segment) = (process.mender.scrub().reach(), self.plan.segment_bytes);
+        let (reach, segment) = (process.repair_worker.scrub().reach(), self.plan.segment_bytes);
         let machine = &self.machines[node];
         let names = crate::journal::Disk::list(&machine.disk).unwrap_or_default();
         let mut names: Vec<_> = names
@@ -83,7 +83,7 @@ impl World {
     /// * A corrupt header of the first segment. Peers' log bytes do not say what preceded it, so repair
     ///   waits for a later snapshot, which needs the log to grow.
     /// * Damage on the only member, which has no peer to ask.
-    pub(super) fn is_mended(&self, node: usize) -> bool {
+    pub(super) fn is_repaired(&self, node: usize) -> bool {
         let Some(process) = self.machines[node].process.as_ref() else { return false };
         let first = first_segment(&self.machines[node].disk).ok().flatten();
         let above = |base: Position| base.plus(self.plan.segment_bytes);
@@ -100,13 +100,13 @@ impl World {
     }
 
     /// Runs a node's scrub and repair worker for a few steps.
-    pub(super) fn mend(&mut self, node: usize, local: Nanos) {
+    pub(super) fn step_repair_worker(&mut self, node: usize, local: Nanos) {
         for _ in 0..STEPS {
             let Some(process) = &mut self.machines[node].process else { return };
-            if process.mender.step(local) == 0 {
+            if process.repair_worker.step(local) == 0 {
                 break;
             }
-            while let Some(event) = process.mender.poll_event() {
+            while let Some(event) = process.repair_worker.poll_event() {
                 // A whole scrub round that began after the corruption has found no damage.
                 if let ScrubEvent::Round(round) = &event
                     && round.flaws == 0
@@ -120,10 +120,10 @@ impl World {
     }
 
     /// Drives the control thread's repair state machine, and executes its outputs.
-    pub(super) fn obey_repairs(&mut self, node: usize) {
+    pub(super) fn execute_repair_outputs(&mut self, node: usize) {
         let local = self.machines[node].clock.local(self.now);
         let Some(process) = &mut self.machines[node].process else { return };
-        while let Some(report) = process.mender.poll_report() {
+        while let Some(report) = process.repair_worker.poll_report() {
             process.repairs.handle(local, report);
         }
         process.repairs.tick(local);
@@ -131,15 +131,21 @@ impl World {
             && let Some(output) = process.repairs.poll()
         {
             match output {
-                RepairOutput::Order(order) => process.mender.obey(order),
+                RepairOutput::Order(order) => process.repair_worker.obey(order),
                 RepairOutput::Ask(to, request) => {
-                    self.send_lane(node, to, &super::lane::LaneLetter::Request(request));
+                    self.send_catch_up(
+                        node,
+                        to,
+                        &super::catch_up::CatchUpMessage::Request(request),
+                    );
                 }
                 RepairOutput::Event(event) => self.note_repair(node, &event),
             }
         }
         let Some(process) = &mut self.machines[node].process else { return };
-        if let Some(worker) = process.worker.as_mut().filter(|_| process.mender.take_brought()) {
+        if let Some(worker) =
+            process.worker.as_mut().filter(|_| process.repair_worker.take_brought())
+        {
             worker.brought();
         }
     }

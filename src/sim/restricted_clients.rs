@@ -1,4 +1,4 @@
-//! Clients that can reach only one node (their *door*). Whatever its role, that node must serve them
+//! Clients that can reach only one node. Whatever its role, that node must serve them
 //! or forward their traffic.
 
 use super::client::SimClient;
@@ -18,7 +18,7 @@ const THROUGH: u64 = 3;
 
 impl Plan {
     /// Enables the restrictions in a third of the runs, using a separate random generator.
-    pub(super) fn draw_doors(&mut self) {
+    pub(super) fn draw_restrictions(&mut self) {
         let happens = Prng::new(self.seed ^ 0x444F_4F52).below(3) == 0 && self.nodes > 1;
         let bit = Fault::OneDoor.bit();
         self.faults = if happens { self.faults | bit } else { self.faults & !bit };
@@ -26,11 +26,11 @@ impl Plan {
 }
 
 impl World {
-    pub(super) fn draw_door(&mut self) {
+    pub(super) fn draw_restriction(&mut self) {
         if !self.plan.has(Fault::OneDoor) {
             return;
         }
-        let random = &mut self.door_random;
+        let random = &mut self.restriction_random;
         let at = self.now.plus(random.below(2 * GAP_NS) + 1);
         let strike = Strike {
             fault: Fault::OneDoor,
@@ -53,23 +53,24 @@ impl World {
     }
 
     /// Restricts one client to one node for the convergence phase.
-    pub(super) fn leave_one_door(&mut self) {
+    pub(super) fn restrict_one_client(&mut self) {
         if !self.plan.has(Fault::OneDoor) || self.plan.far.0 > 0 {
             return;
         }
-        let client = self.door_random.below(self.plan.clients as u64) as usize;
-        let door = self.door_random.below(self.plan.nodes as u64) as usize;
+        let client = self.restriction_random.below(self.plan.clients as u64) as usize;
+        let door = self.restriction_random.below(self.plan.nodes as u64) as usize;
         self.trace.line(self.now, || format!("client {client} reaches node {door} alone"));
         self.shut(client, door, true);
         let behind = &mut self.clients[client];
         behind.budget += 2 * THROUGH;
-        self.behind_a_door = Some((client, behind.answered + THROUGH));
+        self.restricted_client = Some((client, behind.answered + THROUGH));
     }
 
     /// Whether the restricted client, if there is one, has had enough replies.
-    pub(super) fn is_served_through_its_door(&self) -> bool {
+    pub(super) fn restricted_client_is_served(&self) -> bool {
         assert!(matches!(self.phase, Phase::Whole { .. }), "there is none before");
-        self.behind_a_door.is_none_or(|(client, enough)| self.clients[client].answered >= enough)
+        self.restricted_client
+            .is_none_or(|(client, enough)| self.clients[client].answered >= enough)
     }
 }
 
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     /// Runs a quiet cluster whose only fault restricts clients to one node.
-    fn with_doors(forward: bool) -> super::super::Outcome {
+    fn with_restricted_clients(forward: bool) -> super::super::Outcome {
         let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.far.0 == 0;
         let mut plan =
             (0..100).map(|seed| Plan::draw(seed, Some(3))).find(ordinary).expect("many are");
@@ -99,11 +100,11 @@ mod tests {
 
     #[test]
     fn clients_that_reach_one_node_alone_are_served_through_it() {
-        let outcome = with_doors(true);
+        let outcome = with_restricted_clients(true);
         assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
         assert!(outcome.coverage.of("forwarded") > 0 && outcome.coverage.of("one-door") > 5);
         // Without forwarding, the same run must fail the liveness check.
-        let violation = with_doors(false).violation.expect("a client waits for ever");
+        let violation = with_restricted_clients(false).violation.expect("a client waits for ever");
         assert_eq!(violation.1.checker, "liveness", "{violation:?}");
     }
 }

@@ -30,7 +30,7 @@ pub(super) type Log = Recovered<HeapMemory, HeapView>;
 
 impl Plan {
     /// How long the designated primary waits for the other voter before it continues alone, ns.
-    pub(super) fn solo_wait_ns(&self) -> u64 {
+    pub(super) fn designated_primary_wait_ns(&self) -> u64 {
         WAIT_TIMEOUTS * self.leader_timeout_ns
     }
 }
@@ -38,7 +38,7 @@ impl Plan {
 impl Machine {
     /// Opens a new generation and records it in `opening`, if the node may continue alone. Returns the
     /// result of a second recovery.
-    pub(super) fn go_alone(
+    pub(super) fn continue_alone(
         &mut self,
         plan: &Plan,
         (store, settings, boot): (&NodeStateStore<MemoryFile>, &RecoverySettings, Boot),
@@ -86,7 +86,7 @@ impl Machine {
 
 impl World {
     /// Stops a process cleanly, so that its next start continues alone if that is agreed.
-    pub(super) fn stop_to_go_alone(&mut self, node: usize) {
+    pub(super) fn stop_to_continue_alone(&mut self, node: usize) {
         self.machines[node].alone = Some(Alone::Agreed);
         self.stop(node);
     }
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Makes the leader of two voters request a designated primary, until the member list names one.
-    pub(super) fn agree_on_solo(&mut self, node: usize, local: Nanos) {
+    pub(super) fn agree_on_designated_primary(&mut self, node: usize, local: Nanos) {
         let alone = NodeId((self.plan.seed / 2 % 2) as u16);
         let solo = self.plan.solo && self.plan.voters().count() == 2;
         let process = self.process(node);

@@ -1,4 +1,4 @@
-//! Catch-up traffic (the *lane*) between simulated nodes. Requests and answers can be late, lost or
+//! Catch-up traffic between simulated nodes. Requests and answers can be late, lost or
 //! obsolete on arrival. A source serves them from its disk.
 
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::replica::Doing;
 use crate::types::{Nanos, NodeId, Position};
 
 /// A `PullStall` fault expires if no log sync data arrives within this time, ns.
-const PULL_SOON_NS: u64 = 500 * Nanos::MILLISECOND;
+const LOG_SYNC_SOON_NS: u64 = 500 * Nanos::MILLISECOND;
 
 /// A catch-up message between two control threads.
 #[derive(Clone, Debug)]
-pub(super) enum LaneLetter {
+pub(super) enum CatchUpMessage {
     Request(LaneRequest),
     Answer(LaneAnswer),
     /// The connection to the sender broke.
@@ -34,13 +34,13 @@ pub(super) enum LaneLetter {
 
 impl World {
     /// Queues a catch-up message for the node, or drops it if the node is down or the queue full.
-    pub(super) fn lane_arrives(&mut self, from: usize, to: usize, letter: LaneLetter) {
+    pub(super) fn catch_up_arrives(&mut self, from: usize, to: usize, message: CatchUpMessage) {
         const WAITING_MAX: usize = 64;
         let machine = &mut self.machines[to];
-        if machine.is_down() || machine.lane_letters.len() >= WAITING_MAX {
+        if machine.is_down() || machine.catch_up_inbox.len() >= WAITING_MAX {
             return;
         }
-        machine.lane_letters.push_back((from, letter));
+        machine.catch_up_inbox.push_back((from, message));
         if machine.repairing.is_some() {
             self.wake_repair(to);
         } else {
@@ -49,41 +49,41 @@ impl World {
     }
 
     /// Handles a node's queued catch-up messages. Range and snapshot requests are served from disk.
-    pub(super) fn read_lane(&mut self, node: usize) {
-        let letters = core::mem::take(&mut self.machines[node].lane_letters);
-        for (from, letter) in letters {
+    pub(super) fn receive_catch_up(&mut self, node: usize) {
+        let control_datagrams = core::mem::take(&mut self.machines[node].catch_up_inbox);
+        for (from, message) in control_datagrams {
             let peer = NodeId(from as u16);
-            match letter {
-                LaneLetter::Request(LaneRequest::Match(question)) => {
-                    self.tell_lane(node, LaneInput::Asked { asker: peer, question });
+            match message {
+                CatchUpMessage::Request(LaneRequest::Match(question)) => {
+                    self.handle_catch_up_input(node, LaneInput::Asked { asker: peer, question });
                 }
-                LaneLetter::Request(LaneRequest::Range(range)) => {
+                CatchUpMessage::Request(LaneRequest::Range(range)) => {
                     let source = Source::of(self.process(node).shared.words());
                     let answer = self.serve(node, source, &range);
-                    self.send_lane(node, peer, &LaneLetter::Answer(answer));
+                    self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
                 }
-                LaneLetter::Request(LaneRequest::Snapshot(request)) => {
+                CatchUpMessage::Request(LaneRequest::Snapshot(request)) => {
                     let answer = self.serve_snapshot(node, &request);
-                    self.send_lane(node, peer, &LaneLetter::Answer(answer));
+                    self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
                 }
-                LaneLetter::Answer(LaneAnswer::Part { number, piece })
+                CatchUpMessage::Answer(LaneAnswer::Part { number, piece })
                     if !self.process(node).repairs.has_asked(number) =>
                 {
                     self.take_snapshot(node, number, &piece);
                 }
-                LaneLetter::Answer(mut answer) => {
+                CatchUpMessage::Answer(mut answer) => {
                     if let LaneAnswer::Match(answer) = &mut answer {
                         answer.reply = self.own(node, answer.reply);
                     }
-                    self.tell_lane(node, LaneInput::Answered { from: peer, answer });
+                    self.handle_catch_up_input(node, LaneInput::Answered { from: peer, answer });
                 }
-                LaneLetter::Broken => self.tell_lane(node, LaneInput::Broken(peer)),
+                CatchUpMessage::Broken => self.handle_catch_up_input(node, LaneInput::Broken(peer)),
             }
         }
-        self.tell_lane(node, LaneInput::Tick);
+        self.handle_catch_up_input(node, LaneInput::Tick);
     }
 
-    pub(super) fn tell_lane(&mut self, node: usize, input: LaneInput) {
+    pub(super) fn handle_catch_up_input(&mut self, node: usize, input: LaneInput) {
         let local = self.machines[node].clock.local(self.now);
         let process = self.process(node);
         process.repairs.lane(local, &input);
@@ -91,7 +91,7 @@ impl World {
     }
 
     /// Executes the catch-up state machine's outputs. Returns false if the process must halt.
-    pub(super) fn obey_lane(&mut self, node: usize) -> bool {
+    pub(super) fn execute_catch_up_outputs(&mut self, node: usize) -> bool {
         while let Some(output) = self.process(node).lane.poll() {
             match output {
                 LaneOutput::ToCore(order) => {
@@ -112,11 +112,11 @@ impl World {
                     self.stall_pulling(node);
                 }
                 LaneOutput::Ask(to, request) => {
-                    self.send_lane(node, to, &LaneLetter::Request(request));
+                    self.send_catch_up(node, to, &CatchUpMessage::Request(request));
                 }
                 LaneOutput::Answer(to, answer) => {
                     let answer = LaneAnswer::Match(self.filed(node, answer));
-                    self.send_lane(node, to, &LaneLetter::Answer(answer));
+                    self.send_catch_up(node, to, &CatchUpMessage::Answer(answer));
                 }
                 LaneOutput::Ended(whole) => {
                     self.trace.line(self.now, || format!("node {node}: took all over: {whole}"));
@@ -143,9 +143,9 @@ impl World {
         true
     }
 
-    /// Arms a stall for the core of the next node that starts a log sync within `PULL_SOON_NS`.
-    pub(super) fn stall_next_pull(&mut self, lasts_ns: u64) {
-        self.stalls_pulling = Some((self.now.plus(PULL_SOON_NS), lasts_ns));
+    /// Arms a stall for the core of the next node that starts a log sync within `LOG_SYNC_SOON_NS`.
+    pub(super) fn stall_next_log_sync(&mut self, lasts_ns: u64) {
+        self.stalls_pulling = Some((self.now.plus(LOG_SYNC_SOON_NS), lasts_ns));
     }
 
     /// Applies an armed stall when a core without a role receives log sync data.
@@ -194,21 +194,21 @@ impl World {
     }
 
     /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.
-    pub(super) fn send_lane(&mut self, from: usize, to: NodeId, letter: &LaneLetter) {
+    pub(super) fn send_catch_up(&mut self, from: usize, to: NodeId, message: &CatchUpMessage) {
         const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
         let to = usize::from(to.0);
         let ends = (Endpoint::Node(from), Endpoint::Node(to));
         let fates = self.paths.fates(&mut self.random, &self.plan, ends, true);
         let (asker, source) =
-            if matches!(letter, LaneLetter::Request(_)) { (from, to) } else { (to, from) };
+            if matches!(message, CatchUpMessage::Request(_)) { (from, to) } else { (to, from) };
         if fates.iter().all(Option::is_none) && self.random.below(2) == 0 {
             let at = self.now.plus(self.random.below(BREAK_NS));
-            let letter = LaneLetter::Broken;
-            self.schedule(at, Event::Lane { from: source, to: asker, letter });
+            let message = CatchUpMessage::Broken;
+            self.schedule(at, Event::Lane { from: source, to: asker, letter: message });
         }
         for fate in fates.into_iter().flatten() {
-            let letter = letter.clone();
-            self.schedule(self.now.plus(fate.after_ns), Event::Lane { from, to, letter });
+            let message = message.clone();
+            self.schedule(self.now.plus(fate.after_ns), Event::Lane { from, to, letter: message });
         }
     }
 }
