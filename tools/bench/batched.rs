@@ -36,13 +36,13 @@ const SESSION_BYTES: usize = WINDOW_BYTES / 4;
 /// The load. All commands have the same size.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Shape {
-    /// Bytes of a command.
+    /// Command size in bytes
     #[arg(long)]
     payload: usize,
-    /// Sessions, each with its own socket.
+    /// Number of sessions, each with its own socket
     #[arg(long)]
     sessions: usize,
-    /// Commands in flight in each session.
+    /// Keep this many commands in flight in each session
     #[arg(long)]
     in_flight: usize,
 }
@@ -54,10 +54,10 @@ pub(crate) struct NodeArgs {
     child: ChildArgs,
     #[command(flatten)]
     shape: Shape,
-    /// 0 is the leader.
+    /// Run as this node; 0 is the leader
     #[arg(long)]
     id: usize,
-    /// The file to which the log is copied.
+    /// Copy the log to this file
     #[arg(long)]
     file: PathBuf,
 }
@@ -108,9 +108,9 @@ pub(crate) fn measure(
     };
     let mut nodes = (0..group.nodes).map(start).collect::<Result<Vec<_>, _>>()?;
     let (leader, followers) = nodes.split_first_mut().expect("a cluster has a node");
-    followers.iter_mut().try_for_each(|follower| follower.tell(&[leader.address]))?;
+    followers.iter_mut().try_for_each(|follower| follower.send_peers(&[leader.address]))?;
     let peers = client.addresses().chain(followers.iter().map(|follower| follower.address));
-    leader.tell(&peers.collect::<Vec<_>>())?;
+    leader.send_peers(&peers.collect::<Vec<_>>())?;
     client.send_for(leader.address, plan.warm_up_ns, stop)?;
     client.send_for(leader.address, plan.measure_ns, stop)
 }

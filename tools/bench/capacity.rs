@@ -23,13 +23,13 @@ use crate::crowd::{Crowd, SATURATING};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
+use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round, When};
 use crate::report::Validity;
 use crate::rounds::Plan;
 use crate::scratch::Scratch;
 use crate::settings::{GroupArgs, TurnArgs, distinct, within};
-use crate::troubles::settings_of;
 
 /// The reported figures of a case: JSON key, column heading and decimal places.
 const COLUMNS: [(&str, &str, usize); 13] = [
@@ -342,15 +342,15 @@ impl Case {
 
     fn to_json(&self) -> Value {
         let Self { payload, sessions, .. } = self;
-        let mut told =
+        let mut object =
             json!({"payload_bytes": payload, "sessions": sessions, "under_way": self.under_way()});
         for (at, (key, ..)) in COLUMNS.iter().enumerate() {
-            told[key] = self.figure(at).into();
+            object[key] = self.figure(at).into();
         }
-        told["floor_skipped"] = json!(self.floor_skipped);
+        object["floor_skipped"] = json!(self.floor_skipped);
         let [rate, ratio] = self.encrypted_medians();
-        (told["encrypted_per_second"], told["encrypted_ratio"]) = (rate.into(), ratio.into());
-        told
+        (object["encrypted_per_second"], object["encrypted_ratio"]) = (rate.into(), ratio.into());
+        object
     }
 
     fn recorded(&self) -> Recorded<'_> {

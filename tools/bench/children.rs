@@ -20,19 +20,19 @@ use crate::waiting::Waiting;
 /// How long a child may take to print its address.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What every hidden subcommand is told on its command line.
+/// The arguments that all hidden subcommands share.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct ChildArgs {
-    /// Process that started this one.
+    /// ID of the parent process
     #[arg(long)]
     pub(crate) parent: u32,
-    /// Ends by itself after this many seconds.
+    /// Exit after this many seconds
     #[arg(long)]
     pub(crate) lifetime_s: u64,
-    /// How to wait for datagrams.
+    /// Wait for datagrams with this strategy
     #[arg(long, value_enum)]
     pub(crate) wait: Waiting,
-    /// CPU to run on.
+    /// Run on this CPU
     #[arg(long)]
     pub(crate) cpu: Option<usize>,
 }
@@ -92,7 +92,7 @@ impl Running {
     }
 
     /// Sends the child its peers' addresses, which starts its work.
-    pub(crate) fn tell(&mut self, addresses: &[SocketAddr]) -> Result<(), Failure> {
+    pub(crate) fn send_peers(&mut self, addresses: &[SocketAddr]) -> Result<(), Failure> {
         let words: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         writeln!(self.input, "{}", words.join(" "))
             .map_err(|error| Failure::Child { verb: "child", what: error.to_string() })

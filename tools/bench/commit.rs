@@ -12,10 +12,10 @@ use quorate::runtime::config::{Layers, Settings};
 use quorate::types::Nanos;
 
 use crate::failure::Failure;
+use crate::foreign_traffic::ForeignTraffic;
 use crate::group::{Group, GroupSettings};
 use crate::load::UNANSWERED_MAX;
 use crate::stages::{Calls, Stages};
-use crate::strangers::Strangers;
 use crate::subject::{Sent, Subject};
 
 /// How long a cluster may take to open a session.
@@ -39,7 +39,7 @@ pub(crate) struct Commit {
 struct Round {
     /// Held for its `Drop`, which runs before the cluster's.
     #[allow(dead_code)]
-    strangers: Option<Strangers>,
+    strangers: Option<ForeignTraffic>,
     client: Client<UdpNetwork>,
     /// The client sequence minus the send number. Set by the first command.
     offset: Option<u64>,
@@ -63,7 +63,7 @@ impl Commit {
     }
 
     /// Adds foreign traffic of `strangers` datagrams per second.
-    pub(crate) fn beset(self, strangers: u64) -> Self {
+    pub(crate) fn with_foreign_traffic(self, strangers: u64) -> Self {
         Self { strangers, ..self }
     }
 
@@ -92,7 +92,7 @@ impl Subject for Commit {
         let mut round = Round { strangers: None, client, offset: None, calls, group };
         round.wait_until_open()?;
         if self.strangers > 0 {
-            round.strangers = Some(Strangers::start(&settings, self.strangers)?);
+            round.strangers = Some(ForeignTraffic::start(&settings, self.strangers)?);
         }
         self.round = Some(round);
         Ok(())

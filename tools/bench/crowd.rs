@@ -92,7 +92,7 @@ impl Crowd {
             let now = HostClock.now();
             while let Some(&(number, _)) = self.settling.front().filter(|(_, at)| now >= *at) {
                 self.settling.pop_front();
-                self.all[number].hear(&self.command, &mut times)?;
+                self.all[number].receive(&self.command, &mut times)?;
             }
             if work == 0 {
                 thread::yield_now();
@@ -103,7 +103,7 @@ impl Crowd {
 
     fn turn(&mut self, place: usize, times: &mut Distribution) -> Result<usize, Failure> {
         let mut number = self.active[place];
-        let work = self.all[number].hear(&self.command, times)?;
+        let work = self.all[number].receive(&self.command, times)?;
         if let Some(&next) = self.waiting.front() {
             if !self.all[number].sent.is_empty() {
                 return Ok(work);
@@ -119,7 +119,7 @@ impl Crowd {
 }
 
 impl Member {
-    fn hear(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+    fn receive(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
         let (mut answers, mut wrong) = (0_usize, None);
         let work = self.client.poll(HostClock.now(), |answer| {
             answers += 1;

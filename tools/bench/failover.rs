@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
+use crate::faults::{FaultInjector, InjectedFault, Kind, settings_of};
 use crate::group::{Group, GroupSettings, program_beside};
 use crate::hiccups::Hiccups;
 use crate::hosts::{Hosts, OwnedHosts};
@@ -26,7 +27,6 @@ use crate::output::{Output, Recorded, Round};
 use crate::report::{Validity, heading, row};
 use crate::scratch::Scratch;
 use crate::settings::{distinct, within};
-use crate::troubles::{Kind, Trouble, Troublemaker, settings_of};
 use crate::watched::{Commands, Counts, Watch, send};
 
 const UNIT: Unit = Unit::Milliseconds;
@@ -117,7 +117,7 @@ pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failur
     print!("{}", validity.to_text());
     let mut report = report(args, &outages, ratio, &counts, &environment);
     report.insert("kill_to_pause".to_owned(), json!({"p50": to_pause}));
-    report.insert("troubles".to_owned(), troubles.iter().map(Trouble::to_json).collect());
+    report.insert("troubles".to_owned(), troubles.iter().map(InjectedFault::to_json).collect());
     report.insert("sync_ms".to_owned(), sync.to_json(UNIT));
     report.insert("hiccups_ms".to_owned(), hiccups.to_json(UNIT));
     validity.insert(&mut report);
@@ -163,7 +163,7 @@ fn run_among(hosts: &Hosts, stop: &AtomicBool) -> Result<bool, Failure> {
         .args(std::env::args_os().skip(1));
     command.args(["--hosts", hosts.prefix()]);
     let mut child = command.spawn().map_err(Failure::host("starting ip"))?;
-    let mut told = false;
+    let mut signalled = false;
     loop {
         if let Some(status) = child.try_wait().map_err(Failure::host("waiting for a child"))? {
             return match status.code() {
@@ -172,7 +172,7 @@ fn run_among(hosts: &Hosts, stop: &AtomicBool) -> Result<bool, Failure> {
                 _ => Err(Failure::Child { verb: "failover", what: status.to_string() }),
             };
         }
-        if stop.load(Ordering::Relaxed) && !std::mem::replace(&mut told, true) {
+        if stop.load(Ordering::Relaxed) && !std::mem::replace(&mut signalled, true) {
             let id = child.id().to_string();
             let kill = Command::new("kill").args(["-TERM", &id]).status();
             kill.map_err(Failure::host("starting kill"))?;
@@ -231,7 +231,7 @@ fn measure_sync(settings: &GroupSettings) -> Result<Distribution, Failure> {
 
 /// The results of a run.
 struct Measured {
-    troubles: Vec<Trouble>,
+    troubles: Vec<InjectedFault>,
     counts: Counts,
 }
 
@@ -251,7 +251,7 @@ fn measure(
         // Nodes die with the thread that started them, so the client gets the spawned thread.
         let client = scope.spawn(move || send(options, commands, watch, stop, &mut |_, _| {}));
         let client_ended = || client.is_finished();
-        let mut maker = Troublemaker::new(group, &nodes, watch, stop, &client_ended);
+        let mut maker = FaultInjector::new(group, &nodes, watch, stop, &client_ended);
         let mut troubles = Vec::new();
         let made = make_all(args, &mut maker, &mut troubles);
         watch.end();
@@ -272,8 +272,8 @@ fn measure(
 
 fn make_all(
     args: &FailoverArgs,
-    maker: &mut Troublemaker<'_>,
-    troubles: &mut Vec<Trouble>,
+    maker: &mut FaultInjector<'_>,
+    troubles: &mut Vec<InjectedFault>,
 ) -> Result<(), Failure> {
     for round in 1..=args.rounds {
         for kind in &args.kinds {
@@ -288,7 +288,7 @@ fn make_all(
 
 type Outages = Vec<(Kind, Vec<u64>)>;
 
-fn by_kind(args: &FailoverArgs, troubles: &[Trouble]) -> Outages {
+fn by_kind(args: &FailoverArgs, troubles: &[InjectedFault]) -> Outages {
     let of = |kind| {
         let each = troubles.iter().filter(|trouble| trouble.kind == kind);
         (kind, each.map(|trouble| trouble.outage_ns).collect())
@@ -300,7 +300,7 @@ fn by_kind(args: &FailoverArgs, troubles: &[Trouble]) -> Outages {
 fn recorded<'a>(
     args: &FailoverArgs,
     each: &'a [Distribution],
-    troubles: &[Trouble],
+    troubles: &[InjectedFault],
 ) -> Vec<Recorded<'a>> {
     let of_kind = |kind: &Kind| {
         let rounds = each.iter().zip(troubles).filter(|(_, trouble)| trouble.kind == *kind);

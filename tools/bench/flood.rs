@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 use crate::distribution::median;
 use crate::environment::Environment;
 use crate::failure::Failure;
-use crate::ping_pong::{PAYLOAD_MAX, WayArgs, pause};
+use crate::ping_pong::{PAYLOAD_MAX, TransportArgs, pause};
 use crate::report::Validity;
 use crate::rounds::Plan;
 use crate::settings::{TurnArgs, distinct, within};
@@ -39,7 +39,7 @@ pub(crate) struct FloodArgs {
     #[arg(long, value_delimiter = ',', default_values_t = [32, 256, 1024])]
     payloads: Vec<usize>,
     #[command(flatten)]
-    way: WayArgs,
+    way: TransportArgs,
     #[command(flatten)]
     turns: TurnArgs,
 }

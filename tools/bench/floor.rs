@@ -93,18 +93,18 @@ impl Subject for Floor {
         let mut children = Vec::new();
         if let Some(nodes) = self.nodes {
             let mut leader = Running::start(FORWARD, &self.settings.child(1))?;
-            let mut told = vec![client];
+            let mut addresses = vec![client];
             for index in 1..nodes {
                 let mut follower = Running::start(ECHO, &self.settings.child(1 + index))?;
-                follower.tell(&[])?;
-                told.push(follower.address);
+                follower.send_peers(&[])?;
+                addresses.push(follower.address);
                 children.push(follower);
             }
-            leader.tell(&told)?;
+            leader.send_peers(&addresses)?;
             children.insert(0, leader);
         } else {
             let mut echo = Running::start(ECHO, &self.settings.child(1))?;
-            echo.tell(&[client])?;
+            echo.send_peers(&[client])?;
             children.push(echo);
         }
         let to = self.nodes.map(|_| children[0].address);
@@ -160,8 +160,8 @@ impl Subject for Floor {
 /// The process of [`ECHO`].
 pub(crate) fn run_echo(args: &ChildArgs) -> Result<(), Failure> {
     let socket = bind()?;
-    let told = introduce(args, local_address(&socket)?)?;
-    if let [peer] = told[..] {
+    let addresses = introduce(args, local_address(&socket)?)?;
+    if let [peer] = addresses[..] {
         socket.connect(peer).map_err(Failure::host("connecting a socket"))?;
         return serve(args, &socket, |bytes, _| {
             let _ = socket.send(bytes); // the client counts a failed send as a lost reply
@@ -175,8 +175,8 @@ pub(crate) fn run_echo(args: &ChildArgs) -> Result<(), Failure> {
 /// The process of [`FORWARD`]. It is given the client's address, then the followers'.
 pub(crate) fn run_forward(args: &ChildArgs) -> Result<(), Failure> {
     let socket = bind()?;
-    let told = introduce(args, local_address(&socket)?)?;
-    let Some((&client, followers)) = told.split_first() else {
+    let addresses = introduce(args, local_address(&socket)?)?;
+    let Some((&client, followers)) = addresses.split_first() else {
         let what = "received no client address".to_owned();
         return Err(Failure::Child { verb: FORWARD, what });
     };

@@ -27,16 +27,16 @@ const VARIABLE_PREFIX: &str = "QUORATE_";
 /// Bytes from the end of a node's output to show when it exits.
 const TALK_BYTES: usize = 2_000;
 
-/// What [`BECOME`] is told.
+/// The arguments of [`BECOME`].
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct BecomeArgs {
-    /// Process that started this one.
+    /// ID of the parent process
     #[arg(long)]
     parent: u32,
-    /// CPUs to run on; none: those of the parent.
+    /// Run on these CPUs [default: the parent's CPUs]
     #[arg(long, value_delimiter = ',')]
     cpus: Vec<usize>,
-    /// The program and its arguments.
+    /// Execute this program with these arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }

@@ -22,7 +22,7 @@ const ROUNDS_FILE: &str = "rounds.hlog";
 const TAG: &[u8] = b"Tag=";
 const WRITING: &str = "writing to the --out directory";
 
-/// Where to.
+/// The options that select where results are written.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Output {
     /// Also print the result as one JSON object on the last line

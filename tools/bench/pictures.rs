@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use crate::distribution::step_ns;
-use crate::run_file::{Rounds, Told};
+use crate::run_file::{FaultRecord, Rounds};
 use crate::svg::{Area, Axis, Chart, Line};
 
 /// Most columns of a heat map, in HTML and in a terminal. Beyond that, rounds share a column.
@@ -58,7 +58,7 @@ pub(crate) fn heat_map(
     name: &str,
     rounds: &Rounds,
     start_s: f64,
-    troubles: &[Told],
+    faults: &[FaultRecord],
 ) -> Option<Chart> {
     let columns = columns(rounds, start_s, COLUMNS);
     let areas = columns.iter().flat_map(|column| {
@@ -75,7 +75,7 @@ pub(crate) fn heat_map(
         x: Axis::linear(SINCE_FIRST),
         y: Axis::logarithmic(&rounds.unit.0),
         areas,
-        marks: marks(troubles, start_s),
+        marks: marks(faults, start_s),
         ..Chart::default()
     })
 }
@@ -84,9 +84,9 @@ pub(crate) fn heat_map(
 pub(crate) const SINCE_FIRST: &str = "seconds since the first round";
 
 /// The time and kind of each injected fault.
-pub(crate) fn marks(troubles: &[Told], start_s: f64) -> Vec<(f64, String)> {
-    let mark = |told: &Told| ((told.begin_s - start_s).max(0.0), told.kind.clone());
-    troubles.iter().map(mark).collect()
+pub(crate) fn marks(faults: &[FaultRecord], start_s: f64) -> Vec<(f64, String)> {
+    let mark = |fault: &FaultRecord| ((fault.begin_s - start_s).max(0.0), fault.kind.clone());
+    faults.iter().map(mark).collect()
 }
 
 /// A heat map of latency over time, as text.
@@ -114,31 +114,32 @@ pub(crate) fn heat_text(name: &str, rounds: &Rounds) -> String {
 }
 
 /// Groups faults by kind, in order of first occurrence.
-fn by_kind(troubles: &[Told]) -> Vec<(&str, Vec<&Told>)> {
-    let mut kinds: Vec<(&str, Vec<&Told>)> = Vec::new();
-    for told in troubles {
-        match kinds.iter_mut().find(|(kind, _)| *kind == told.kind) {
-            Some((_, all)) => all.push(told),
-            None => kinds.push((&told.kind, vec![told])),
+fn by_kind(faults: &[FaultRecord]) -> Vec<(&str, Vec<&FaultRecord>)> {
+    let mut kinds: Vec<(&str, Vec<&FaultRecord>)> = Vec::new();
+    for fault in faults {
+        match kinds.iter_mut().find(|(kind, _)| *kind == fault.kind) {
+            Some((_, all)) => all.push(fault),
+            None => kinds.push((&fault.kind, vec![fault])),
         }
     }
     kinds
 }
 
 /// One chart per kind of fault, with a timeline row for each fault.
-pub(crate) fn timelines(troubles: &[Told]) -> Vec<Chart> {
-    let chart = |(kind, all): (&str, Vec<&Told>)| {
-        let numbered = || all.iter().zip(1_u32..).map(|(told, number)| (*told, f64::from(number)));
-        let areas = numbered().map(|(told, number)| Area {
-            x: told.silence_ms.map(|ms| ms.max(1.0)),
+pub(crate) fn timelines(faults: &[FaultRecord]) -> Vec<Chart> {
+    let chart = |(kind, all): (&str, Vec<&FaultRecord>)| {
+        let numbered =
+            || all.iter().zip(1_u32..).map(|(fault, number)| (*fault, f64::from(number)));
+        let areas = numbered().map(|(fault, number)| Area {
+            x: fault.silence_ms.map(|ms| ms.max(1.0)),
             y: [number - 0.3, number + 0.3],
             strength: 0.5,
         });
         let names: BTreeSet<&str> =
-            all.iter().flat_map(|told| &told.marks_ms).map(|(name, _)| name.as_str()).collect();
+            all.iter().flat_map(|fault| &fault.marks_ms).map(|(name, _)| name.as_str()).collect();
         let line = |name: &str| {
-            let marks = numbered().flat_map(|(told, number)| {
-                let marks = told.marks_ms.iter().filter(|(mark, _)| mark == name);
+            let marks = numbered().flat_map(|(fault, number)| {
+                let marks = fault.marks_ms.iter().filter(|(mark, _)| mark == name);
                 marks.map(move |(_, ms)| (ms.max(1.0), number))
             });
             Line { name: name.to_owned(), points: Vec::new(), dots: marks.collect() }
@@ -155,25 +156,25 @@ pub(crate) fn timelines(troubles: &[Told]) -> Vec<Chart> {
             marks: Vec::new(),
         }
     };
-    by_kind(troubles).into_iter().map(chart).collect()
+    by_kind(faults).into_iter().map(chart).collect()
 }
 
 /// For each kind of fault, the timeline with the median outage, as text.
-pub(crate) fn timelines_text(troubles: &[Told]) -> String {
+pub(crate) fn timelines_text(faults: &[FaultRecord]) -> String {
     let mut text = String::new();
-    for (kind, mut all) in by_kind(troubles) {
-        let outage = |told: &Told| told.silence_ms[1] - told.silence_ms[0];
+    for (kind, mut all) in by_kind(faults) {
+        let outage = |fault: &FaultRecord| fault.silence_ms[1] - fault.silence_ms[0];
         all.sort_by(|one, other| outage(one).total_cmp(&outage(other)));
-        let told = all[all.len() / 2];
-        let [from, to] = told.silence_ms;
-        let end = told.marks_ms.iter().map(|(_, ms)| *ms).fold(to, f64::max).max(0.1);
+        let fault = all[all.len() / 2];
+        let [from, to] = fault.silence_ms;
+        let end = fault.marks_ms.iter().map(|(_, ms)| *ms).fold(to, f64::max).max(0.1);
         let place = |ms: f64| {
             (0..LINE).take_while(|at| f64::from(*at) * end < ms * f64::from(LINE)).count()
         };
         let mut line = vec!['.'; place(end) + 1];
         line[place(from)..=place(to)].fill('=');
         let mut seen = format!("outage from {from:.1} to {to:.1} ms");
-        for (name, ms) in &told.marks_ms {
+        for (name, ms) in &fault.marks_ms {
             let letter = name.chars().next().unwrap_or('?').to_ascii_uppercase();
             line[place(*ms)] = letter;
             let _ = write!(seen, ", {letter}: {name} {ms:.1}"); // cannot fail
@@ -201,14 +202,19 @@ mod tests {
         }
     }
 
-    fn told(kind: &str, outage: f64) -> Told {
+    fn fault_record(kind: &str, outage: f64) -> FaultRecord {
         let marks_ms = vec![("another leads".to_owned(), outage), ("whole".to_owned(), 400.0)];
-        Told { kind: kind.to_owned(), begin_s: 104.0, silence_ms: [1.0, 1.0 + outage], marks_ms }
+        FaultRecord {
+            kind: kind.to_owned(),
+            begin_s: 104.0,
+            silence_ms: [1.0, 1.0 + outage],
+            marks_ms,
+        }
     }
 
     #[test]
     fn heat_map_has_every_round_and_shows_an_outlier() {
-        let chart = heat_map("commit", &rounds(10, 1000), 100.0, &[told("kill", 160.0)]);
+        let chart = heat_map("commit", &rounds(10, 1000), 100.0, &[fault_record("kill", 160.0)]);
         let chart = chart.expect("samples enough");
         assert_eq!(chart.areas.len(), 20);
         assert_eq!(chart.marks, [(4.0, "kill".to_owned())]);
@@ -234,12 +240,12 @@ mod tests {
 
     #[test]
     fn timeline_has_all_events_and_text_shows_the_median() {
-        let troubles = [170.0, 150.0, 160.0].map(|outage| told("kill", outage));
-        let [chart] = &timelines(&troubles)[..] else { panic!("one kind") };
+        let faults = [170.0, 150.0, 160.0].map(|outage| fault_record("kill", outage));
+        let [chart] = &timelines(&faults)[..] else { panic!("one kind") };
         assert_eq!(chart.areas.len(), 3);
         let names: Vec<_> = chart.lines.iter().map(|line| (&*line.name, line.dots.len())).collect();
         assert_eq!(names, [("another leads", 3), ("whole", 3)]);
-        let text = timelines_text(&troubles);
+        let text = timelines_text(&faults);
         assert!(text.contains("outage from 1.0 to 161.0 ms, A: another leads 160.0"), "{text}");
         assert!(text.contains("==A") && text.contains(".W\n"), "{text}");
     }

@@ -29,7 +29,7 @@ const LOSS_MAX: f64 = 0.5;
 const BACK_BYTES: usize = 64 * 1024;
 const UNIT: Unit = Unit::Microseconds;
 
-/// How the bytes travel.
+/// The transport that carries the datagrams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Medium {
     Unicast,
@@ -45,9 +45,9 @@ impl Medium {
     }
 }
 
-/// What lies between two ends.
+/// The options for the network between the two endpoints.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct WayArgs {
+pub(crate) struct TransportArgs {
     /// Transports to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["unicast", "multicast"])]
     pub(crate) media: Vec<Medium>,
@@ -56,7 +56,7 @@ pub(crate) struct WayArgs {
     loss: f64,
 }
 
-impl WayArgs {
+impl TransportArgs {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         distinct("--media", &self.media)?;
         if (0.0..=LOSS_MAX).contains(&self.loss) {
@@ -99,7 +99,7 @@ pub(crate) struct StreamArgs {
     #[arg(long, value_delimiter = ',', default_values_t = [32, 288, 1344])]
     payloads: Vec<usize>,
     #[command(flatten)]
-    way: WayArgs,
+    way: TransportArgs,
     #[command(flatten)]
     turns: TurnArgs,
 }
@@ -235,7 +235,7 @@ impl Case {
 
     fn to_json(&self) -> Vec<Value> {
         let one = |(place, series): (usize, &Series)| {
-            let mut told = json!({
+            let mut object = json!({
                 "name": self.name(series),
                 "subject": series.name,
                 "payload_bytes": self.payload,
@@ -245,12 +245,12 @@ impl Case {
                 "us": series.response().to_json(UNIT),
             });
             if let Some(tally) = self.tallies.get(place) {
-                told["datagrams_lost"] = json!(tally.lost);
-                told["questions"] = json!(tally.asked);
-                told["repairs"] = json!(tally.repaired);
-                told["repair_us"] = tally.repairs.to_json(UNIT);
+                object["datagrams_lost"] = json!(tally.lost);
+                object["questions"] = json!(tally.asked);
+                object["repairs"] = json!(tally.repaired);
+                object["repair_us"] = tally.repairs.to_json(UNIT);
             }
-            told
+            object
         };
         self.all.iter().enumerate().map(one).collect()
     }

@@ -23,12 +23,12 @@ use crate::crowd::{Crowd, SATURATING};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
+use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round, When};
 use crate::report::{Validity, figures_text};
 use crate::rounds::Plan;
 use crate::settings::{GroupArgs, TurnArgs};
-use crate::troubles::settings_of;
 
 /// How long a cluster may take to enable streams, and a reply or message to arrive.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -57,7 +57,7 @@ fn measure(
     if let Some(settings) = group_settings {
         if strangers > 0 {
             let commit = Commit::new(settings.clone(), args.payload);
-            subjects.push(Box::new(commit.beset(strangers)));
+            subjects.push(Box::new(commit.with_foreign_traffic(strangers)));
         }
         subjects.push(Box::new(Commit::new(settings.clone(), args.payload)));
         if rtt.is_some_and(|rtt| rtt.shared_memory) {
@@ -94,7 +94,7 @@ fn measure(
     }
     let mut report = Map::new();
     report.insert("verb".to_owned(), json!(verb));
-    print!("{}", stages::tell(&all, &mut report));
+    print!("{}", stages::summarize(&all, &mut report));
     println!("{}", heading("shared memory, ns"));
     println!("{}", row("round trip between threads", &shared_memory, Unit::Nanoseconds));
     print!("{}", validity.to_text());

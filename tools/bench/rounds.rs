@@ -55,7 +55,7 @@ pub(crate) fn run(
     plan: &Plan,
     cpus: &[usize],
     stop: &AtomicBool,
-    mut told: impl FnMut(usize, &'static str, &Outcome),
+    mut on_outcome: impl FnMut(usize, &'static str, &Outcome),
 ) -> Result<Vec<Series>, Failure> {
     let new = |name| Series { name, rounds: Vec::new(), beside: Vec::new() };
     let mut all: Vec<Series> = subjects.iter().map(|subject| new(subject.name())).collect();
@@ -71,7 +71,7 @@ pub(crate) fn run(
                 Err(_) if stopped => {}
                 Err(failure) => return Err(failure),
                 Ok((outcome, beside)) => {
-                    told(round, series.name, &outcome);
+                    on_outcome(round, series.name, &outcome);
                     series.rounds.push(outcome);
                     series.beside.push(beside);
                 }
@@ -223,10 +223,10 @@ mod tests {
         let mut both: [Box<dyn Subject + '_>; 2] = [Box::new(new("a")), Box::new(new("b"))];
         let plan = Plan { rounds: 9, rate: None, warm_up_ns: 0, measure_ns: 1_000_000 };
         let stop = AtomicBool::new(false);
-        let told = |round: usize, name: &'static str, _: &Outcome| {
+        let on_outcome = |round: usize, name: &'static str, _: &Outcome| {
             stop.store(round == 1 && name == "a", Ordering::Relaxed);
         };
-        let all = run(&mut both, &plan, &[], &stop, told).expect("there is something");
+        let all = run(&mut both, &plan, &[], &stop, on_outcome).expect("there is something");
         // The stop comes while the second round of "b" runs.
         assert_eq!(all.iter().map(|series| series.rounds.len()).collect::<Vec<_>>(), [2, 2]);
         assert_eq!(log.borrow().last().map(String::as_str), Some("b-"));

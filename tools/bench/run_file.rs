@@ -26,7 +26,7 @@ pub(crate) struct Run {
     pub(crate) ladder: Vec<Rung>,
     /// The injected faults.
     #[serde(default)]
-    pub(crate) troubles: Vec<Told>,
+    pub(crate) troubles: Vec<FaultRecord>,
     /// For a throughput run: the rate per second, by series name.
     #[serde(default)]
     pub(crate) throughput: Map<String, Value>,
@@ -77,7 +77,7 @@ pub(crate) struct Rounds {
 
 /// The record of one injected fault.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct FaultRecord {
     pub(crate) kind: String,
     /// Injection time, in Unix seconds.
     pub(crate) begin_s: f64,

@@ -23,7 +23,7 @@ pub(crate) const RATE_MAX: u64 = 10_000_000;
 /// Largest payload of a baseline datagram, after as many bytes as Quorate's header takes.
 pub(crate) const FLOOR_PAYLOAD_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES;
 
-/// How turns are taken, whatever the load.
+/// The options for rounds and timing, which are independent of the load.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TurnArgs {
     /// Number of nodes in the cluster and in the forwarding-only baseline
@@ -49,7 +49,7 @@ pub(crate) struct TurnArgs {
     pub(crate) output: Output,
 }
 
-/// What every measurement of round trips can be told.
+/// The options that all round-trip measurements share.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LoadArgs {
     /// Command size in bytes
@@ -62,7 +62,7 @@ pub(crate) struct LoadArgs {
     pub(crate) turns: TurnArgs,
 }
 
-/// What the measurement of a group can be told besides.
+/// The options for the cluster under test.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GroupArgs {
     /// Transport from the leader to the followers
@@ -82,7 +82,7 @@ pub(crate) struct GroupArgs {
     dir: Option<PathBuf>,
 }
 
-/// What a group under one load can be told.
+/// The arguments of `rtt`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

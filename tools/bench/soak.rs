@@ -15,12 +15,12 @@ use serde_json::{Map, Value, json};
 use crate::distribution::{Distribution, Unit};
 use crate::environment::Environment;
 use crate::failure::Failure;
+use crate::faults::{FaultInjector, InjectedFault, Kind, settings_of};
 use crate::group::{Group, GroupSettings};
 use crate::hiccups::Hiccups;
 use crate::output::{Kept, Output, Round, When};
 use crate::report::{Validity, heading, row};
 use crate::settings::{GroupArgs, distinct, within};
-use crate::troubles::{Kind, Trouble, Troublemaker, settings_of};
 use crate::uses::{Uses, judge};
 use crate::watched::{Commands, Counts, Watch, send};
 
@@ -185,7 +185,7 @@ struct Soak<'a> {
     environment: &'a Environment,
     /// The only series: command latency.
     kept: Vec<Kept>,
-    troubles: Vec<Trouble>,
+    troubles: Vec<InjectedFault>,
     /// Each node's resource usage, sampled at the end of each interval in which it was running.
     uses: Vec<Vec<Uses>>,
     begin: Instant,
@@ -223,9 +223,9 @@ impl<'a> Soak<'a> {
                 counts
             });
             let client_ended = || client.is_finished();
-            let mut maker = Troublemaker::new(group, &nodes, watch, stop, &client_ended);
+            let mut maker = FaultInjector::new(group, &nodes, watch, stop, &client_ended);
             self.begin = Instant::now();
-            let endured = self.trouble(&mut maker, &ended);
+            let endured = self.inject(&mut maker, &ended);
             let uses = maker.group.uses();
             watch.end();
             let counts = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -241,9 +241,9 @@ impl<'a> Soak<'a> {
         })
     }
 
-    fn trouble(
+    fn inject(
         &mut self,
-        maker: &mut Troublemaker<'_>,
+        maker: &mut FaultInjector<'_>,
         ended: &Receiver<Interval>,
     ) -> Result<(), Failure> {
         let end = self.begin + Duration::from_secs_f64(self.args.minutes * 60.0);
@@ -312,7 +312,7 @@ impl<'a> Soak<'a> {
         report.insert("verb".to_owned(), json!("soak"));
         validity.insert(&mut report);
         report.insert(format!("{NAME}_us"), self.kept[0].all.to_json(UNIT));
-        let troubles = self.troubles.iter().map(Trouble::to_json);
+        let troubles = self.troubles.iter().map(InjectedFault::to_json);
         report.insert("troubles".to_owned(), troubles.collect());
         let uses = |all: &Vec<Uses>| all.iter().map(|uses| uses.to_json()).collect::<Value>();
         report.insert("uses".to_owned(), self.uses.iter().map(uses).collect());

@@ -129,8 +129,8 @@ fn measured(all: &[Series]) -> Vec<(&'static str, Stages)> {
 }
 
 /// Returns a text table for each series that has stages, and adds the same figures to `report`.
-pub(crate) fn tell(all: &[Series], report: &mut Map<String, Value>) -> String {
-    let (mut text, mut told) = (String::new(), Map::new());
+pub(crate) fn summarize(all: &[Series], report: &mut Map<String, Value>) -> String {
+    let (mut text, mut by_series) = (String::new(), Map::new());
     for (name, stages) in measured(all) {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}", heading(&format!("stages of {name}, us")));
@@ -139,9 +139,9 @@ pub(crate) fn tell(all: &[Series], report: &mut Map<String, Value>) -> String {
             let _ = writeln!(text, "{}", row(part, distribution, Unit::Microseconds));
             parts.insert(part.to_owned(), distribution.to_json(Unit::Microseconds));
         }
-        told.insert(name.to_owned(), Value::Object(parts));
+        by_series.insert(name.to_owned(), Value::Object(parts));
     }
-    report.insert("stages_us".to_owned(), Value::Object(told));
+    report.insert("stages_us".to_owned(), Value::Object(by_series));
     text
 }
 

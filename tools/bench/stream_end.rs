@@ -64,7 +64,7 @@ pub(crate) struct End {
     /// End of the bytes consumed from `came`.
     taken: Position,
     /// The received position in the last status sent.
-    told: Position,
+    last_reported: Position,
     /// The peer's newest send stamp, and when it arrived.
     echo: (Nanos, Nanos),
     holes: Holes,
@@ -118,7 +118,7 @@ impl End {
             sent: Bytes::new(),
             came: Bytes::new(),
             taken: Position(0),
-            told: Position(0),
+            last_reported: Position(0),
             echo: (Nanos(0), Nanos(0)),
             holes: Holes::new(),
         }
@@ -192,7 +192,7 @@ impl End {
                     let tail = header.position().min(receiver.window_end());
                     receiver.on_tail(now, header.position());
                     holes.reached(now, tail, tail);
-                    self.told = Position(0); // the last status may have been lost
+                    self.last_reported = Position(0); // the last status may have been lost
                 }
                 DatagramKind::Nak => {
                     if let Ok(ranges) = <[NakRange]>::ref_from_bytes(body) {
@@ -219,7 +219,7 @@ impl End {
                 Transmit::Fresh { from, to } => (from, to, 0),
                 Transmit::Repair { from, to, .. } => (from, to, FLAG_REPAIR),
                 Transmit::Heartbeat { tail } => {
-                    self.say(DatagramKind::Heartbeat, tail, &[]);
+                    self.send_control(DatagramKind::Heartbeat, tail, &[]);
                     continue;
                 }
             };
@@ -238,8 +238,8 @@ impl End {
             self.network.send(self.other, &header, &[], ranges.as_bytes());
         }
         let received = self.receiver.received().position();
-        if self.told != received {
-            self.told = received;
+        if self.last_reported != received {
+            self.last_reported = received;
             let status = StatusBody {
                 received: received.0.into(),
                 verified: received.0.into(),
@@ -251,11 +251,11 @@ impl End {
                 flags: 0.into(),
                 reserved: 0.into(),
             };
-            self.say(DatagramKind::Status, received, status.as_bytes());
+            self.send_control(DatagramKind::Status, received, status.as_bytes());
         }
     }
 
-    fn say(&mut self, kind: DatagramKind, position: Position, body: &[u8]) {
+    fn send_control(&mut self, kind: DatagramKind, position: Position, body: &[u8]) {
         let position = position.0.into();
         let header = DatagramHeader { kind: kind as u8, position, ..self.header };
         self.network.send(self.other, &header, &[], body);

@@ -14,12 +14,12 @@ use crate::crowd::{Crowd, SATURATING};
 use crate::distribution::{Distribution, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
+use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round, When};
 use crate::report::{Validity, figures_text};
 use crate::rounds::Plan;
 use crate::settings::{GroupArgs, TurnArgs, within};
-use crate::troubles::settings_of;
 use crate::uses::{Uses, judge};
 
 /// How often disk and memory are sampled.

@@ -34,7 +34,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Marks the start or end of a fault. A start clears the previous fault's outage.
-    pub(crate) fn set_trouble(&self, begins: bool) {
+    pub(crate) fn set_fault_active(&self, begins: bool) {
         let mut silence = self.lock();
         if begins {
             *silence = Default::default();

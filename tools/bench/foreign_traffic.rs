@@ -1,4 +1,4 @@
-//! Generates foreign traffic (*strangers*) for the benchmark's own cluster: datagrams with a wrong key
+//! Generates foreign traffic for the benchmark's own cluster: datagrams with a wrong key
 //! or another cluster id, sent to its data and control ports.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -24,12 +24,12 @@ const BODY_BYTES: usize = 192;
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The sending thread. It stops when this is dropped.
-pub(crate) struct Strangers {
+pub(crate) struct ForeignTraffic {
     over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Strangers {
+impl ForeignTraffic {
     /// Starts sending `per_second` datagrams per second, spread over all nodes.
     pub(crate) fn start(settings: &Settings, per_second: u64) -> Result<Self, Failure> {
         let what =
@@ -44,7 +44,7 @@ impl Strangers {
     }
 }
 
-impl Drop for Strangers {
+impl Drop for ForeignTraffic {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {

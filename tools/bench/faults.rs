@@ -82,7 +82,7 @@ pub(crate) fn settings_of(group: &Group, nodes: usize) -> Result<Vec<Settings>, 
 }
 
 /// The result of one injected fault.
-pub(crate) struct Trouble {
+pub(crate) struct InjectedFault {
     pub(crate) kind: Kind,
     pub(crate) when: When,
     /// The client's longest time without a reply, in nanoseconds.
@@ -93,8 +93,8 @@ pub(crate) struct Trouble {
     marks: Vec<(&'static str, u64)>,
 }
 
-impl Trouble {
-    /// The JSON form that [`crate::run_file::Told`] reads.
+impl InjectedFault {
+    /// The JSON form that [`crate::run_file::FaultRecord`] reads.
     pub(crate) fn to_json(&self) -> Value {
         let ms = |ns: u64| (ns as f64 / 1e4).round() / 1e2;
         let marks: Vec<_> = self.marks.iter().map(|(what, ns)| json!([what, ms(*ns)])).collect();
@@ -108,7 +108,7 @@ impl Trouble {
 }
 
 /// The fault injector.
-pub(crate) struct Troublemaker<'a> {
+pub(crate) struct FaultInjector<'a> {
     pub(crate) group: Group,
     nodes: &'a [Settings],
     watch: &'a Watch,
@@ -118,7 +118,7 @@ pub(crate) struct Troublemaker<'a> {
     marks: Vec<(&'static str, Nanos)>,
 }
 
-impl<'a> Troublemaker<'a> {
+impl<'a> FaultInjector<'a> {
     /// `watch` is shared with the client's thread, and `client_ended` reports whether that has exited.
     pub(crate) fn new(
         group: Group,
@@ -131,21 +131,21 @@ impl<'a> Troublemaker<'a> {
     }
 
     /// Waits until the cluster is healthy, injects a fault, and waits for recovery.
-    pub(crate) fn make(&mut self, kind: Kind) -> Result<Trouble, Failure> {
+    pub(crate) fn make(&mut self, kind: Kind) -> Result<InjectedFault, Failure> {
         let leader = self.wait_for("all nodes to follow one leader", &[], is_whole)?;
         self.wait_for_client()?; // the client may still be connecting
         self.let_pass(REST)?;
         self.marks.clear();
         let (begin, clock) = (SystemTime::now(), HostClock.now());
-        self.watch.set_trouble(true);
-        self.trouble(kind, leader)?;
+        self.watch.set_fault_active(true);
+        self.inject(kind, leader)?;
         self.wait_for("the cluster to recover", &[], is_whole)?;
         self.mark("whole");
         self.wait_for_client()?;
-        self.watch.set_trouble(false);
+        self.watch.set_fault_active(false);
         let after = |at: Nanos| at.since(clock);
         let silence = self.watch.silence();
-        Ok(Trouble {
+        Ok(InjectedFault {
             kind,
             when: When { begin, lasted: Duration::from_nanos(after(HostClock.now())) },
             outage_ns: silence[1].since(silence[0]),
@@ -154,7 +154,7 @@ impl<'a> Troublemaker<'a> {
         })
     }
 
-    fn trouble(&mut self, kind: Kind, leader: usize) -> Result<(), Failure> {
+    fn inject(&mut self, kind: Kind, leader: usize) -> Result<(), Failure> {
         let another = |statuses: &[Value]| self::leader(statuses).filter(|other| *other != leader);
         match kind {
             Kind::Kill => {
