@@ -263,7 +263,7 @@ impl World {
             }
             match notification {
                 CoreToControl::Lane(notification) => {
-                    self.handle_catch_up_input(node, LaneInput::Core(notification))
+                    self.handle_catch_up_input(node, LaneInput::Core(notification));
                 }
                 CoreToControl::Fenced { leadership, .. } => {
                     self.handle_catch_up_input(node, LaneInput::Fenced(leadership));

@@ -52,7 +52,7 @@ impl Election {
         match &mut self.phase {
             Phase::Waiting { until } => *until = never,
             Phase::PreCandidate(_) => {
-                self.transition(Phase::Waiting { until: never }, Reason::Explored)
+                self.transition(Phase::Waiting { until: never }, Reason::Explored);
             }
             Phase::Candidate(candidacy) => candidacy.fold(),
             Phase::Leading(leader_state) => {

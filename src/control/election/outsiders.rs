@@ -37,7 +37,7 @@ impl Election {
         }
         match message {
             Message::Lead { .. } => {
-                self.on_leader_announcement(now, Target { leadership, leader: from }, None)
+                self.on_leader_announcement(now, Target { leadership, leader: from }, None);
             }
             // By its own member list, the sender may depend on this node's vote.
             Message::Canvass { round } => {

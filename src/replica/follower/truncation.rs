@@ -113,7 +113,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.find_list();
         match self.work {
             Work::Follower(ref following) if following.is_behind() => {
-                self.resume_transfer_after_truncation()
+                self.resume_transfer_after_truncation();
             }
             Work::Follower(_) => self.enter_stream(now),
             Work::Puller(_) => self.resume_transfer_after_truncation(),

@@ -258,7 +258,7 @@ impl EdgeWorld {
             match output {
                 MastersOutput::Log(record) => self.order(number, &record),
                 MastersOutput::Say(link, word) => {
-                    self.send(link, Direction::ToEdge, Item::Word(word))
+                    self.send(link, Direction::ToEdge, Item::Word(word));
                 }
                 MastersOutput::Close(link) => self.close(link, Direction::ToGroup, true),
                 MastersOutput::Decided(..) => {}
