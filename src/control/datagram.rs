@@ -1,0 +1,85 @@
+//! Everything that one control datagram can carry: an election message with the sender's
+//! configuration and release, a message about skipped entries, or a limit on the log's growth.
+
+use crate::control::admission::GroupConstants;
+use crate::control::cluster::skip::{SkipMessage, skip_count, with_skip_count};
+use crate::control::forced_recovery::online::Notice;
+use crate::control::message::{ControlDatagram, ControlError, Envelope, feature_level};
+use crate::control::monitor::backlog::{decode_limit, encode_limit};
+use crate::frame::versions::VersionRange;
+use crate::types::{GroupId, NodeId, Timestamp};
+
+/// A decoded control datagram, without its MAC.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(clippy::large_enum_variant)] // nearly all datagrams are of the large kind
+pub(crate) enum Datagram {
+    Election(Envelope, Sender),
+    Skip(NodeId, SkipMessage),
+    /// The sender asks the leader to append at most this many bytes a second.
+    IntakeLimit(NodeId, u64),
+}
+
+/// What a node says about itself beside an election message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Sender {
+    pub(crate) constants: GroupConstants,
+    /// How many skipped entries it knows.
+    pub(crate) skipped: usize,
+    /// Only announcements carry it.
+    pub(crate) release: Option<Release>,
+    /// Only some messages carry it.
+    pub(crate) notice: Option<Notice>,
+}
+
+/// What a node's build supports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Release {
+    pub(crate) feature_level: u64,
+    /// `None` below feature level 2.
+    pub(crate) service_versions: Option<VersionRange>,
+}
+
+impl Datagram {
+    /// `wall` is the sender's wall clock, which [`ControlDatagram::clock`] reads.
+    pub(crate) fn encode(&self, group: GroupId, wall: Timestamp) -> ControlDatagram {
+        match *self {
+            Self::Skip(from, message) => message.encode(group, from),
+            Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
+            Self::Election(envelope, Sender { constants, skipped, release, notice }) => {
+                let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
+                if let Some(Release { feature_level, service_versions: Some(versions) }) = release {
+                    wire = wire.with_release(feature_level, versions);
+                }
+                if let Some(notice) = notice {
+                    notice.write(&envelope.message, &mut wire);
+                }
+                wire.with_clock(wall)
+            }
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8], group: GroupId) -> Result<Self, ControlError> {
+        if let Some((from, message)) = SkipMessage::decode(bytes, group) {
+            return Ok(Self::Skip(from, message));
+        }
+        if let Some((from, limit)) = decode_limit(bytes, group) {
+            return Ok(Self::IntakeLimit(from, limit));
+        }
+        let (envelope, constants) = Envelope::decode(bytes, group)?;
+        let release = feature_level(bytes).map(|feature_level| Release {
+            feature_level,
+            service_versions: ControlDatagram::versions(bytes),
+        });
+        let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
+        Ok(Self::Election(envelope, Sender { constants, skipped, release, notice }))
+    }
+
+    /// The node that the datagram claims to come from.
+    pub(crate) const fn sender(&self) -> NodeId {
+        match *self {
+            Self::Election(Envelope { from, .. }, _)
+            | Self::Skip(from, _)
+            | Self::IntakeLimit(from, _) => from,
+        }
+    }
+}

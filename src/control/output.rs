@@ -1,0 +1,135 @@
+//! What the controller asks of its driver.
+
+use core::net::SocketAddr;
+use std::collections::VecDeque;
+
+use crate::control::catch_up::{LaneRequest, MatchAnswer};
+use crate::control::datagram::Datagram;
+use crate::control::event::Event;
+use crate::frame::entry_id::EntryId;
+use crate::frame::skip::Resolution;
+use crate::link::{ControlToCore, ListOrder, LogChunk, Promise};
+use crate::types::{Generation, NodeId, Position, Sequence};
+
+/// An action that the driver must carry out before it polls for the next one.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)] // member lists are rare
+pub(crate) enum Output {
+    ToCore(ControlToCore),
+    /// Ask the core to append a member list. The request may be dropped, and is then repeated.
+    AppendMembers(ListOrder),
+    /// Pass fetched log bytes to the core. No more are in flight than its channel holds.
+    Chunk(LogChunk),
+    Send(SocketAddr, Datagram),
+    /// Send a catch-up request. It may be lost.
+    Ask(NodeId, LaneRequest),
+    /// Answer a peer's divergence query, after completing the answer from the log files.
+    Answer(NodeId, MatchAnswer),
+    /// Look up how much of a snapshot has been fetched, for the request with this number.
+    ResumeSnapshot(u64),
+    /// Delete the partly fetched snapshot.
+    DiscardSnapshot,
+    /// Make the record durable, then pass in `Input::Stored`.
+    Store(Record),
+    Report(Report),
+    /// End the node. No further output matters.
+    Stop(Stop),
+}
+
+/// Something that must survive a power loss.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Record {
+    /// The term and the vote. The node halts if they cannot be stored.
+    HardState(Promise),
+    /// The log uses this feature level, so older releases must refuse the data directory.
+    FeatureLevel(u64),
+    /// The pause that began with the log ending here is binding, because peers will rely on it.
+    PauseConfirmed(Position),
+    /// A committed skip or resume record.
+    Resolution { resolution: Resolution, is_new_skip: bool, ends_pause: bool },
+    /// The start-up overwrite is used against `generation`, which `leader` leads.
+    OverwriteUsed { leader: NodeId, generation: Generation },
+}
+
+/// Something that an operator should know. The driver formats it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Report {
+    Event(Event),
+    /// A candidate has copied the whole log of a node that cannot lead.
+    LogSynced,
+    /// A peer says that this node is no longer a member.
+    Removed {
+        by: NodeId,
+    },
+    /// The voters are no majority of the configured ones.
+    FewVoters {
+        voters: usize,
+        configured: usize,
+    },
+    /// A member's release is below the feature level that the log uses.
+    PeerExcluded {
+        node: NodeId,
+        level: u64,
+        in_use: u64,
+    },
+    LevelRaised(u64),
+    EntrySkipped(EntryId),
+    ApplyResumed(EntryId),
+    OverwriteUsed {
+        leader: NodeId,
+        generation: Generation,
+    },
+    OverwriteIgnored(&'static str),
+    /// A cluster stop was abandoned. `absent` has the members that do not respond.
+    ClusterStopFailed {
+        absent: Vec<NodeId>,
+    },
+    /// The leader holds commands back, so that the snapshots of `node` keep up.
+    IntakeSlowed {
+        node: NodeId,
+        bytes_per_second: u64,
+    },
+    IntakeRestored,
+}
+
+/// Why a node ends. If several reasons arise together, the last variant wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Stop {
+    /// Stop cleanly, and start again.
+    Restart(Restart),
+    /// Stop cleanly with the cluster, whose last entry has this end and sequence number.
+    Cluster(Position, Sequence),
+    /// This build cannot apply the log. Stop cleanly, so that another build starts as a full voter.
+    CannotApply,
+    /// The node's state cannot be trusted. Write no clean-shutdown mark.
+    Halt,
+}
+
+/// Why a node restarts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Restart {
+    /// The snapshot at this position has been fetched completely.
+    Snapshot(Position),
+    /// The node has left its generation for a forced one, or has an order to carry out.
+    NewGeneration,
+    /// The node is the designated primary and continues alone.
+    Solo,
+}
+
+/// The outputs that the driver has not polled yet.
+#[derive(Debug, Default)]
+pub(in crate::control) struct Outputs(VecDeque<Output>);
+
+impl Outputs {
+    pub(in crate::control) fn push(&mut self, output: Output) {
+        self.0.push_back(output);
+    }
+
+    pub(in crate::control) fn pop(&mut self) -> Option<Output> {
+        self.0.pop_front()
+    }
+
+    pub(in crate::control) fn report(&mut self, report: Report) {
+        self.push(Output::Report(report));
+    }
+}
