@@ -1,0 +1,94 @@
+//! What a pause, skipped entries and an earlier panic mean for the replay at start-up.
+
+use std::io;
+
+use super::skip_files::{
+    PAUSE_NAME, SKIPPED_NAME, SkipFiles, StoredPause, TextFiles, UNAPPLIED_NAME,
+};
+use crate::frame::Predecessor;
+use crate::journal::Disk;
+use crate::journal::reader::Trouble;
+use crate::replica::{Place, ReplayLog};
+use crate::service::Service;
+use crate::session::State;
+use crate::types::Position;
+
+/// Why the replay failed.
+#[derive(Debug)]
+pub(crate) enum ReplayFailure {
+    Log(Trouble),
+    File(io::Error),
+}
+
+/// The replay from a restored snapshot to the commit position, or up to a pause.
+pub(crate) struct StartupReplay<'a, D, F> {
+    log: &'a ReplayLog<'a, D>,
+    files: &'a SkipFiles<F>,
+    from: Place,
+    commit: Position,
+    tail: Position,
+    pub(crate) pause: Option<StoredPause>,
+}
+
+impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
+    /// Finds the pause and the skipped entries, and passes the latter to `state`, which is at `from`.
+    pub(crate) fn prepare<S: Service>(
+        log: &'a ReplayLog<'a, D>,
+        files: &'a SkipFiles<F>,
+        (from, commit, tail): (Place, Position, Position),
+        state: &mut State<S>,
+    ) -> Result<Self, ReplayFailure> {
+        use ReplayFailure::{File, Log};
+        let mut skipped = files.skipped().map_err(File)?;
+        let stored = skipped.entries().len();
+        // A restored backup has the records, but not the file.
+        log.find_skipped(from, commit, &mut skipped).map_err(Log)?;
+        for entry in &skipped.entries()[stored..] {
+            files.0.append(SKIPPED_NAME, &entry.to_string()).map_err(File)?;
+        }
+        let pause = files.pause().map_err(File)?.filter(|pause| {
+            pause.entry.position >= from.before.position
+                && !skipped.entries().contains(&pause.entry)
+        });
+        *state.skipped_mut() = skipped;
+        if pause.is_none() {
+            files.0.remove(PAUSE_NAME).map_err(File)?;
+        }
+        Ok(Self { log, files, from, commit, tail, pause })
+    }
+
+    /// How far the log is known to be committed and may be applied.
+    pub(crate) fn goal(&self) -> Position {
+        self.commit.min(self.limit())
+    }
+
+    fn limit(&self) -> Position {
+        self.pause.map_or(self.tail, |pause| pause.entry.position)
+    }
+
+    /// Applies the entries, and calls `applied` after each. Returns the place reached.
+    pub(crate) fn run<S: Service>(
+        &self,
+        state: &mut State<S>,
+        mut applied: impl FnMut(&mut State<S>, Predecessor),
+    ) -> Result<Place, ReplayFailure> {
+        use ReplayFailure::{File, Log};
+        let mut apply =
+            |from, to| self.log.apply_with(from, to, u64::MAX, state, &mut applied).map_err(Log);
+        let (mut at, limit) = (self.from, self.limit());
+        let proof = self.files.unapplied().map_err(File)?;
+        if let Some(entry) = proof.filter(|entry| self.pause.is_none() || entry.position < limit) {
+            // An entry that caused a panic is committed, even if no seal says so. Trying it now names
+            // it again, and keeps short the time in which a kill would lose the proof.
+            let end = self.log.end_of(at, entry, self.tail);
+            if end.is_some() {
+                at = apply(at, entry.position)?;
+            }
+            self.files.0.remove(UNAPPLIED_NAME).map_err(File)?;
+            if let Some(end) = end {
+                at = apply(at, end.min(limit))?;
+            }
+        }
+        apply(at, self.goal())
+    }
+}
