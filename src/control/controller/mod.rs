@@ -1,0 +1,533 @@
+//! The control thread's decisions, and the order in which they are made. The runtime and the
+//! simulator both drive this one state machine.
+//!
+//! A driver repeats this cycle:
+//!
+//! 1. Pass in [`Input::Members`] for each waiting member list, then [`Input::Sample`].
+//! 2. Call [`Controller::receive`] for each datagram (`peers.rs`).
+//! 3. Pass in each [`Input::Core`], after every member list that the core sent before it, and each
+//!    [`Input::CatchUp`].
+//! 4. Pass on operators' requests (`requests.rs`).
+//! 5. Pass in [`Input::Tick`].
+//! 6. Carry out each output of [`Controller::poll`], then sleep until [`Controller::deadline`] or
+//!    the next input.
+//!
+//! The controller reads the core's positions from the shared counters, and writes only the intake
+//! limit to them. Keys, DNS, files, log repair and edge ownership belong to the driver.
+//!
+//! # Invariants
+//!
+//! * The election sees only messages that `peers.rs` has admitted.
+//! * Nothing follows from a [`Record`] before [`Input::Stored`] confirms it (Raft §5.1: hard state
+//!   is durable before the node responds).
+//! * The core learns the feature level for a new log before it is told to lead.
+
+mod peers;
+mod requests;
+
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::{Acquire, Relaxed};
+
+pub(crate) use self::peers::Admission;
+pub(crate) use self::requests::{ClusterStopRefusal, Resolved};
+
+use self::peers::Addresses;
+use crate::control::admission::{Door, GroupConstants};
+use crate::control::catch_up::{Lane, LaneInput, LaneOutput};
+use crate::control::cluster::feature_level::{FeatureLevels, NAMES_LEVEL, SERVICE_LEVEL};
+use crate::control::cluster::service_version::VersionReports;
+use crate::control::cluster::skips::Skips;
+use crate::control::cluster::stop::{Closing, Ending, Surroundings};
+use crate::control::datagram::Datagram;
+use crate::control::election::{self, Election, ElectionSettings, Glance};
+use crate::control::forced_recovery::online::Order;
+use crate::control::forced_recovery::overwrite::{Modes, Overwrite};
+use crate::control::forced_recovery::survivor::Recovery;
+use crate::control::membership::changes::{ChangeOutput, Changes};
+use crate::control::message::{Envelope, Standing};
+use crate::control::monitor::backlog::LIMIT_FEATURE_LEVEL;
+use crate::control::monitor::disk::{DiskFacts, DiskSettings, DiskWatch};
+use crate::control::monitor::intake::IntakeLimiter;
+use crate::control::monitor::peer_progress::Holdings;
+use crate::control::monitor::view::View;
+use crate::control::output::{Output, Outputs, Record, Report, Restart, Stop};
+use crate::frame::members::{ListedMember, MemberList};
+use crate::frame::versions::VersionRange;
+use crate::link::{ControlToCore, CoreToControl, ListInForce, Shared};
+use crate::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
+
+/// Longest time between two ticks, ns. Only deadlines that must be sharper are tracked.
+const TICK_NS: u64 = 50 * Nanos::MILLISECOND;
+/// Time between two reports of too few voters, ns.
+const FEW_VOTERS_NS: u64 = 60 * Nanos::SECOND;
+
+/// What a node has recovered and is configured with.
+#[derive(Debug)]
+pub(crate) struct ControllerSettings {
+    pub(crate) election: ElectionSettings,
+    pub(crate) heartbeat_ns: u64,
+    /// Has the configured list. The core then sends the logged one.
+    pub(crate) members: Changes,
+    /// The length of one second of a designated primary's wait, ns.
+    pub(crate) primary_second_ns: u64,
+    pub(crate) constants: GroupConstants,
+    pub(crate) levels: FeatureLevels,
+    /// The service versions that this build can run.
+    pub(crate) service_versions: VersionRange,
+    pub(crate) service_version: u32,
+    pub(crate) skips: Skips,
+    pub(crate) modes: Modes,
+    pub(crate) disk: DiskSettings,
+}
+
+/// An input to the controller.
+#[derive(Debug)]
+pub(crate) enum Input<'a> {
+    /// The member list in the core's log has changed.
+    Members(&'a ListInForce),
+    /// The members with the addresses that are in use, if these differ from the listed ones.
+    Addresses(&'a MemberList),
+    /// A cycle begins, with this sample of the core's status.
+    Sample(Glance),
+    Core(CoreToControl),
+    CatchUp(LaneInput),
+    /// The log rate that this node's snapshots can keep up with, while they are behind.
+    Backlog(Option<u64>),
+    /// The service has applied a command of this feature level.
+    LevelUsed(u64),
+    /// The result of an [`Output::Store`].
+    Stored {
+        record: Record,
+        durable: bool,
+    },
+    Tick,
+    /// The core has stopped. Only the records of what it applied last are still stored.
+    Stopped,
+}
+
+/// The state machines of one node's control thread.
+pub(crate) struct Controller {
+    own: NodeId,
+    /// The configuration makes this node an observer, whatever the log says.
+    is_observer: bool,
+    shared: Shared,
+    /// The time of the last input.
+    now: Nanos,
+    election: Election,
+    catch_up: Lane,
+    members: Changes,
+    addresses: Addresses,
+    validator: Door,
+    levels: FeatureLevels,
+    service_versions: VersionRange,
+    service_version: u32,
+    version_reports: VersionReports,
+    skips: Skips,
+    recovery: Recovery,
+    overwrite: Overwrite,
+    /// Work on the log for the driver, before it starts the node again.
+    order: Option<Order>,
+    cluster_stop: Closing,
+    intake: IntakeLimiter,
+    disk: DiskWatch,
+    view: View,
+    primary_second_ns: u64,
+    few_voters_report_at: Nanos,
+    outputs: Outputs,
+    stop: Option<Stop>,
+    has_stopped: bool,
+}
+
+impl Controller {
+    pub(crate) fn new(now: Nanos, settings: ControllerSettings, shared: Shared) -> Self {
+        let ElectionSettings { node: own, leader_timeout_ns, seed, mutants, .. } =
+            settings.election;
+        let nodes = settings.members.list().members().map(ListedMember::node);
+        let mut version_reports = VersionReports::default();
+        version_reports.hear(own, Some(settings.service_versions));
+        let election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
+        let mut controller = Self {
+            own,
+            is_observer: !election.is_voter(),
+            shared,
+            now,
+            election,
+            catch_up: Lane::new(seed, own, nodes),
+            addresses: Addresses::new(settings.members.list()),
+            members: settings.members,
+            validator: Door::new(settings.constants),
+            levels: settings.levels,
+            service_versions: settings.service_versions,
+            service_version: settings.service_version,
+            version_reports,
+            skips: settings.skips,
+            recovery: Recovery::new(own, mutants),
+            overwrite: Overwrite::new(own, settings.modes, leader_timeout_ns, mutants),
+            order: None,
+            cluster_stop: Closing::default(),
+            intake: IntakeLimiter::new(own, mutants),
+            disk: DiskWatch::new(settings.disk),
+            view: View::new(now),
+            primary_second_ns: settings.primary_second_ns,
+            few_voters_report_at: Nanos(0),
+            outputs: Outputs::default(),
+            stop: None,
+            has_stopped: false,
+        };
+        controller.update_electorate(now);
+        controller
+    }
+
+    pub(crate) fn handle(&mut self, now: Nanos, input: Input<'_>) {
+        self.now = now;
+        match input {
+            Input::Members(list) => self.adopt_members(now, list),
+            Input::Addresses(list) => self.addresses.locate(list),
+            Input::Sample(status) => self.sample(now, status),
+            Input::Core(notification) => self.on_core(now, notification),
+            Input::CatchUp(input) => self.catch_up.handle(now, input),
+            Input::Backlog(limit) => self.intake.set_own(limit),
+            Input::LevelUsed(level) => self.levels.mark_used(level),
+            Input::Stored { record, durable } => self.on_stored(now, record, durable),
+            Input::Tick => self.tick(now),
+            Input::Stopped => {
+                (self.has_stopped, self.outputs) = (true, Outputs::default());
+                self.follow_level();
+                self.levels.store_markers(now, &mut self.outputs);
+            }
+        }
+    }
+
+    /// The next output, if any.
+    pub(crate) fn poll(&mut self) -> Option<Output> {
+        // An output of either of the election and catch-up can be an input of the other.
+        loop {
+            if let Some(output) = self.outputs.pop() {
+                return Some(output);
+            } else if self.has_stopped {
+                return None;
+            } else if self.stop == Some(Stop::Halt) {
+                return self.stop.take().map(Output::Stop);
+            } else if let Some(output) = self.election.poll() {
+                self.on_election_output(output);
+            } else if let Some(output) = self.catch_up.poll() {
+                self.on_catch_up_output(output);
+            } else {
+                match self.stop.take()? {
+                    // The log has reached the snapshot in the meantime.
+                    Stop::Restart(Restart::Snapshot(at))
+                        if self.commit().0.max(self.tail()) >= at =>
+                    {
+                        self.catch_up.handle(self.now, LaneInput::NotInstalled);
+                    }
+                    stop => return Some(Output::Stop(stop)),
+                }
+            }
+        }
+    }
+
+    /// When to tick again.
+    pub(crate) fn deadline(&self) -> Nanos {
+        let machines =
+            [self.election.deadline(), self.catch_up.deadline(), self.members.deadline()];
+        machines.into_iter().fold(self.now.plus(TICK_NS), Nanos::min)
+    }
+
+    fn adopt_members(&mut self, now: Nanos, list: &ListInForce) {
+        self.members.adopt(list);
+        let list = self.members.list();
+        self.addresses.adopt(list);
+        self.catch_up.set_nodes(self.own, list.members().map(ListedMember::node));
+        if self.members.is_logged() {
+            self.validator.set_constants(self.validator.constants().listed_by_log());
+            if list.hosts().next().is_some() {
+                self.levels.mark_used(NAMES_LEVEL);
+            }
+        }
+        self.update_electorate(now);
+    }
+
+    fn update_electorate(&mut self, now: Nanos) {
+        self.election.set_members(now, &self.overwrite.electorate(self.members.members()));
+    }
+
+    fn sample(&mut self, now: Nanos, status: Glance) {
+        self.disk.look(now, DiskFacts::of(self.shared.words()));
+        self.election.set_disk(now, self.disk.state());
+        while let Some(event) = self.disk.poll() {
+            self.outputs.report(Report::Event(event));
+        }
+        self.election.handle(now, election::Input::Glance(status));
+        self.view.sample(now, self.shared.words(), &self.election);
+        self.follow_level();
+    }
+
+    fn follow_level(&mut self) {
+        self.levels
+            .set_in_force(self.shared.words().feature_level.load(Relaxed), &mut self.outputs);
+    }
+
+    fn on_core(&mut self, now: Nanos, notification: CoreToControl) {
+        self.cluster_stop.on_core(&notification);
+        self.skips.on_core(&notification);
+        self.overwrite.on_core(&notification);
+        match notification {
+            CoreToControl::Weighed(progress) => {
+                self.members.weighed(&progress, |node| self.election.is_present(node));
+            }
+            CoreToControl::Lane(progress) => self.catch_up.handle(now, LaneInput::Core(progress)),
+            CoreToControl::Fenced { leadership, .. } => {
+                self.catch_up.handle(now, LaneInput::Fenced(leadership));
+            }
+            CoreToControl::ServiceVersion { to, entry, .. } => {
+                self.service_version = to;
+                // The first entry only says with which version the cluster was bootstrapped.
+                if entry > Sequence(1) {
+                    self.levels.mark_used(SERVICE_LEVEL);
+                }
+            }
+            CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
+            _ => {}
+        }
+        self.election.handle(now, election::Input::Core(notification));
+    }
+
+    fn tick(&mut self, now: Nanos) {
+        self.tick_cluster_stop(now);
+        self.levels.store_markers(now, &mut self.outputs);
+        self.levels.switch(now, &self.election, self.members.list(), &mut self.outputs);
+        self.catch_up.handle(now, LaneInput::Tick);
+        for (node, message) in self.skips.tick(now, self.members.list(), &mut self.outputs) {
+            self.send(node, &Datagram::Skip(self.own, message));
+        }
+        self.tick_forced_recovery(now);
+        self.limit_intake(now);
+        self.election.handle(now, election::Input::Tick);
+        // After the election, which decides whether this node still leads.
+        self.tick_members(now);
+    }
+
+    fn tick_cluster_stop(&mut self, now: Nanos) {
+        let around = Surroundings {
+            tail: self.tail(),
+            leads: self.election.leads(),
+            hears: self.election.hears(now),
+            leader_timeout_ns: self.election.leader_timeout_ns(),
+        };
+        match self.cluster_stop.decide(now, around) {
+            None => {}
+            Some(Ending::Ends(position, entry)) => {
+                self.request_stop(Stop::Cluster(position, entry))
+            }
+            Some(Ending::GoesOn) => {
+                self.outputs.report(Report::ClusterStopFailed { absent: self.absent_members() });
+                self.outputs.push(Output::ToCore(ControlToCore::KeepLead));
+                self.election.ends_group(false);
+            }
+        }
+    }
+
+    fn tick_forced_recovery(&mut self, now: Nanos) {
+        self.overwrite.tick(now, &self.election, &self.view);
+        let (from, leadership) = (self.own, self.election.promised());
+        for (node, message) in self.recovery.questions(now, self.members.list()) {
+            self.send_envelope(node, Envelope { from, leadership, message });
+        }
+        if self.recovery.must_restart(now) {
+            self.request_stop(Stop::Restart(Restart::NewGeneration));
+        }
+    }
+
+    /// Slows the leader, whether it is this node or another, while snapshots are behind.
+    fn limit_intake(&mut self, now: Nanos) {
+        let (leads, words) = (self.election.leads(), self.shared.words());
+        if let Some(limit) = self.intake.tick(now, leads, words, &mut self.outputs)
+            && self.member_below(LIMIT_FEATURE_LEVEL).is_none()
+            && let Some(leader) = self.view.leader()
+        {
+            self.send(leader, &Datagram::IntakeLimit(self.own, limit));
+        }
+    }
+
+    fn tick_members(&mut self, now: Nanos) {
+        let leads = self.election.leads();
+        if leads
+            && now >= self.few_voters_report_at
+            && let Some((voters, configured)) = self.members.few_voters()
+        {
+            self.few_voters_report_at = now.plus(FEW_VOTERS_NS);
+            self.outputs.report(Report::FewVoters { voters, configured });
+        }
+        let primary = self.members.pact(self.commit());
+        let wait_s = primary.map_or(0, |primary| u64::from(primary.wait_s));
+        self.election.agree(primary, wait_s * self.primary_second_ns);
+        self.members.tick(now, leads);
+        while let Some(output) = self.members.poll() {
+            self.outputs.push(match output {
+                ChangeOutput::ToCore(request) => Output::ToCore(request),
+                ChangeOutput::List(list) => Output::AppendMembers(list),
+            });
+        }
+    }
+
+    fn on_stored(&mut self, now: Nanos, record: Record, durable: bool) {
+        match record {
+            Record::HardState(_) if durable => {
+                self.election.handle(now, election::Input::Persisted)
+            }
+            Record::HardState(_) => self.request_stop(Stop::Halt),
+            // The others are stored again later, or their action is dropped.
+            _ if !durable => {}
+            Record::FeatureLevel(level) => self.levels.marker_stored(level),
+            Record::PauseConfirmed(_) => self.skips.pause_stored(),
+            Record::Resolution { resolution, .. } => {
+                self.skips.resolution_stored(resolution, &mut self.outputs);
+            }
+            Record::OverwriteUsed { leader, generation } => {
+                self.outputs.report(Report::OverwriteUsed { leader, generation });
+                self.restart_for(Order::Overwrite);
+            }
+        }
+    }
+
+    fn on_election_output(&mut self, output: election::Output) {
+        match output {
+            election::Output::ToCore(request) => {
+                if let ControlToCore::Lead(_) = request {
+                    let level = self.levels.bootstrap_level(self.members.list());
+                    self.outputs.push(Output::ToCore(ControlToCore::FoundingLevel(level)));
+                }
+                self.outputs.push(Output::ToCore(request));
+            }
+            election::Output::Persist(state) => {
+                self.outputs.push(Output::Store(Record::HardState(state)));
+            }
+            election::Output::Send(to, _) if self.levels.excludes(to) => {}
+            election::Output::Send(to, envelope) => {
+                let durable = Durable(position(&self.shared.words().durable));
+                self.send_envelope(to, Holdings::fill_in(envelope, durable));
+            }
+            election::Output::Pull { from, recency } => {
+                self.catch_up.handle(self.now, LaneInput::Pull { from, recency });
+            }
+            election::Output::Event(event) => self.outputs.report(Report::Event(event)),
+            election::Output::Renew => self.request_stop(Stop::Restart(Restart::NewGeneration)),
+            election::Output::GoAlone => self.request_stop(Stop::Restart(Restart::Solo)),
+            election::Output::Halt => self.request_stop(Stop::Halt),
+        }
+    }
+
+    fn on_catch_up_output(&mut self, output: LaneOutput) {
+        match output {
+            LaneOutput::ToCore(request) => self.outputs.push(Output::ToCore(request)),
+            LaneOutput::Chunk(chunk) => self.outputs.push(Output::Chunk(chunk)),
+            LaneOutput::Ask(to, request) => self.outputs.push(Output::Ask(to, request)),
+            LaneOutput::Answer(to, answer) => self.outputs.push(Output::Answer(to, answer)),
+            LaneOutput::Resume(number) => self.outputs.push(Output::ResumeSnapshot(number)),
+            LaneOutput::Discard => self.outputs.push(Output::DiscardSnapshot),
+            LaneOutput::Install(at) => self.request_stop(Stop::Restart(Restart::Snapshot(at))),
+            LaneOutput::Ended(complete) => {
+                if complete {
+                    self.outputs.report(Report::LogSynced);
+                }
+                self.election.handle(self.now, election::Input::Pulled(complete));
+            }
+            LaneOutput::Event(event) => {
+                self.overwrite.on_catch_up(&event);
+                self.outputs.report(Report::Event(event));
+            }
+        }
+    }
+
+    fn request_stop(&mut self, stop: Stop) {
+        self.stop = self.stop.max(Some(stop));
+    }
+
+    fn restart_for(&mut self, order: Order) {
+        self.order.get_or_insert(order);
+        self.request_stop(Stop::Restart(Restart::NewGeneration));
+    }
+
+    fn tail(&self) -> Position {
+        position(&self.shared.words().verified)
+    }
+
+    fn commit(&self) -> Commit {
+        Commit(position(&self.shared.words().commit))
+    }
+
+    fn absent_members(&self) -> Vec<NodeId> {
+        let nodes = self.members.list().members().map(ListedMember::node);
+        nodes.filter(|node| !self.election.is_present(*node)).collect()
+    }
+}
+
+/// What the driver may read.
+impl Controller {
+    pub(crate) const fn election(&self) -> &Election {
+        &self.election
+    }
+
+    pub(crate) const fn catch_up(&self) -> &Lane {
+        &self.catch_up
+    }
+
+    pub(crate) const fn members(&self) -> &Changes {
+        &self.members
+    }
+
+    pub(crate) const fn levels(&self) -> &FeatureLevels {
+        &self.levels
+    }
+
+    pub(crate) const fn skips(&self) -> &Skips {
+        &self.skips
+    }
+
+    pub(crate) const fn overwrite(&self) -> &Overwrite {
+        &self.overwrite
+    }
+
+    pub(crate) const fn intake(&self) -> &IntakeLimiter {
+        &self.intake
+    }
+
+    pub(crate) const fn disk(&self) -> &DiskWatch {
+        &self.disk
+    }
+
+    pub(crate) const fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// The service version in force, and those that this build can run.
+    pub(crate) const fn service_versions(&self) -> (u32, VersionRange) {
+        (self.service_version, self.service_versions)
+    }
+
+    /// Whether this leader waits for the other members to stop.
+    pub(crate) const fn is_stopping_cluster(&self) -> bool {
+        self.cluster_stop.is_under_way()
+    }
+
+    /// A member that has not reported this feature level.
+    pub(crate) fn member_below(&self, level: u64) -> Option<NodeId> {
+        self.levels.member_below(level, self.members.list())
+    }
+
+    /// The end of the log, once the log has every entry that this node can have applied before it
+    /// lost data. An observer answers no commands, so it need not wait.
+    pub(crate) fn recovered_tail(&self) -> Option<Position> {
+        let recovered = self.election.standing() == Standing::Clean || !self.election.is_voter();
+        recovered.then(|| self.tail())
+    }
+
+    /// What to do with the log after the node has stopped for a restart.
+    pub(crate) const fn order(&self) -> Option<&Order> {
+        self.order.as_ref()
+    }
+}
+
+fn position(counter: &AtomicU64) -> Position {
+    Position(counter.load(Acquire))
+}

@@ -1,0 +1,231 @@
+//! Admission: which datagrams reach the state machines, and where replies go.
+//!
+//! An election message counts only if it passes all of these checks, in this order:
+//!
+//! 1. Its sender has this node's `[group]` settings, and is a member or claims a leadership.
+//! 2. The sender's release supports the feature level that the log uses.
+//! 3. This node knows every skipped entry that the sender knows.
+
+use core::net::SocketAddr;
+
+use super::Controller;
+use crate::control::datagram::{Datagram, Release, Sender};
+use crate::control::election::{Glance, Input};
+use crate::control::forced_recovery::online::{Notice, Order, Reaction};
+use crate::control::forced_recovery::overwrite::Situation;
+use crate::control::message::{Envelope, Message};
+use crate::control::output::{Output, Record, Report};
+use crate::frame::members::{ListedMember, MemberList, MemberRole};
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::types::{Nanos, NodeId};
+
+/// Least time between two notices to removed nodes that still send messages, ns.
+const REMOVAL_NOTICE_NS: u64 = 100 * Nanos::MILLISECOND;
+
+/// What became of a datagram.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Admission {
+    /// The election has received it.
+    Admitted,
+    /// It was valid, but is not for the election, or not yet.
+    Consumed,
+    /// Its sender is not accepted as a member.
+    Rejected,
+}
+
+/// The control addresses of the peers.
+#[derive(Debug)]
+pub(super) struct Addresses {
+    members: MemberList,
+    /// A candidate or leader that is only on a newer list than this node's.
+    unlisted: Option<(NodeId, SocketAddr)>,
+    /// A peer has reported that this node was removed.
+    removed: bool,
+    removal_notice_at: Nanos,
+}
+
+impl Addresses {
+    pub(super) const fn new(members: &MemberList) -> Self {
+        Self { members: *members, unlisted: None, removed: false, removal_notice_at: Nanos(0) }
+    }
+
+    pub(super) const fn adopt(&mut self, members: &MemberList) {
+        // The log overrides a peer's notice.
+        (self.members, self.removed) = (*members, false);
+    }
+
+    pub(super) const fn locate(&mut self, members: &MemberList) {
+        self.members = *members;
+    }
+
+    fn listed(&self, node: NodeId) -> Option<SocketAddr> {
+        let member = self.members.members().find(|member| member.node() == node);
+        member.map(|member| member.control.into())
+    }
+
+    /// `None` if the node is unknown or its name is unresolved.
+    fn of(&self, node: NodeId) -> Option<SocketAddr> {
+        let unlisted = self.unlisted.filter(|(unlisted, _)| *unlisted == node).map(|(_, at)| at);
+        self.listed(node).or(unlisted).filter(|address| !address.ip().is_unspecified())
+    }
+
+    /// Whether a message comes from its sender's listed address. An unlisted candidate or leader is
+    /// accepted too, because it may have a newer list (Raft thesis §4.1).
+    fn accepts(&mut self, envelope: &Envelope, from: SocketAddr) -> bool {
+        let listed = self.listed(envelope.from);
+        if listed.is_none() && envelope.message.is_of_candidate() {
+            self.unlisted = Some((envelope.from, from));
+            return true;
+        }
+        listed == Some(from)
+    }
+}
+
+impl Controller {
+    /// Handles an authenticated datagram from the address `from`.
+    pub(crate) fn receive(
+        &mut self,
+        now: Nanos,
+        from: SocketAddr,
+        datagram: &Datagram,
+    ) -> Admission {
+        self.now = now;
+        let is_listed = self.addresses.listed(datagram.sender()) == Some(from);
+        match *datagram {
+            Datagram::Election(envelope, sender) => {
+                return self.admit(now, from, envelope, &sender);
+            }
+            Datagram::Skip(node, message) => {
+                self.skips.receive((node, is_listed), message, &mut self.outputs);
+            }
+            Datagram::IntakeLimit(node, limit) if is_listed => {
+                self.intake.receive(now, node, limit)
+            }
+            Datagram::IntakeLimit(..) => return Admission::Rejected,
+        }
+        Admission::Consumed
+    }
+
+    /// Whether this node knows that it is no longer a member.
+    pub(crate) fn is_removed(&self) -> bool {
+        let mut members = self.members.list().members();
+        self.addresses.removed || members.all(|member| member.node() != self.own)
+    }
+
+    fn admit(
+        &mut self,
+        now: Nanos,
+        from: SocketAddr,
+        envelope: Envelope,
+        sender: &Sender,
+    ) -> Admission {
+        let node = envelope.from;
+        // Anyone can claim a node id, so only a datagram from its address says anything about the node.
+        let is_genuine = self.addresses.accepts(&envelope, from);
+        if let Some(release) = sender.release.filter(|_| is_genuine) {
+            self.levels.record(node, release.feature_level);
+            self.version_reports.hear(node, release.service_versions);
+        }
+        if let Err(refused) = self.validator.admit(&envelope, &sender.constants, is_genuine) {
+            self.notify_if_removed(now, node, from);
+            if is_genuine {
+                self.election.handle(now, Input::Refused(node));
+            }
+            if let Some(event) = refused.event {
+                self.outputs.report(Report::Event(event));
+            }
+            return Admission::Rejected;
+        }
+        if !self.levels.admit(node, &mut self.outputs) {
+            self.election.handle(now, Input::Refused(node));
+            return Admission::Rejected;
+        }
+        if !self.skips.admit(now, node, sender.skipped) {
+            return Admission::Consumed;
+        }
+        self.recovery.receive(&envelope);
+        if let Some(notice) = sender.notice {
+            self.on_notice(now, &envelope, notice);
+        }
+        self.on_removal_notice(&envelope);
+        self.election.handle(now, Input::Message(envelope));
+        Admission::Admitted
+    }
+
+    /// A removed node may never have received the list that removes it.
+    fn notify_if_removed(&mut self, now: Nanos, node: NodeId, at: SocketAddr) {
+        let role = self.members.list().find(node).and_then(ListedMember::role);
+        if role == Some(MemberRole::Removed) && now >= self.addresses.removal_notice_at {
+            self.addresses.removal_notice_at = now.plus(REMOVAL_NOTICE_NS);
+            let message = Message::Gone { list: self.members.sequence() };
+            let envelope =
+                Envelope { from: self.own, leadership: self.election.promised(), message };
+            self.outputs.push(Output::Send(at, self.datagram(node, envelope)));
+        }
+    }
+
+    /// Believes a notice from this node's generation that refers to a newer list than its own.
+    fn on_removal_notice(&mut self, envelope: &Envelope) {
+        if let Message::Gone { list } = envelope.message
+            && envelope.leadership.generation == self.election.promised().generation
+            && list > self.members.sequence()
+            && !core::mem::replace(&mut self.addresses.removed, true)
+        {
+            self.outputs.report(Report::Removed { by: envelope.from });
+        }
+    }
+
+    fn on_notice(&mut self, now: Nanos, envelope: &Envelope, notice: Notice) {
+        if self.overwrite.record_eligibility(envelope.from, notice) {
+            self.update_electorate(now);
+        }
+        let situation = Situation {
+            now,
+            list: self.members.list(),
+            election: &self.election,
+            view: &self.view,
+            log: Glance::of(self.shared.words()).recency.last.generation,
+            has_order: self.order.is_some(),
+        };
+        let (leader, generation) = (envelope.from, envelope.leadership.generation);
+        match self.overwrite.react(envelope, notice, &situation) {
+            None => {}
+            Some(Reaction::Follow) => self.election.follow_overwrite(now, envelope),
+            Some(Reaction::Discard(conflict)) => {
+                self.restart_for(Order::Discard { leader, conflict })
+            }
+            Some(Reaction::Overwrite) if self.levels.in_use() < OUTPUT_LEVEL => {
+                let why = "the group has not reached feature level 3";
+                self.outputs.report(Report::OverwriteIgnored(why));
+            }
+            // The use is durable before the log changes, so that no crash can repeat the overwrite.
+            Some(Reaction::Overwrite) => {
+                self.outputs.push(Output::Store(Record::OverwriteUsed { leader, generation }));
+            }
+        }
+    }
+
+    pub(super) fn send(&mut self, to: NodeId, datagram: &Datagram) {
+        if let Some(address) = self.addresses.of(to) {
+            self.outputs.push(Output::Send(address, *datagram));
+        }
+    }
+
+    pub(super) fn send_envelope(&mut self, to: NodeId, envelope: Envelope) {
+        self.send(to, &self.datagram(to, envelope));
+    }
+
+    fn datagram(&self, to: NodeId, envelope: Envelope) -> Datagram {
+        let release = Release {
+            feature_level: self.levels.supported(),
+            service_versions: Some(self.service_versions),
+        };
+        let sender = Sender {
+            constants: *self.validator.constants(),
+            skipped: self.skips.count(),
+            release: Some(release),
+            notice: Some(self.overwrite.notice(self.members.list(), to)),
+        };
+        Datagram::Election(envelope, sender)
+    }
+}

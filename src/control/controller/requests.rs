@@ -1,0 +1,174 @@
+//! What an operator, or the driver on its behalf, can ask of the controller. A request that is
+//! accepted takes effect through later outputs.
+
+use super::Controller;
+use crate::control::cluster::service_version::VersionRefusal;
+use crate::control::cluster::skip::SkipRefusal;
+use crate::control::election::{Glance, NotLeading, TransferRefusal};
+use crate::control::forced_recovery::online::{Order, Refusal, Request, Survivor};
+use crate::control::forced_recovery::rules::{OverrideRefusal, as_survivor};
+use crate::control::forced_recovery::survivor::Plan;
+use crate::control::membership::changes::Changes;
+use crate::control::message::Opinion;
+use crate::control::output::Output;
+use crate::frame::controls::{GroupControl, Who};
+use crate::frame::members::ListedMember;
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::frame::skip::Resolution;
+use crate::link::ControlToCore;
+use crate::types::{Leadership, Nanos, NodeId};
+
+/// Why the cluster is not stopped.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum ClusterStopRefusal {
+    NotLeader,
+    /// These members do not respond.
+    Absent(Vec<NodeId>),
+}
+
+/// The state of a skip or resume request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Resolved {
+    /// The core was asked to append the record, and may drop the request.
+    Proposed,
+    /// A committed record skips the entry already.
+    Skipped,
+}
+
+impl Controller {
+    /// For membership requests, and for overriding the logged addresses.
+    pub(crate) const fn members_mut(&mut self) -> &mut Changes {
+        &mut self.members
+    }
+
+    pub(crate) fn transfer(&mut self, now: Nanos, to: NodeId) -> Result<(), TransferRefusal> {
+        self.election.transfer(now, to)
+    }
+
+    pub(crate) fn step_down(&mut self, now: Nanos) -> Result<NodeId, TransferRefusal> {
+        self.election.step_down(now)
+    }
+
+    pub(crate) fn set(
+        &mut self,
+        setting: GroupControl,
+        value: u64,
+        by: Who,
+    ) -> Result<(), NotLeading> {
+        self.election.set(setting, value, by)
+    }
+
+    /// The leader whose process the driver should watch. There is none while older releases may be
+    /// members: one that won on a false hint would not extend its edge waits.
+    pub(crate) fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
+        self.election.watched_leader().filter(|_| self.levels.in_force() > 0)
+    }
+
+    /// The process of `node` seems to be gone. Returns whether the election starts to probe it.
+    pub(crate) fn crash_hint(&mut self, now: Nanos, node: NodeId) -> bool {
+        self.watched_leader().is_some() && self.election.crash_hint(now, node)
+    }
+
+    /// On the leader: raises the service version, if every member responds and can run it.
+    pub(crate) fn raise_version(&mut self, version: u32, by: Who) -> Result<(), VersionRefusal> {
+        let nodes = self.members.list().members().map(ListedMember::node);
+        let members = nodes.map(|node| (node, self.election.is_present(node)));
+        self.version_reports.allow(self.service_version, version, members)?;
+        self.outputs.push(Output::ToCore(ControlToCore::RaiseVersion { version, by }));
+        Ok(())
+    }
+
+    /// On the leader: ends the pause before an entry, by skipping it or applying it.
+    pub(crate) fn resolve(&mut self, record: Resolution, by: Who) -> Result<Resolved, SkipRefusal> {
+        if self.skips.has(record.entry) {
+            return Ok(Resolved::Skipped);
+        }
+        let tail = record.skip.then(|| self.tail());
+        if let Some(tail) = tail {
+            self.skips.allow(record.entry, tail, self.members.list())?;
+        }
+        self.outputs.push(Output::ToCore(ControlToCore::Propose { record, tail, by }));
+        Ok(Resolved::Proposed)
+    }
+
+    /// Stops all members at the same entry.
+    pub(crate) fn stop_cluster(&mut self, now: Nanos, by: Who) -> Result<(), ClusterStopRefusal> {
+        if !self.election.leads() {
+            return Err(ClusterStopRefusal::NotLeader);
+        }
+        let absent = self.absent_members();
+        if !absent.is_empty() {
+            return Err(ClusterStopRefusal::Absent(absent));
+        }
+        self.outputs.push(Output::ToCore(ControlToCore::StopGroup(by)));
+        self.cluster_stop.asked(now);
+        self.election.ends_group(true);
+        Ok(())
+    }
+
+    /// Plans a forced recovery on this node. `None` while the other members may still answer: ask
+    /// again. `astray` says that an earlier recovery was interrupted here, and `random` is fresh.
+    pub(crate) fn plan_recovery(
+        &mut self,
+        now: Nanos,
+        request: Request,
+        astray: bool,
+        random: u64,
+    ) -> Result<Option<Plan>, Refusal> {
+        if self.view.quorum() {
+            self.recovery.cancel_poll();
+        }
+        self.may_recover()?;
+        let recency = Glance::of(self.shared.words()).recency;
+        let standing = as_survivor(self.election.standing(), recency.tail.0);
+        let disk = self.election.disk();
+        let survivor = Survivor {
+            node: self.own,
+            opinion: Opinion {
+                round: 0,
+                hears: false,
+                seen_leader: false,
+                standing,
+                recency,
+                disk,
+            },
+            astray,
+            always_follower: self.overwrite.modes().always_follower,
+            has_marks: self.levels.in_use() >= OUTPUT_LEVEL,
+        };
+        self.recovery.plan(now, self.members.list(), (&survivor, request), random)
+    }
+
+    /// Confirms the plan with this token. The node then restarts, with an [`Order::Recover`].
+    pub(crate) fn confirm_recovery(
+        &mut self,
+        now: Nanos,
+        token: &str,
+        by: &str,
+    ) -> Result<(), Refusal> {
+        let offer = self.recovery.take_offer(now, token);
+        self.may_recover()?;
+        let (request, tail) = offer.ok_or(Refusal::UnknownPlan)?;
+        if tail != self.tail() {
+            return Err(Refusal::LogChanged);
+        }
+        self.order = Some(Order::Recover { by: by.to_owned(), request, tail });
+        self.recovery.restart_soon(now);
+        Ok(())
+    }
+
+    /// The checks that need no answer from another member.
+    fn may_recover(&self) -> Result<(), Refusal> {
+        if self.view.quorum() {
+            Err(Refusal::Led(self.own))
+        } else if self.is_observer {
+            Err(OverrideRefusal::Observer(self.own).into())
+        } else if !self.overwrite.modes().supervised {
+            Err(Refusal::Unsupervised)
+        } else if self.order.is_some() {
+            Err(Refusal::InProgress)
+        } else {
+            Ok(())
+        }
+    }
+}
