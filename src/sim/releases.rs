@@ -1,0 +1,74 @@
+//! Mixed releases. A node with an older release runs this code, but reports feature level 2.
+//!
+//! Runs with an upgrade (`upgrade.rs`) begin with the older release everywhere. In half of the other
+//! runs, a node whose disk is replaced comes back with it for a while.
+//!
+//! # Invariants
+//!
+//! * `feature_level`: no leader switches to a level that a member's release lacks, and a node with
+//!   an older release than the log needs never becomes a voter.
+
+use super::check::Violation;
+use super::machine::Machine;
+use super::nemesis::Phase;
+use super::plan::Plan;
+use super::upgrade::NEW_VERSION;
+use super::world::World;
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::mutants::Mutant;
+use crate::types::Nanos;
+
+/// How long a node keeps the older release, ns.
+const OLD_NS: u64 = 1500 * Nanos::MILLISECOND;
+
+impl Machine {
+    /// The feature level of the node's release.
+    pub(super) fn feature_level(&self, plan: &Plan) -> u64 {
+        let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
+        OUTPUT_LEVEL - u64::from(is_old)
+    }
+}
+
+impl World {
+    /// May install the older release on a wiped node, which starts at `at`.
+    pub(super) fn install_old_release(&mut self, node: usize, at: Nanos) {
+        let chosen =
+            self.plan.seed.is_multiple_of(2) && self.plan.allows(&[Mutant::AdmitOldRelease]);
+        let mut others = self.machines.iter().filter(|machine| machine.node != node);
+        if chosen && others.all(|machine| machine.files.0.has_level(OUTPUT_LEVEL)) {
+            self.machines[node].old_release_until = Some(at.plus(OLD_NS / self.plan.pace));
+        }
+    }
+
+    /// Restarts the node with the current release, once the operator has noticed its exclusion.
+    pub(super) fn replace_old_release(&mut self, node: usize) {
+        let is_due = |until: &mut Nanos| self.now >= *until || self.phase != Phase::Chaos;
+        let replaced = self.machines[node].old_release_until.take_if(is_due).is_some();
+        if replaced {
+            self.stop(node);
+        }
+    }
+
+    /// Checks a leader's request to switch to `level`.
+    pub(super) fn check_switch(&mut self, leader: usize, level: u64) -> Result<(), Violation> {
+        self.coverage.hit("level-switch-requested", 1);
+        let list = *self.process(leader).controller.members().list();
+        let mut members = list.members().map(|member| &self.machines[usize::from(member.node().0)]);
+        // A node can be given an older release only after the switch, which a new leader may repeat.
+        let is_old = |machine: &&Machine| {
+            machine.feature_level(&self.plan) < level && machine.old_release_until.is_none()
+        };
+        let Some(Machine { node, .. }) = members.find(is_old) else { return Ok(()) };
+        let text = format!("node {leader} switches to level {level}, which node {node} lacks");
+        Err(Violation::new("feature_level", text))
+    }
+
+    /// Checks a node that has become a voter.
+    pub(super) fn check_release_of_voter(&self, node: usize) -> Result<(), Violation> {
+        if self.machines[node].old_release_until.is_none() {
+            return Ok(());
+        }
+        let text = format!("node {node} votes, and its release cannot apply the log");
+        Err(Violation::new("feature_level", text))
+    }
+}
