@@ -163,6 +163,26 @@ pub enum Mutant {
     RepeatOutput,
     /// The messages of a rolled-back command are published.
     PublishRolledBack,
+    /// A paused node claims that it never applied the entry, without proof.
+    SkipUnproven,
+    /// A node follows a leader that knows more skipped entries than it does.
+    IgnoreSkipCount,
+    /// A recovery on a running node is planned without the other members' answers.
+    RecoverUnasked,
+    /// Every forced generation claims to be a start-up overwrite.
+    OverwriteUnmarked,
+    /// A start ignores the record that the start-up overwrite has been used.
+    OverwriteAgain,
+    /// A leader ignores the limit that a follower's snapshot backlog asks for.
+    IgnoreBacklog,
+    /// A backlog limit does not lapse.
+    KeepBacklogLimit,
+    /// A leader switches to its own feature level without the members' reports.
+    SwitchUnasked,
+    /// A member whose release is below the log's feature level is not excluded.
+    AdmitOldRelease,
+    /// A leader does not close the sessions of a revoked credential.
+    KeepRevokedSessions,
 }
 
 impl Mutant {
@@ -244,6 +264,16 @@ impl Mutant {
         (Self::SkipOutput, "skip-output", &["output"]),
         (Self::RepeatOutput, "repeat-output", &["output"]),
         (Self::PublishRolledBack, "publish-rolled-back", &["output"]),
+        (Self::SkipUnproven, "skip-unproven", &["skip"]),
+        (Self::IgnoreSkipCount, "ignore-skip-count", &["skip"]),
+        (Self::RecoverUnasked, "recover-unasked", &["forced_needlessly"]),
+        (Self::OverwriteUnmarked, "overwrite-unmarked", &["overwrite"]),
+        (Self::OverwriteAgain, "overwrite-again", &["overwrite"]),
+        (Self::IgnoreBacklog, "ignore-backlog", &["backlog"]),
+        (Self::KeepBacklogLimit, "keep-backlog-limit", &["backlog"]),
+        (Self::SwitchUnasked, "switch-unasked", &["feature_level"]),
+        (Self::AdmitOldRelease, "admit-old-release", &["feature_level"]),
+        (Self::KeepRevokedSessions, "keep-revoked-sessions", &["revoked"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -139,7 +139,8 @@ impl Args {
             None if self.short => Plan::draw_short(seed, nodes),
             None => Plan::draw(seed, nodes),
         };
-        (plan.mutant, plan.loses_quorum) = (mutant, self.lose_quorum);
+        plan.mutant = mutant;
+        plan.loses_quorum = self.lose_quorum || plan.needs_quorum_loss();
         if !self.faults.is_empty() {
             plan.only(&self.faults);
         }

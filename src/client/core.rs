@@ -31,7 +31,7 @@ impl<N: Network> Client<N> {
         Ok(Self { network, session: Session::new(settings) })
     }
     /// Authenticates the session. Call it before the first [`Client::poll`].
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn set_prover(&mut self, prover: crate::stream::proof::Prover) {
         self.session.set_prover(prover);
     }

@@ -142,7 +142,7 @@ impl Session {
             settings,
         }
     }
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(super) fn set_prover(&mut self, prover: Prover) {
         self.prover = Some(prover);
         // The epoch is the client's share of a channel's key. It must differ between two clients

@@ -5,7 +5,6 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::control::admission::GroupConstants;
 use crate::control::monitor::disk::DiskState;
-#[cfg(any(test, feature = "io", feature = "sim"))]
 use crate::frame::versions::VersionRange;
 use crate::link::Recency;
 use crate::types::{
@@ -396,13 +395,11 @@ pub fn is_ours(bytes: &[u8], group: GroupId) -> bool {
 }
 
 /// The feature level that the sender reports, if `bytes` is an announcement.
-#[cfg(feature = "io")]
 pub(crate) fn feature_level(bytes: &[u8]) -> Option<u64> {
     let wire = ControlDatagram::ref_from_bytes(bytes).ok()?;
     matches!(wire.message()?, Message::Announce(_)).then(|| wire.round.get() & u64::from(u32::MAX))
 }
 
-#[cfg(any(test, feature = "io", feature = "sim"))]
 impl ControlDatagram {
     /// The field for the sender's wall clock. Announcements are periodic, and a candidate has
     /// opinions from a majority before it leads. Version 0.1.0 sends 0 and ignores the field.
@@ -429,12 +426,11 @@ impl ControlDatagram {
     }
 }
 
-#[cfg(any(test, feature = "io", feature = "sim"))]
 impl ControlDatagram {
-    /// Adds the service versions that the sender can run, if this is an announcement.
-    pub(crate) fn with_versions(mut self, build: VersionRange) -> Self {
+    /// Adds the sender's feature level and the service versions that it can run, if this is an announcement.
+    pub(crate) fn with_release(mut self, feature_level: u64, build: VersionRange) -> Self {
         if matches!(self.message(), Some(Message::Announce(_))) {
-            self.round.set(FEATURE_LEVEL | u64::from(build.oldest) << 32);
+            self.round.set(feature_level | u64::from(build.oldest) << 32);
             // A receiver drops the datagram if this field has its highest value.
             self.last_term.set(build.newest.min(u32::MAX - 1));
         }

@@ -1,10 +1,11 @@
 //! The state machines of the control thread: elections, membership, catch-up and repair. They do no I/O.
 //!
 //! A caller passes an input to `handle(now, input)`, then calls `poll()` until it returns `None`. `deadline()` says when to
-//! tick again.
+//! tick again. Start with `controller/`, which runs the others.
 //!
 //! | Module | Decides | Raft |
 //! |---|---|---|
+//! | `controller/` | the order of the decisions, and which datagrams count | none |
 //! | `election/` | votes, leadership and its transfer | §5.2, §5.4.1 |
 //! | `membership/` | single-server membership changes | thesis §4.1 |
 //! | `catch_up/` | catch-up and snapshot transfer, from any node | §7 |
@@ -12,9 +13,10 @@
 //! | `forced_recovery/` | a new generation after the loss of a quorum | none |
 //! | `cluster/` | settings, feature level, service version, skipped entries and cluster stop | none |
 //! | `monitor/` | disk health, clocks, state hashes, peer progress and snapshot backlog | none |
-//! | `admission` | whether a peer's messages are accepted | none |
+//! | `admission` | whether a peer has this node's settings | none |
 //!
-//! `message` has the datagrams between control threads, and `event/` the events for operators.
+//! `message` and `datagram` have what control threads exchange, `output` what the controller asks of its driver, and
+//! `event/` the events for operators.
 //!
 //! # The path of a vote
 //!
@@ -32,16 +34,22 @@
 //!
 //! * A state machine never reads a clock, sends, writes or sleeps. The same inputs give the same outputs.
 
+// Only the runtime uses all of the controller.
+#![cfg_attr(not(feature = "io"), allow(dead_code, unused_imports))]
+
 pub(crate) mod admission;
 pub(crate) mod catch_up;
 pub(crate) mod cluster;
 mod compat;
+pub(crate) mod controller;
+pub(crate) mod datagram;
 pub mod election;
 pub mod event;
 pub(crate) mod forced_recovery;
 pub mod membership;
 pub mod message;
 pub(crate) mod monitor;
+pub(crate) mod output;
 pub mod repair;
 
 #[doc(hidden)]

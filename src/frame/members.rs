@@ -172,7 +172,6 @@ impl ListedMember {
     /// In `solo`: the leader promotes this observer once it has caught up.
     pub(crate) const REJOINS: u8 = 4;
     /// In `solo`: this observer must discard entries of earlier generations that the leader lacks.
-    #[cfg(feature = "io")]
     pub(crate) const OVERWRITTEN: u8 = 8;
 
     pub(crate) fn rejoins(&self) -> bool {

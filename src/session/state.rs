@@ -294,7 +294,7 @@ impl<S: Service> State<S> {
         if log_is_empty || self.sequence.0 > 0 { self.version } else { 0 }
     }
     /// Whether one of the entries applied to this state has raised the version.
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn has_upgraded(&self) -> bool {
         self.upgraded
     }

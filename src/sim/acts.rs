@@ -200,7 +200,7 @@ impl World {
     pub(super) fn is_hopeless(&self) -> bool {
         let standing = |node: usize| {
             let process = self.machines[node].process.as_ref();
-            process.map(|process| process.control.standing())
+            process.map(|process| process.controller.election().standing())
         };
         let voters = self.voters();
         let who = |which| (0..self.plan.nodes).filter(move |&node| standing(node) == Some(which));

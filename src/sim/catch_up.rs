@@ -9,14 +9,10 @@ use super::machine::GROUP;
 use super::nemesis::Phase;
 use super::wire::Endpoint;
 use super::world::{Event, World};
-use crate::control::election::Input;
-use crate::control::event::CatchUpFailure;
-use crate::control::event::Event::{CatchUpFailed, CaughtUp};
-use crate::control::lane::{
-    LaneAnswer, LaneInput, LaneOutput, LaneRequest, MatchAnswer, RangeRequest, Source,
-};
+use crate::control::controller::Input;
+use crate::control::lane::{LaneAnswer, LaneInput, LaneRequest, MatchAnswer, RangeRequest, Source};
 use crate::journal::files::{LogFiles, gone_below};
-use crate::link::{ControlToCore, MatchReply};
+use crate::link::{LogChunk, MatchReply};
 use crate::replica::Doing;
 use crate::types::{Nanos, NodeId, Position};
 
@@ -50,8 +46,8 @@ impl World {
 
     /// Handles a node's queued catch-up messages. Range and snapshot requests are served from disk.
     pub(super) fn receive_catch_up(&mut self, node: usize) {
-        let control_datagrams = core::mem::take(&mut self.machines[node].catch_up_inbox);
-        for (from, message) in control_datagrams {
+        let messages = core::mem::take(&mut self.machines[node].catch_up_inbox);
+        for (from, message) in messages {
             let peer = NodeId(from as u16);
             match message {
                 CatchUpMessage::Request(LaneRequest::Match(question)) => {
@@ -80,67 +76,21 @@ impl World {
                 CatchUpMessage::Broken => self.handle_catch_up_input(node, LaneInput::Broken(peer)),
             }
         }
-        self.handle_catch_up_input(node, LaneInput::Tick);
     }
 
     pub(super) fn handle_catch_up_input(&mut self, node: usize, input: LaneInput) {
-        let local = self.machines[node].clock.local(self.now);
         let process = self.process(node);
-        process.repairs.lane(local, &input);
-        process.lane.handle(local, input);
+        process.repairs.lane(process.cycle_at, &input);
+        process.handle(Input::CatchUp(input));
     }
 
-    /// Executes the catch-up state machine's outputs. Returns false if the process must halt.
-    pub(super) fn execute_catch_up_outputs(&mut self, node: usize) -> bool {
-        while let Some(output) = self.process(node).lane.poll() {
-            match output {
-                LaneOutput::ToCore(order) => {
-                    if matches!(order, ControlToCore::TakeOver { .. }) {
-                        self.checks.take_over(node);
-                    }
-                    self.trace.line(self.now, || format!("node {node}: core is told {order:?}"));
-                    if self.process(node).control_link.to_core.try_send(order).is_err() {
-                        return false;
-                    }
-                    self.wake_soon(node, super::machine::Part::Core);
-                }
-                LaneOutput::Chunk(chunk) => {
-                    let (from, bytes) = (chunk.from, chunk.bytes.len());
-                    self.trace.line(self.now, || format!("node {node}: {bytes} bytes at {from}"));
-                    let _ = self.process(node).control_link.to_lane.try_send(chunk);
-                    self.wake_soon(node, super::machine::Part::Core);
-                    self.stall_pulling(node);
-                }
-                LaneOutput::Ask(to, request) => {
-                    self.send_catch_up(node, to, &CatchUpMessage::Request(request));
-                }
-                LaneOutput::Answer(to, answer) => {
-                    let answer = LaneAnswer::Match(self.filed(node, answer));
-                    self.send_catch_up(node, to, &CatchUpMessage::Answer(answer));
-                }
-                LaneOutput::Ended(whole) => {
-                    self.trace.line(self.now, || format!("node {node}: took all over: {whole}"));
-                    self.coverage.hit(if whole { "leader-sync" } else { "pull-failed" }, 1);
-                    let local = self.machines[node].clock.local(self.now);
-                    self.process(node).control.handle(local, Input::Pulled(whole));
-                }
-                LaneOutput::Resume(number) => self.resume_snapshot(node, number),
-                LaneOutput::Discard => self.discard_snapshot(node),
-                LaneOutput::Install(position) => self.install_snapshot(node, position),
-                LaneOutput::Event(event) => {
-                    self.coverage.hit("caught-up", u64::from(matches!(event, CaughtUp { .. })));
-                    let why = CatchUpFailure::OtherGeneration;
-                    if matches!(event, CatchUpFailed { why: said, .. } if said == why) {
-                        match &mut self.lost {
-                            Some(lost) => lost.is_cut_off(node),
-                            None => self.stranded[node] = self.plan.solo,
-                        }
-                    }
-                    self.trace.line(self.now, || format!("node {node}: {event:?}"));
-                }
-            }
-        }
-        true
+    /// Passes fetched log bytes to the core.
+    pub(super) fn pass_chunk(&mut self, node: usize, chunk: LogChunk) {
+        let (from, bytes) = (chunk.from, chunk.bytes.len());
+        self.trace.line(self.now, || format!("node {node}: {bytes} bytes at {from}"));
+        let _ = self.process(node).control_link.to_lane.try_send(chunk);
+        self.wake_soon(node, super::machine::Part::Core);
+        self.stall_pulling(node);
     }
 
     /// Arms a stall for the core of the next node that starts a log sync within `LOG_SYNC_SOON_NS`.
@@ -186,11 +136,12 @@ impl World {
         LogFiles::new(&machine.disk, machine.segment_bytes).own(GROUP, known, reply)
     }
 
-    /// Completes the node's answer to a divergence query from the part of its log that is only on disk.
-    fn filed(&self, node: usize, answer: MatchAnswer) -> MatchAnswer {
+    /// Completes the node's answer from the part of its log that is only on disk, and sends it.
+    pub(super) fn answer_divergence_query(&mut self, node: usize, to: NodeId, answer: MatchAnswer) {
         let machine = &self.machines[node];
         let files = LogFiles::new(&machine.disk, machine.segment_bytes);
-        MatchAnswer { reply: files.filed(GROUP, answer.reply), ..answer }
+        let answer = MatchAnswer { reply: files.filed(GROUP, answer.reply), ..answer };
+        self.send_catch_up(node, to, &CatchUpMessage::Answer(LaneAnswer::Match(answer)));
     }
 
     /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.

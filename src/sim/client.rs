@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use super::clock::Clock;
+use super::identities::prover;
 use super::keyed::guard;
 use super::ledger::{Ledger, REFUSED};
 use super::machine::GROUP;
@@ -82,13 +83,15 @@ pub(super) struct SimClient {
     pub(super) wrote: Option<Wrote>,
     /// The total number of commands that the client may send.
     pub(super) budget: u64,
+    /// The id of the credential with which the client starts. `None`: it is anonymous.
+    pub(super) credential: Option<u64>,
 }
 
 impl SimClient {
     pub(super) fn new(number: usize, plan: &Plan, clock: Clock, seed: u64) -> Self {
         let port = SharedPort::default();
         let mut random = Prng::new(seed);
-        let library = library(number, plan, &port, random.next_u64(), None);
+        let library = library((number, None), plan, &port, random.next_u64(), None);
         Self {
             number,
             clock,
@@ -107,6 +110,7 @@ impl SimClient {
             lives: 1,
             wrote: None,
             budget: plan.commands,
+            credential: None,
         }
     }
 
@@ -128,7 +132,8 @@ impl SimClient {
     /// Replaces the client with a new instance that opens a new session.
     pub(super) fn restart(&mut self, plan: &Plan) {
         self.port.borrow_mut().clear();
-        self.library = library(self.number, plan, &self.port, self.random.next_u64(), None);
+        self.library =
+            library((self.number, self.credential), plan, &self.port, self.random.next_u64(), None);
         self.waiting.clear();
         self.again.clear();
         self.lives += 1;
@@ -144,7 +149,8 @@ impl SimClient {
         let resumed = |(request, waiting)| (request, Waiting { resumed: true, ..waiting });
         self.again = again.into_iter().map(resumed).collect();
         let seed = self.random.next_u64();
-        self.library = library(self.number, plan, &self.port, seed, Some(ticket));
+        self.library =
+            library((self.number, self.credential), plan, &self.port, seed, Some(ticket));
     }
 
     /// Runs one step, and appends finished requests to `ended`.
@@ -235,7 +241,7 @@ fn command(number: u64, length: usize) -> Vec<u8> {
 }
 
 fn library(
-    number: usize,
+    (number, credential): (usize, Option<u64>),
     plan: &Plan,
     port: &SharedPort,
     seed: u64,
@@ -250,7 +256,11 @@ fn library(
     if !plan.forward {
         settings.forward_after_ns = u64::MAX;
     }
-    Client::new(settings, network).expect("the defaults work")
+    let mut client = Client::new(settings, network).expect("the defaults work");
+    if let Some(id) = credential {
+        client.set_prover(prover(number, id));
+    }
+    client
 }
 
 fn classify_reply(request: Request, number: u64, outcome: Outcome, reply: &[u8]) -> ClientResult {

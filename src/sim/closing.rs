@@ -15,9 +15,7 @@ use super::machine::{Part, Started};
 use super::nemesis::Phase;
 use super::plan::Plan;
 use super::world::{Event, World};
-use crate::control::closing::{Ending, Surroundings};
 use crate::frame::controls::Who;
-use crate::link::ControlToCore;
 use crate::types::{Nanos, Position, Sequence};
 
 /// Time allowed for the stop, including one fault and a repeated request, ns.
@@ -101,7 +99,7 @@ impl World {
             return self.all_have_ended();
         }
         if let Some(leader) = self.leader()
-            && !self.process(leader).closing.is_under_way()
+            && !self.process(leader).controller.is_stopping_cluster()
         {
             // The stop was not requested yet, or was abandoned. The operator restarts any stopped node.
             for node in nodes {
@@ -129,18 +127,11 @@ impl World {
     fn ask_to_end(&mut self, leader: usize) {
         let nodes = self.plan.nodes;
         let local = self.machines[leader].clock.local(self.now);
-        let process = self.process(leader);
-        if process.control.present().count() < nodes || !process.control.leads() {
+        if self.process(leader).controller.stop_cluster(local, Who::default()).is_err() {
             return;
         }
-        let order = ControlToCore::StopGroup(Who::default());
-        if process.control_link.to_core.try_send(order).is_err() {
-            return;
-        }
-        process.closing.asked(local);
-        process.control.ends_group(true);
         self.trace.line(self.now, || format!("node {leader}: is to end the group"));
-        self.wake_soon(leader, Part::Core);
+        self.wake_soon(leader, Part::Control);
         let node = self.fault_random.below(nodes as u64) as usize;
         let soon = self.now.plus(self.fault_random.below(5 * Nanos::MILLISECOND));
         match self.fault_random.below(8) {
@@ -167,31 +158,11 @@ impl World {
         self.group_end().struck |= left;
     }
 
-    /// Lets the control thread of `node` decide whether to stop with the group.
-    pub(super) fn see_group_stop(&mut self, node: usize, local: Nanos) {
-        let leader_timeout_ns = self.plan.leader_timeout_ns;
-        let process = self.process(node);
-        let around = Surroundings {
-            tail: process.core.log().tail().position,
-            leads: process.control.leads(),
-            hears: process.control.hears(local),
-            leader_timeout_ns,
-        };
-        match process.closing.decide(local, around) {
-            None => {}
-            Some(Ending::Ends(position, sequence)) => {
-                self.trace.line(self.now, || format!("node {node}: ends with its group"));
-                self.group_end().ended[node] = Some((position, sequence));
-                self.stop(node);
-            }
-            Some(Ending::GoesOn) => {
-                self.coverage.hit("group-not-stopped", 1);
-                self.process(node).control.ends_group(false);
-                // A full channel means that the core is stuck; it is fenced in that case.
-                let _ = self.process(node).control_link.to_core.try_send(ControlToCore::KeepLead);
-                self.wake_soon(node, Part::Core);
-            }
-        }
+    /// Stops a node whose controller has found that the cluster ends at `end`.
+    pub(super) fn stop_with_cluster(&mut self, node: usize, end: (Position, Sequence)) {
+        self.trace.line(self.now, || format!("node {node}: ends with its group"));
+        self.group_end().ended[node] = Some(end);
+        self.stop(node);
     }
 
     /// Checks that all nodes stopped at one position, then cuts the power and restarts them.

@@ -53,6 +53,12 @@ pub const STATES: &[&str] = &[
     "went-on-alone",
     "group-stopped",
     "group-not-stopped",
+    "entry-skipped",
+    "skip-refused",
+    "apply-resumed",
+    "intake-slowed",
+    "old-release-excluded",
+    "credential-revoked",
     "set-to-vote",
     "set-to-observe",
     "timer-fired",
@@ -71,6 +77,7 @@ pub const STATES: &[&str] = &[
 /// Faults and states that short runs cannot reach.
 pub const TAKE_LONG: &[&str] = &[
     "client-nap",
+    "intake-slowed",
     "output-purged",
     "message-too-old",
     "session-lost",

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::machine::{Alone, Machine, Opened, hot_log, limits};
+use super::machine::{Alone, BroughtUp, Machine, Opened, hot_log, limits};
 use super::plan::Plan;
 use super::survivors::survivors_list;
 use super::world::{Event, World};
@@ -15,7 +15,6 @@ use crate::journal::node_state::{CleanMark, NodeStateStore};
 use crate::journal::opening::Opening;
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use crate::journal::{HeapMemory, HeapView};
-use crate::limits::SOLO_WAIT_S_DEFAULT;
 use crate::replica::Doing;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
@@ -23,17 +22,10 @@ use crate::types::{Leadership, Nanos, NodeId, Term};
 
 /// The timeout of the request for that agreement, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
-/// The other voter must have been absent for this many leader timeouts.
-const WAIT_TIMEOUTS: u64 = 8;
+/// The other voter must have been absent for this many leader timeouts, which stand in for seconds.
+const WAIT_TIMEOUTS: u16 = 8;
 
 pub(super) type Log = Recovered<HeapMemory, HeapView>;
-
-impl Plan {
-    /// How long the designated primary waits for the other voter before it continues alone, ns.
-    pub(super) fn designated_primary_wait_ns(&self) -> u64 {
-        WAIT_TIMEOUTS * self.leader_timeout_ns
-    }
-}
 
 impl Machine {
     /// Opens a new generation and records it in `opening`, if the node may continue alone. Returns the
@@ -46,7 +38,7 @@ impl Machine {
         why: Alone,
     ) -> Result<Log, RecoveryError> {
         let own = NodeId(self.node as u16);
-        let (state, start, _) = self.bring_up(plan, &recovered, limits(plan), None)?;
+        let BroughtUp { state, start, .. } = self.bring_up(plan, &recovered, limits(plan), None)?;
         let mut log: HotLog<HeapMemory> = hot_log(plan, &recovered);
         for (base, memory, _) in recovered.segments.drain(..) {
             assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
@@ -55,9 +47,10 @@ impl Machine {
         let able = recovered.state.founded && !recovered.state.provisional;
         let list = match why {
             Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),
-            Alone::Survivor => {
+            Alone::Confirmed { tail, .. } if tail != recovered.tail.position => None,
+            _ => {
                 let list = in_force(&log, &state, applied).list;
-                let list = survivors_list(plan, own, &recovered, &list);
+                let list = survivors_list(plan, own, &recovered, &list, why);
                 Some(list.map_err(|refusal| RecoveryError::Io {
                     action: "going on alone".to_owned(),
                     error: io::Error::other(refusal),
@@ -85,12 +78,6 @@ impl Machine {
 }
 
 impl World {
-    /// Stops a process cleanly, so that its next start continues alone if that is agreed.
-    pub(super) fn stop_to_continue_alone(&mut self, node: usize) {
-        self.machines[node].alone = Some(Alone::Agreed);
-        self.stop(node);
-    }
-
     /// Acts as the operator of a node that cannot rejoin after the designated primary's takeover, and discards its log.
     pub(super) fn discard_stranded_logs(&mut self) {
         for node in 0..self.plan.nodes {
@@ -120,11 +107,14 @@ impl World {
         let alone = NodeId((self.plan.seed / 2 % 2) as u16);
         let solo = self.plan.solo && self.plan.voters().count() == 2;
         let process = self.process(node);
-        if solo && process.control.leads() && process.changes.list().pact().is_none() {
+        if solo
+            && process.controller.election().leads()
+            && process.controller.members().list().pact().is_none()
+        {
             // Refused while another change is in progress.
-            let _ = process.changes.ask(
+            let _ = process.controller.members_mut().ask(
                 local,
-                Wish::Solo { node: alone, after_s: Some(SOLO_WAIT_S_DEFAULT) },
+                Wish::Solo { node: alone, after_s: Some(WAIT_TIMEOUTS) },
                 PATIENCE_NS,
             );
         }

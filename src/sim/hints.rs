@@ -3,7 +3,8 @@
 use super::check::Violation;
 use super::machine::Part;
 use super::world::{Event, World};
-use crate::control::election::{Glance, Input};
+use crate::control::controller::Input;
+use crate::control::election::Glance;
 use crate::stream::prng::Prng;
 use crate::types::{Nanos, NodeId};
 
@@ -76,7 +77,8 @@ impl World {
     pub(super) fn give_false_hints(&mut self) {
         for node in 0..self.plan.nodes {
             let process = self.machines[node].process.as_ref();
-            if let Some((leader, _)) = process.and_then(|process| process.control.watched_leader())
+            if let Some((leader, _)) =
+                process.and_then(|process| process.controller.watched_leader())
                 && self.hints.random.below(4) > 0
             {
                 let about = usize::from(leader.0);
@@ -93,24 +95,24 @@ impl World {
         }
     }
 
-    /// Delivers waiting hints and ticks the election. A follower may give up its leader early only
+    /// Delivers waiting hints and ticks the controller. A follower may give up its leader early only
     /// one heartbeat interval after its own hint, and two after the leader's last message.
-    pub(super) fn tick_election(
+    pub(super) fn tick_controller(
         &mut self,
         node: usize,
         local: Nanos,
         glance: Glance,
     ) -> Result<(), Violation> {
-        let control = &mut self.machines[node].process.as_mut().expect("it runs").control;
+        let control = &mut self.machines[node].process.as_mut().expect("it runs").controller;
         let inbox = &mut self.hints.nodes[node];
-        let backed = control.watched_leader().filter(|_| control.backs_leader(local));
+        let backed = control.watched_leader().filter(|_| control.election().backs_leader(local));
         for about in inbox.waiting.drain(..) {
             if control.crash_hint(local, NodeId(about as u16)) {
                 inbox.hinted_at[about] = Some(local);
             }
         }
         control.handle(local, Input::Tick);
-        let Some((leader, _)) = backed.filter(|_| !control.backs_leader(local)) else {
+        let Some((leader, _)) = backed.filter(|_| !control.election().backs_leader(local)) else {
             return Ok(());
         };
         let index = usize::from(leader.0);

@@ -9,7 +9,10 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use super::plan::Plan;
+use super::skipping::Poison;
+use crate::frame::entry_id::EntryId;
 use crate::frame::output::{IdentityName, StreamName};
+use crate::replica::apply::current_entry;
 use crate::service::hash::Fingerprint;
 use crate::service::image::{read_start, read_words, write_start, write_words};
 use crate::service::{Context, Rejection, Reply, Service};
@@ -46,6 +49,9 @@ pub(super) struct Ledger {
     in_force: u32,
     /// The number of applied commands at the upgrade to version 2.
     inherited: u64,
+    poison: Arc<Poison>,
+    /// The entry of the poisoned command, once it is applied. The caller turns that into a panic.
+    met_poison: Option<EntryId>,
 }
 
 impl Ledger {
@@ -56,6 +62,15 @@ impl Ledger {
     pub(super) fn of(plan: &Plan, twist: Arc<AtomicU64>, build: u32) -> Self {
         let (effects, publishes) = (plan.effects(), plan.publishes());
         Self { effects, publishes, twist, build, in_force: build, ..Self::default() }
+    }
+
+    /// The same ledger in a build that has a defect.
+    pub(super) fn poisoned(self, poison: &Arc<Poison>) -> Self {
+        Self { poison: Arc::clone(poison), ..self }
+    }
+
+    pub(super) const fn met_poison(&self) -> Option<EntryId> {
+        self.met_poison
     }
 
     /// The private stream of the command with this number.
@@ -164,6 +179,9 @@ impl Service for Ledger {
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         let number = Self::number(command).ok_or(REFUSED)?;
+        if self.poison.is(self.entries.len(), number) {
+            self.met_poison = current_entry::get();
+        }
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;
         if self.publishes {
             let message = Self::message(self.entries.len(), number);

@@ -71,7 +71,7 @@ impl World {
         self.see_locations(node, local)?;
         let process = self.process(node);
         process.masters.lead(leadership);
-        let start = process.control.edge_waits_start(local);
+        let start = process.controller.election().edge_waits_start(local);
         process.masters.see_all(start, process.locations.placed(), false);
         Ok(())
     }
@@ -84,7 +84,7 @@ impl World {
         local: Nanos,
     ) -> Result<(), Violation> {
         let process = self.machines[node].process.as_mut().expect("it runs");
-        if process.masters.leads() && !process.control.leads() {
+        if process.masters.leads() && !process.controller.election().leads() {
             process.masters.resign();
         }
         process.masters.tick(local);

@@ -4,31 +4,41 @@
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+
+use crossbeam_channel::Sender;
 
 use super::catch_up::CatchUpMessage;
 use super::clock::Clock;
+use super::identities::link_identities;
 use super::keyed::{Witness, guard};
 use super::ledger::Ledger;
+use super::markers::Markers;
 use super::members::changes;
-use super::output::{SimOutput, output_failed};
+use super::output::{SimOutput, open_output, output_failed};
 use super::plan::Plan;
 use super::retention::Worker;
+use super::skipping::Poison;
 use super::startup_repair::Repairing;
 use super::wire::{Endpoint, SharedPort, SimNetwork};
-use crate::control::changes::Changes;
-use crate::control::closing::Closing;
-use crate::control::cluster::feature_level::LevelSwitch;
-use crate::control::cluster::service_version::VersionReports;
-use crate::control::disk::{DiskSettings, DiskWatch};
-use crate::control::election::{Election, ElectionSettings, Glance, Member};
-use crate::control::lane::Lane;
+use crate::control::admission::GroupConstants;
+use crate::control::cluster::feature_level::{FeatureLevels, SERVICE_LEVEL};
+use crate::control::cluster::skips::Skips;
+use crate::control::controller::{Controller, ControllerSettings};
+use crate::control::disk::DiskSettings;
+use crate::control::election::{ElectionSettings, Glance, Member};
+use crate::control::forced_recovery::online::Request;
+use crate::control::forced_recovery::overwrite::Modes;
 use crate::control::message::Standing;
 use crate::control::monitor::clock::ClockGuard;
+use crate::control::output::Restart;
 use crate::control::repair::Repairs;
 use crate::edge::Masters;
 use crate::frame::Predecessor;
-use crate::frame::controls::GroupControl;
+use crate::frame::controls::{GroupControl, Who};
+use crate::frame::entry_id::EntryId;
+use crate::frame::identities::Change;
+use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
 use crate::journal::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
@@ -51,6 +61,8 @@ use crate::replica::alone::agreed;
 use crate::replica::controls::in_force;
 use crate::replica::maintenance::output_start::StartedOutput;
 use crate::replica::maintenance::recorder::{Recorder, Records};
+use crate::replica::maintenance::skip_files::{SkipFiles, StoredPause, Unapplied};
+use crate::replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
 use crate::replica::stop_in;
 use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Replayed, Start};
 use crate::session::{Locations, SessionLimits, State, StateLimits};
@@ -110,23 +122,32 @@ impl WakeFlag {
     }
 }
 
-type BroughtUp = (State<Ledger>, Start, Option<StartedOutput<MemoryDisk>>);
+/// The state after the start-up replay.
+pub(super) struct BroughtUp {
+    pub(super) state: State<Ledger>,
+    pub(super) start: Start,
+    output: Option<StartedOutput<MemoryDisk>>,
+    pause: Option<StoredPause>,
+}
+
 pub(super) type SimCore = Core<SimNetwork, HeapMemory, Ledger>;
 
 /// A process: the state machines of its threads, connected by their channels.
 pub(super) struct Process {
     pub(super) core: SimCore,
-    pub(super) control: Election,
-    /// The service versions that the members report. Used in runs with an upgrade.
-    pub(super) versions: VersionReports,
-    pub(super) levels: LevelSwitch,
+    pub(super) controller: Controller,
+    /// When the control thread's current cycle began, on the node's clock.
+    pub(super) cycle_at: Nanos,
+    pub(super) unapplied: Unapplied<Markers>,
+    /// The replay worker's copy of the skipped entries.
+    pub(super) skipped: Arc<Mutex<Skipped>>,
+    /// `None` in runs without identities.
+    pub(super) identity_changes: Option<Sender<(Change, Who)>>,
     pub(super) ask_version_at: Nanos,
     pub(super) recorder: Option<Recorder<MemoryDisk>>,
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
     pub(super) clock_guard: ClockGuard,
-    pub(super) lane: Lane,
-    /// The member list and its pending changes. `change` names the last requested change.
-    pub(super) changes: Changes,
+    /// The name of the last requested member change.
     pub(super) change: Option<&'static str>,
     /// The control thread's copy of the locations.
     pub(super) locations: Locations,
@@ -137,7 +158,6 @@ pub(super) struct Process {
     pub(super) worker: Option<Worker>,
     pub(super) repair_worker: Mender<MemoryDisk>,
     pub(super) repairs: Repairs,
-    pub(super) disk_watch: DiskWatch,
     pub(super) control_link: ControlLink,
     pub(super) syncer: Syncer<MemoryDisk, HeapView>,
     pub(super) allocator: Keeper<MemoryDisk, HeapHotTier>,
@@ -150,10 +170,8 @@ pub(super) struct Process {
     /// A core status that control sampled before it was delayed, and the time of the sample.
     pub(super) looked: Option<(Glance, Nanos)>,
     pub(super) stopping: Stopping,
-    /// This node's progress in a group stop.
-    pub(super) closing: Closing,
-    /// The node is stopping to install the fully received snapshot at this position.
-    pub(super) renews: Option<Position>,
+    /// Why the node is stopping, if it will restart by itself.
+    pub(super) restart: Option<Restart>,
     /// The receiver of service events.
     pub(super) inlet: Inlet,
     /// The number of the last service event that this process delivered.
@@ -205,8 +223,12 @@ pub(super) struct Started {
 pub(super) enum Alone {
     /// It is the designated primary of two voters.
     Agreed,
-    /// An operator forced a new cluster after a quorum loss.
+    /// An operator forced a new cluster on the stopped node.
     Survivor,
+    /// An operator confirmed the running node's plan for the log that ends at `tail`.
+    Confirmed { request: Request, tail: Position },
+    /// The start-up overwrite.
+    Overwrite,
 }
 
 /// A generation that a node has opened.
@@ -220,6 +242,7 @@ pub(super) struct Opened {
 }
 
 /// A simulated host.
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Machine {
     pub(super) node: usize,
     pub(super) disk: MemoryDisk,
@@ -258,10 +281,23 @@ pub(super) struct Machine {
     pub(super) opening: Option<Opened>,
     /// The output store has dropped messages, or its files are corrupt.
     pub(super) output_lost: bool,
+    pub(super) files: SkipFiles<Markers>,
+    /// The modes of a process that is restarting its node.
+    pub(super) modes: Option<Modes>,
+    /// Processes start with the variable of the start-up overwrite set.
+    pub(super) wants_overwrite: bool,
+    /// The node has an older release than the log needs, until about this time.
+    pub(super) old_release_until: Option<Nanos>,
+    /// Shared by all machines.
+    pub(super) poison: Arc<Poison>,
+    /// Its build does not panic on the poisoned command.
+    pub(super) is_fixed: bool,
+    /// The entry on which the start-up replay panicked.
+    pub(super) panicked: Option<EntryId>,
 }
 
 impl Machine {
-    pub(super) fn new(node: usize, plan: &Plan, clock: Clock) -> Self {
+    pub(super) fn new(node: usize, plan: &Plan, clock: Clock, poison: &Arc<Poison>) -> Self {
         Self {
             node,
             disk: MemoryDisk::new(),
@@ -285,13 +321,20 @@ impl Machine {
             alone: None,
             opening: None,
             output_lost: false,
+            files: SkipFiles(Markers::default()),
+            modes: None,
+            wants_overwrite: false,
+            old_release_until: None,
+            poison: Arc::clone(poison),
+            is_fixed: false,
+            panicked: None,
         }
     }
 
     /// Powers the machine off and gives it an empty disk.
     pub(super) fn replace_disk(&mut self) {
         self.power_off(0);
-        self.disk = MemoryDisk::new();
+        (self.disk, self.files) = (MemoryDisk::new(), SkipFiles(Markers::default()));
     }
 
     /// Crashes the process. The disk and the hot tier survive.
@@ -305,7 +348,7 @@ impl Machine {
         self.wake_at = [Nanos(u64::MAX); 4];
         self.paused_until = [Nanos(0); 4];
         self.twist.store(0, Ordering::Relaxed);
-        self.alone = None;
+        (self.alone, self.modes) = (None, None);
         self.life += 1;
     }
 
@@ -399,7 +442,11 @@ impl Machine {
             opened,
         };
         self.life += 1;
-        self.process = Some(self.process_of(plan, now, seed, Arc::new(store), recovered)?);
+        let (files, is_observer) = (self.files.clone(), plan.observers[self.node]);
+        let unapplied =
+            Unapplied::after_recovery(files, &recovered, rollback.is_some(), is_observer);
+        let stores = (Arc::new(store), unapplied.expect("the files are in memory"));
+        self.process = Some(self.process_of(plan, now, seed, stores, recovered)?);
         Ok(started)
     }
 
@@ -412,30 +459,37 @@ impl Machine {
         limits: StateLimits,
         output_wake: Option<&Arc<WakeFlag>>,
     ) -> Result<BroughtUp, RecoveryError> {
-        let ledger = Ledger::of(plan, Arc::clone(&self.twist), self.build);
+        let ledger = Ledger::of(plan, Arc::clone(&self.twist), self.build).poisoned(&self.poison);
         let mut state = State::new(ledger, limits);
         state.expect(&self.records(plan).unwrap_or_default().checkpoints());
         state.plant(plan.mutants());
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
-        let mut replayed = log.replay(Commit::default(), recovered.tail.position, &mut state);
-        let (commit, mut output) = (recovered.known_commit.position(), None);
-        if let (Ok(restored), Some(wake_flag)) = (&replayed, output_wake) {
-            output = Some(self.open_output(plan, (&state, restored.at), commit, wake_flag)?);
-        }
-        replayed = replayed.and_then(|restored| {
-            let at = log.apply_with(restored.at, commit, u64::MAX, &mut state, |state, end| {
-                if let Some(output) = &mut output {
-                    output.entry(state, end);
-                }
-            })?;
-            Ok(Replayed { at, ..restored })
-        });
-        if let Some(why) = replayed.as_ref().err().and_then(stop_in) {
+        let (commit, tail) = (recovered.known_commit.position(), recovered.tail.position);
+        let mut stopped = |failure| {
+            let why = match &failure {
+                ReplayFailure::Log(trouble) => stop_in(trouble),
+                ReplayFailure::File(error) => unreachable!("the files are in memory: {error}"),
+            };
+            let why =
+                why.unwrap_or_else(|| panic!("recovery has read the same files: {failure:?}"));
             self.stopped = Some(why);
-            let (action, error) = ("replaying".to_owned(), std::io::Error::other(why));
-            return Err(RecoveryError::Io { action, error });
-        }
-        let replayed = replayed.expect("recovery has read the same files");
+            RecoveryError::Io { action: "replaying".to_owned(), error: std::io::Error::other(why) }
+        };
+        let restored = log.replay(Commit::default(), tail, &mut state);
+        let restored = restored.map_err(ReplayFailure::Log).map_err(&mut stopped)?;
+        let replay =
+            StartupReplay::prepare(&log, &self.files, (restored.at, commit, tail), &mut state);
+        let replay = replay.map_err(&mut stopped)?;
+        let output = output_wake.map(|flag| {
+            open_output(plan, (&log, self.build), (&state, restored.at), replay.goal(), flag)
+        });
+        let mut output = output.transpose()?;
+        let at = replay.run(&mut state, |state, end| {
+            if let Some(output) = &mut output {
+                output.entry(state, end);
+            }
+        });
+        let replayed = Replayed { at: at.map_err(stopped)?, ..restored };
         for (position, error) in &replayed.refused {
             let _ = set_aside_for(&self.disk, *position, error); // if this fails, it is refused again
         }
@@ -451,7 +505,7 @@ impl Machine {
             tail: recovered.tail,
         };
         let output = output.map(|output| output.finish(&state, replayed.at)).transpose();
-        Ok((state, start, output.map_err(output_failed)?))
+        Ok(BroughtUp { state, start, output: output.map_err(output_failed)?, pause: replay.pause })
     }
 
     /// The node's replay hashes, in a run that records them.
@@ -482,19 +536,30 @@ impl Machine {
         plan: &Plan,
         boot_time: Nanos,
         seed: u64,
-        store: Arc<NodeStateStore<MemoryFile>>,
+        (store, unapplied): (Arc<NodeStateStore<MemoryFile>>, Unapplied<Markers>),
         recovered: Recovered<HeapMemory, HeapView>,
     ) -> Result<Process, RecoveryError> {
         let (core_link, control_link, sync_link, keeper_link) = link();
         let shared: Shared = Arc::new(SharedWords::default());
         let core_settings = core_settings(plan, seed, recovered.identity());
         let wake_flag = plan.publishes().then(Arc::<WakeFlag>::default);
-        let (state, start, output) =
+        let BroughtUp { mut state, start, output, pause } =
             self.bring_up(plan, &recovered, core_settings.limits, wake_flag.as_ref())?;
+        let record = |entry| unapplied.record(entry).expect("the files are in memory");
+        if let Some(entry) = state.service().met_poison().filter(|_| !self.is_fixed) {
+            record(entry);
+            self.panicked = Some(entry);
+            let (action, error) = ("replaying".to_owned(), std::io::Error::other("a panic"));
+            return Err(RecoveryError::Io { action, error });
+        }
         self.output_lost |= self.is_failing();
-        let mut settings = control_settings(plan, self.node, seed, &recovered);
-        let durability = in_force(&state, plan.durability)[GroupControl::Durability.index()];
-        settings.take(GroupControl::Durability, durability);
+        let own = NodeId(self.node as u16);
+        let skipped = Arc::new(Mutex::new(state.skipped_mut().clone()));
+        let mut skips = Skips::new(own, state.skipped_mut().clone(), plan.mutants());
+        if let Some(StoredPause { entry, since }) = pause {
+            skips.pause_before((entry, record(entry)), since, recovered.tail.position);
+        }
+        let election = control_settings(plan, self.node, seed, &recovered);
         let mut log = hot_log(plan, &recovered);
         let mut next = recovered.tail.position.segment_base(plan.segment_bytes);
         let lowest = recovered.segments.first().map_or(next, |(base, ..)| *base);
@@ -519,10 +584,12 @@ impl Machine {
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
         let wakers = CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() };
         let (network, words) = (self.network(plan), Arc::clone(&shared));
-        let own = NodeId(self.node as u16);
         let granted = agreed(&log, &state, start.applied.0, own).is_some();
+        let settings = self.controller_settings(plan, election, &state, (granted, skips));
+        let controller = Controller::new(boot_time, settings, Arc::clone(&shared));
         let mut core =
             Core::new(core_settings, network, log, state, core_link, words, wakers, start);
+        core.pause_before(controller.skips().pause());
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let (outlet, inlet) = outlet();
         core.set_outlet(plan.effects().then_some(outlet));
@@ -536,28 +603,23 @@ impl Machine {
             core.set_recorder(for_core);
             recorder
         });
-        let mut versions = VersionReports::default();
-        versions.hear(own, Some((1..=self.build).into()));
-        let mut levels = LevelSwitch::default();
-        levels.hear(own, plan.feature_level(self.build));
         Ok(Process {
-            versions,
-            levels,
+            controller,
+            cycle_at: boot_time,
+            unapplied,
+            identity_changes: link_identities(plan, &mut core),
             ask_version_at: Nanos(0),
             recorder,
             locations: core.state().locations().clone(),
             masters: Masters::default(),
             core,
-            control: Election::new(settings).with_heartbeat(plan.heartbeat_ns),
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
-            worker: Worker::of(plan, self, &shared, &floor),
-            lane: Lane::new(seed, NodeId(self.node as u16), nodes()),
-            changes: changes(plan, self.node, granted),
+            worker: Worker::of(plan, self, &shared, &floor, &skipped),
+            skipped,
             change: None,
             repair_worker: self.repair_worker(plan, &shared, boot_time),
             repairs: Repairs::new(!seed, NodeId(self.node as u16), nodes(), plan.segment_bytes),
-            disk_watch: DiskWatch::new(DISK),
             control_link,
             syncer,
             allocator,
@@ -568,14 +630,44 @@ impl Machine {
             persisting: None,
             looked: None,
             stopping: Stopping::No,
-            closing: Closing::default(),
-            renews: None,
+            restart: None,
             inlet,
             event_seen: 0,
             output,
             guard: guard(plan, self.life),
             witness: Witness::default(),
         })
+    }
+
+    /// `granted`: the log names this node as the designated primary.
+    fn controller_settings(
+        &mut self,
+        plan: &Plan,
+        mut election: ElectionSettings,
+        state: &State<Ledger>,
+        (granted, skips): (bool, Skips),
+    ) -> ControllerSettings {
+        let durability = in_force(state, plan.durability)[GroupControl::Durability.index()];
+        election.take(GroupControl::Durability, durability);
+        let release = (election.node, self.feature_level(plan));
+        let mut levels =
+            FeatureLevels::new(release, |level| self.files.0.has_level(level), plan.mutants());
+        if state.has_upgraded() {
+            levels.mark_used(SERVICE_LEVEL);
+        }
+        ControllerSettings {
+            election,
+            heartbeat_ns: plan.heartbeat_ns,
+            members: changes(plan, self.node, granted),
+            primary_second_ns: plan.leader_timeout_ns,
+            constants: GroupConstants::from_fn(|_| 0),
+            levels,
+            service_versions: (1..=self.build).into(),
+            service_version: state.service_version(),
+            skips,
+            modes: self.start_modes(plan),
+            disk: DISK,
+        }
     }
 }
 

@@ -1,17 +1,14 @@
 //! Changes the member list during the faults, through the production code: nodes are added, removed,
 //! promoted and demoted. A removed node keeps running, and may not know that it was removed.
 
-use core::sync::atomic::Ordering::Acquire;
-
-use super::machine::{Part, Process, SimCore};
+use super::machine::{Part, SimCore};
 use super::plan::Plan;
 use super::wire::Endpoint;
 use super::world::World;
-use crate::control::changes::{ChangeOutput, Changes, Fate, Wish};
-use crate::control::election::Input;
+use crate::control::changes::{Changes, Fate, Wish};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::link::{CoreToControl, ListInForce, mail};
-use crate::types::{Commit, Nanos, NodeId, Position};
+use crate::link::ListInForce;
+use crate::types::{Nanos, NodeId};
 
 /// How long a change may take, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
@@ -92,50 +89,6 @@ pub(super) fn changes(plan: &Plan, node: usize, granted: bool) -> Changes {
     changes
 }
 
-impl Process {
-    /// Adopts the member lists that the core has sent, as the runtime's control loop does.
-    pub(super) fn take_lists(&mut self, now: Nanos) {
-        while let Some(list) = mail(&self.control_link.from_lists) {
-            self.changes.adopt(&list);
-            self.control.set_members(now, &self.changes.members());
-            let (own, list) = (self.changes.own(), self.changes.list());
-            let nodes = || list.members().map(ListedMember::node);
-            self.lane.set_nodes(own, nodes());
-            self.repairs.set_nodes(own, nodes());
-            if let Some(worker) = &mut self.worker {
-                worker.holdings.set_nodes(own, nodes());
-            }
-        }
-    }
-
-    /// Handles a notification from the core, after every member list that was sent before it.
-    pub(super) fn handle_notification(&mut self, now: Nanos, notification: CoreToControl) {
-        self.take_lists(now);
-        if let CoreToControl::Weighed(known) = &notification {
-            let present: Vec<_> = self.control.present().collect();
-            self.changes.weighed(known, |node| present.contains(&node));
-        }
-        self.control.handle(now, Input::Core(notification));
-    }
-
-    /// Advances the pending member change. Returns whether it produced a request for the core.
-    fn change_members(&mut self, now: Nanos, designated_primary_wait_ns: u64) -> bool {
-        let commit = Commit(Position(self.shared.words().commit.load(Acquire)));
-        self.control.agree(self.changes.pact(commit), designated_primary_wait_ns);
-        self.changes.tick(now, self.control.leads());
-        let mut told = false;
-        while let Some(output) = self.changes.poll() {
-            told = true;
-            // A request that a full channel drops is retried.
-            let _ = match output {
-                ChangeOutput::ToCore(order) => self.control_link.to_core.try_send(order).is_ok(),
-                ChangeOutput::List(order) => self.control_link.to_lists.try_send(order).is_ok(),
-            };
-        }
-        told
-    }
-}
-
 impl World {
     /// The voters of the newest member list on any running node.
     pub(super) fn voters(&self) -> Voters {
@@ -152,7 +105,7 @@ impl World {
         let local = self.machines[leader].clock.local(self.now);
         let Some(process) = &mut self.machines[leader].process else { return };
         let id = NodeId(node as u16);
-        let listed = process.changes.list().find(id).and_then(ListedMember::role);
+        let listed = process.controller.members().list().find(id).and_then(ListedMember::role);
         let priority = 1 + (bits >> 8 & 1) as u8;
         let (name, wish) = match listed {
             None | Some(MemberRole::Removed) => ("member-added", Wish::Add { member, again: true }),
@@ -166,21 +119,17 @@ impl World {
                 _ => ("member-removed", Wish::Remove(id)),
             },
         };
-        if process.changes.ask(local, wish, PATIENCE_NS).is_ok() {
+        if process.controller.members_mut().ask(local, wish, PATIENCE_NS).is_ok() {
             process.change = Some(name);
             self.trace.line(self.now, || format!("node {leader}: is to change {wish:?}"));
             self.wake_soon(leader, Part::Control);
         }
     }
 
-    /// Advances a node's pending member change, and counts it in the coverage when it is done.
-    pub(super) fn change_members(&mut self, node: usize, local: Nanos) {
-        let wait_ns = self.plan.designated_primary_wait_ns();
-        if self.process(node).change_members(local, wait_ns) {
-            self.wake_soon(node, Part::Core);
-        }
+    /// Counts a node's requested member change in the coverage, once it is done.
+    pub(super) fn count_member_change(&mut self, node: usize) {
         let process = self.process(node);
-        let done = process.changes.fate().1 == Fate::Done;
+        let done = process.controller.members().fate().1 == Fate::Done;
         if let Some(name) = process.change.take_if(|_| done) {
             self.coverage.hit(name, 1);
         }
@@ -189,7 +138,7 @@ impl World {
     /// Whether `node` is in the leader's member list. True for all nodes if there is no leader.
     pub(super) fn belongs(&self, node: usize) -> bool {
         let leader = self.leader().and_then(|leader| self.machines[leader].process.as_ref());
-        let list = leader.map(|process| process.changes.list());
+        let list = leader.map(|process| process.controller.members().list());
         list.is_none_or(|list| list.members().any(|member| usize::from(member.node().0) == node))
     }
 }

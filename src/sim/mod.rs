@@ -21,23 +21,28 @@
 
 mod acts;
 mod agenda;
+mod backlog;
 mod catch_up;
 pub mod check;
 mod client;
 mod client_pauses;
 mod clock;
 mod closing;
+mod control;
 mod coverage;
 mod designated_primary;
 mod edges;
 mod faults;
+mod forced;
 mod foreign_disks;
 mod hints;
 mod host_faults;
+mod identities;
 mod keyed;
 mod ledger;
 mod locations;
 mod machine;
+mod markers;
 mod members;
 mod nemesis;
 mod odd_network;
@@ -45,6 +50,7 @@ mod output;
 mod paths;
 mod plan;
 mod reader;
+mod releases;
 mod repair;
 mod replay;
 mod restricted_clients;
@@ -52,6 +58,7 @@ mod retention;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod scenarios;
+mod skipping;
 mod startup_repair;
 mod steps;
 mod stories;

@@ -46,6 +46,10 @@ pub(super) enum Phase {
     Whole { until: Nanos },
     /// A group stop has been requested, and must finish before `until`.
     Closing { until: Nanos },
+    /// The service panics on an entry. The cluster must serve again before `until`.
+    Skipping { until: Nanos },
+    /// The clients send more than `node` can replay.
+    Overloaded { node: usize, since: Nanos },
     /// The quorum is lost permanently, and an operator forces a recovery.
     Lost(Stage),
     /// The run has ended.
@@ -131,6 +135,7 @@ impl World {
             Fault::OtherFounding => self.estrange(strike),
             Fault::Wipe => {
                 self.wipe(node);
+                self.install_old_release(node, until);
                 self.schedule(until, Event::Start(node));
             }
             Fault::Rot => {
@@ -252,9 +257,9 @@ impl World {
             let local = machine.clock.local(self.now);
             let Some(process) = &mut machine.process else { continue };
             let begun = if node == other {
-                process.control.step_down(local).is_ok()
+                process.controller.step_down(local).is_ok()
             } else {
-                process.control.transfer(local, NodeId(other as u16)).is_ok()
+                process.controller.transfer(local, NodeId(other as u16)).is_ok()
             };
             if begun {
                 self.coverage.hit("hand-over-begun", 1);
@@ -270,7 +275,7 @@ impl World {
         for node in 0..self.plan.nodes {
             let Some(process) = &mut self.machines[node].process else { continue };
             let control = GroupControl::Durability;
-            if process.control.set(control, wanted.value(), Who::default()).is_ok() {
+            if process.controller.set(control, wanted.value(), Who::default()).is_ok() {
                 self.wake_soon(node, Part::Control);
             }
         }
@@ -400,15 +405,21 @@ impl World {
                     self.phase = Phase::Over;
                     self.checks.finish(|node| self.belongs(node))?;
                     if self.plan.loses_its_quorum() {
-                        self.begin_loss();
+                        self.begin_loss()?;
                     } else if self.plan.is_stopped() && self.group_end.is_none() {
                         self.begin_closing()?;
+                    } else if self.plan.skips_an_entry() {
+                        self.begin_skipping()?;
+                    } else if self.plan.is_overloaded() {
+                        self.begin_overload()?;
                     }
                     return Ok(());
                 }
                 self.look_again(until, phase)?;
             }
             Phase::Closing { until } => self.see_closing(until)?,
+            Phase::Skipping { until } => self.see_skipping(until)?,
+            Phase::Overloaded { node, since } => self.see_overload(node, since)?,
             Phase::Lost(stage) => self.enter_loss(stage)?,
         }
         Ok(())
@@ -527,7 +538,11 @@ impl World {
             let process = machine.process.as_ref();
             let seen = process.map(|process| process.core.observe());
             let _ = write!(text, "\n    node {}: {seen:?}", machine.node);
-            let _ = write!(text, ", {:?}", process.map(|process| process.control.standing()));
+            let _ = write!(
+                text,
+                ", {:?}",
+                process.map(|process| process.controller.election().standing())
+            );
         }
         for (client, before) in self.clients.iter().zip(&self.answered_before) {
             let (state, more) = (client.state(), client.answered - before);

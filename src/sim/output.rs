@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::check::Violation;
 use super::ledger::Ledger;
-use super::machine::{GROUP, Machine, Part, WakeFlag};
+use super::machine::{GROUP, Part, WakeFlag};
 use super::plan::Plan;
 use super::world::World;
 use crate::frame::skip::Skipped;
@@ -70,26 +70,22 @@ pub(super) fn output_failed(error: std::io::Error) -> RecoveryError {
     RecoveryError::Io { action: "opening the output files".to_owned(), error }
 }
 
-impl Machine {
-    /// Opens the store for a state that was restored at `at`, and will be replayed to `commit`.
-    pub(super) fn open_output(
-        &self,
-        plan: &Plan,
-        (state, at): (&State<Ledger>, Place),
-        commit: Position,
-        wake_flag: &Arc<WakeFlag>,
-    ) -> Result<OutputStart<MemoryDisk>, RecoveryError> {
-        let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
-        let wakers = QueueWakers { core: Arc::new(NoWake), writer: wake_flag.clone() };
-        let limit = commit.max(at.before.position);
-        let mut start = OutputStart::open(&log, plan.output_settings(), wakers, limit)
-            .map_err(output_failed)?;
-        let fresh = || {
-            State::new(Ledger::of(plan, Arc::default(), self.build), super::machine::limits(plan))
-        };
-        start.reach(&log, (state, at), &Skipped::default(), &fresh).map_err(output_failed)?;
-        Ok(start)
-    }
+/// Opens the store for a state that was restored at `at`, and will be replayed to `commit`.
+pub(super) fn open_output(
+    plan: &Plan,
+    (log, build): (&ReplayLog<'_, MemoryDisk>, u32),
+    (state, at): (&State<Ledger>, Place),
+    commit: Position,
+    wake_flag: &Arc<WakeFlag>,
+) -> Result<OutputStart<MemoryDisk>, RecoveryError> {
+    let wakers = QueueWakers { core: Arc::new(NoWake), writer: wake_flag.clone() };
+    let limit = commit.max(at.before.position);
+    let mut start =
+        OutputStart::open(log, plan.output_settings(), wakers, limit).map_err(output_failed)?;
+    let fresh =
+        || State::new(Ledger::of(plan, Arc::default(), build), super::machine::limits(plan));
+    start.reach(log, (state, at), &Skipped::default(), &fresh).map_err(output_failed)?;
+    Ok(start)
 }
 
 impl World {

@@ -148,6 +148,19 @@ impl Plan {
         self.seed.is_multiple_of(KEYED_EVERY) && self.mutant.is_none_or(of_keys)
     }
 
+    /// Whether a feature may be part of the run. It is left out when an unrelated bug is planted,
+    /// which keeps the search for that bug short.
+    pub(super) fn allows(&self, related: &[Mutant]) -> bool {
+        self.mutant.is_none_or(|mutant| related.contains(&mutant))
+    }
+
+    /// Whether the members are fixed and near, and no flag has changed the run.
+    pub(super) fn is_plain(&self) -> bool {
+        let flags =
+            self.loses_quorum || self.host_faults || self.upgrade || self.odd_network.is_some();
+        !flags && !self.members_change && !self.solo && self.far.0 == 0
+    }
+
     /// Whether the service uses timers and events.
     pub(super) fn effects(&self) -> bool {
         self.seed % 4 == EFFECTS_OF_FOUR

@@ -120,9 +120,9 @@ impl World {
     }
 
     /// Drives the control thread's repair state machine, and executes its outputs.
-    pub(super) fn execute_repair_outputs(&mut self, node: usize) {
-        let local = self.machines[node].clock.local(self.now);
-        let Some(process) = &mut self.machines[node].process else { return };
+    pub(super) fn drive_repairs(&mut self, node: usize) {
+        let process = self.process(node);
+        let local = process.cycle_at;
         while let Some(report) = process.repair_worker.poll_report() {
             process.repairs.handle(local, report);
         }

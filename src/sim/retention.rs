@@ -1,13 +1,16 @@
 //! Snapshots, log retention and snapshot transfer on simulated nodes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
+use super::backlog::SlowReplay;
 use super::ledger::Ledger;
 use super::machine::{GROUP, Machine, limits};
 use super::plan::Plan;
 use super::world::World;
 use crate::control::holdings::Holdings;
 use crate::control::lane::{Fetched, LaneAnswer, LaneInput, SnapshotRequest};
+use crate::control::output::Restart;
+use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::incoming::{IncomingSettings, Piece, adopt, read_piece};
 use crate::journal::memory_disk::MemoryDisk;
@@ -27,6 +30,8 @@ pub(super) struct Worker {
     pub(super) holdings: Holdings,
     /// Why the replay stopped, if it did.
     pub(super) stopped: Option<ApplyStop>,
+    /// Set on one node in the overload phase. Any other replay takes no time.
+    pub(super) slow: Option<SlowReplay>,
 }
 
 impl Worker {
@@ -36,6 +41,7 @@ impl Worker {
         machine: &Machine,
         shared: &Shared,
         output: &OutputFloor,
+        skipped: &Arc<Mutex<Skipped>>,
     ) -> Option<Self> {
         let Machine { node, disk, build, .. } = machine;
         let bytes = Some(plan.retention_bytes).filter(|&bytes| bytes > 0)?;
@@ -58,12 +64,14 @@ impl Worker {
         let nodes = (0..plan.nodes as u16).map(NodeId);
         let mut snapshotter = snapshotter.ok()?;
         let mut retainer = Retainer::new(disk, shared, settings, None);
+        snapshotter.follow_core(Arc::clone(skipped));
         snapshotter.wait_for(output.clone());
         retainer.wait_for(output.clone());
         Some(Self {
             snapshotter,
             retainer,
             stopped: None,
+            slow: None,
             holdings: Holdings::new(NodeId(*node as u16), nodes),
         })
     }
@@ -81,7 +89,13 @@ impl World {
     pub(super) fn step_worker(&mut self, node: usize, local: Nanos) {
         let Some(worker) = self.process(node).worker.as_mut() else { return };
         let (mut taken, mut left, mut damaged) = (0, 0, 0);
-        worker.snapshotter.step(local, &mut |_| Ok(()));
+        if worker.slow.as_mut().is_none_or(|slow| slow.is_ready(local)) {
+            let from = worker.snapshotter.replayed();
+            worker.snapshotter.step(local, &mut |_| Ok(()));
+            if let Some(slow) = &mut worker.slow {
+                slow.stepped(local, from, worker.snapshotter.replayed());
+            }
+        }
         while let Some(event) = worker.snapshotter.poll_event() {
             taken += u64::from(matches!(event, SnapshotEvent::Taken { .. }));
             if let SnapshotEvent::Failed { error, .. } = event {
@@ -143,24 +157,11 @@ impl World {
         let _ = self.process(node).incoming.discard(&disk); // leftovers are discarded again later
     }
 
-    /// Stops the process cleanly to install a received snapshot, unless its own log already reaches it.
-    pub(super) fn install_snapshot(&mut self, node: usize, position: Position) {
-        let process = self.process(node);
-        let seen = process.core.observe();
-        if seen.commit.0 >= position || seen.tail.position >= position {
-            return self.handle_catch_up_input(node, LaneInput::NotInstalled);
-        }
-        process.renews = Some(position);
-        self.stop(node);
-    }
-
     /// After a clean stop, adopts the received snapshot in place of the log if it lies after `tail`.
     pub(super) fn renew(&mut self, node: usize, tail: Position) {
-        let Some(position) = self.process(node).renews.filter(|&position| position > tail) else {
-            return;
-        };
+        let Some(Restart::Snapshot(position)) = self.process(node).restart else { return };
         let machine = &self.machines[node];
-        if adopt(&machine.disk, machine.segment_bytes, position).is_ok() {
+        if position > tail && adopt(&machine.disk, machine.segment_bytes, position).is_ok() {
             self.coverage.hit("snapshot-installed", 1);
         }
     }

@@ -1,32 +1,20 @@
-//! One step of each simulated thread. This stands in for the thread loops of `src/runtime`, and drives
-//! the same state machines.
+//! One step of each simulated thread, and the start and end of a process. `control.rs` has the
+//! control thread.
 
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
-use std::rc::Rc;
-
-use zerocopy::IntoBytes;
 
 use super::check::Violation;
-use super::machine::{GROUP, Part, Process, Stopping};
+use super::machine::{Part, Process, Stopping};
 use super::wire::Endpoint;
 use super::world::{Event, World};
-use crate::control;
-use crate::control::constants::GroupConstants;
-use crate::control::disk::DiskFacts;
-use crate::control::election::{Glance, Input, Output};
-use crate::control::holdings::Holdings;
-use crate::control::lane::LaneInput;
-use crate::control::message::{ControlDatagram, Envelope, Message, is_ours};
+use crate::control::controller::Input;
 use crate::journal::keeper::KeeperEvent;
-use crate::journal::node_state::{CleanMark, NodeStateError};
+use crate::journal::node_state::CleanMark;
 use crate::journal::recovery::RecoveryError;
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise};
-use crate::mutants::Mutant;
+use crate::link::{ControlToCore, CoreToControl};
 use crate::replica::{Doing, Now};
-use crate::types::{Durable, Nanos, NodeId, Position};
+use crate::types::{Durable, Nanos, Position};
 
-/// Shortest and longest sleep of the control thread, ns.
-const CONTROL_SLEEP_NS: (u64, u64) = (Nanos::MILLISECOND, 50 * Nanos::MILLISECOND);
 /// Longest sleep of the sync thread while there are unsynced bytes, ns.
 const SYNC_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
 /// Sleep of the segment allocator, ns.
@@ -34,7 +22,7 @@ const ALLOCATOR_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
 /// The longest delay past a soft deadline, ns.
 const SOFT_NS: u64 = 2 * Nanos::MILLISECOND;
 /// The longest time until the supervisor restarts a process, ns.
-const SUPERVISOR_NS: u64 = 300 * Nanos::MILLISECOND;
+pub(super) const SUPERVISOR_NS: u64 = 300 * Nanos::MILLISECOND;
 
 impl World {
     /// Runs one thread of a node.
@@ -62,11 +50,17 @@ impl World {
     }
 
     fn step_core(&mut self, node: usize) -> Result<(), Violation> {
+        let (now, at) = (self.now, self.machines[node].clock.local(self.now));
+        let process = self.process(node);
+        let work = process.core.step(Now { at, time: process.clock_guard.time(now) });
+        // A panic ends the process before anything of this step leaves it.
+        if let Some(entry) = process.core.state().service().met_poison()
+            && self.meet_poison(node, entry)?
+        {
+            return Ok(());
+        }
         let machine = &mut self.machines[node];
-        let Some(process) = &mut machine.process else { return Ok(()) };
-        let now =
-            Now { at: machine.clock.local(self.now), time: process.clock_guard.time(self.now) };
-        let work = process.core.step(now);
+        let process = machine.process.as_mut().expect("it runs");
         let observed = process.core.observe();
         self.trace.event(self.now, [observed.tail.position.0, observed.commit.0.0, work as u64]);
         let (control, sync) = (process.control_wake.take(), process.sync_wake.take());
@@ -167,335 +161,8 @@ impl World {
         self.wake(node, Part::Keeper, self.now.plus(sleep));
     }
 
-    /// Queues a control datagram in the node's socket, or drops it if the node is down or the queue full.
-    pub(super) fn control_arrives(&mut self, to: usize, bytes: Rc<[u8]>) {
-        const WAITING_MAX: usize = 512;
-        self.captured[to].control(&bytes);
-        if self.machines[to].process.is_none()
-            || self.machines[to].control_datagrams.len() >= WAITING_MAX
-        {
-            return;
-        }
-        self.machines[to].control_datagrams.push_back(bytes);
-        let at = self.now.plus(self.random.below(50_000));
-        self.wake(to, Part::Control, at);
-    }
-
-    fn step_control(&mut self, node: usize) -> Result<(), Violation> {
-        let now = self.now;
-        let local = self.machines[node].clock.local(now);
-        if let Some((promise, until)) = self.process(node).persisting {
-            if now < until {
-                self.wake(node, Part::Control, until);
-                return Ok(());
-            }
-            self.process(node).persisting = None;
-            if self.persist(node, promise)?.is_err() {
-                self.end(node, "halted");
-                return Ok(());
-            }
-            self.process(node).control.handle(local, Input::Persisted);
-        }
-        if self.is_held_up(node, local) {
-            return Ok(());
-        }
-        let control_datagrams = core::mem::take(&mut self.machines[node].control_datagrams);
-        if self.process(node).stopping != Stopping::No {
-            self.step_stopping(node);
-            return Ok(());
-        }
-        self.see_locations(node, local)?;
-        let process = self.process(node);
-        process.take_lists(local);
-        let fresh = Glance::of(process.shared.words());
-        // After a delay, control continues with the stale sample and its time.
-        let (glance, local) = process.looked.take().unwrap_or((fresh, local));
-        process.control.handle(local, Input::Glance(glance));
-        for datagram in control_datagrams {
-            self.receive_control_datagram(node, local, &datagram)?;
-        }
-        self.check_clock(node);
-        self.look_at_disk(node, local);
-        self.receive_notifications(node, local)?;
-        if self.group_end.is_some() {
-            self.see_group_stop(node, local);
-        }
-        self.checks.truncations_are_saved(node, &self.machines[node].disk)?;
-        self.tick_election(node, local, glance)?;
-        self.upgrade_service(node)?;
-        self.switch_level(node, local);
-        self.agree_on_designated_primary(node, local);
-        self.change_members(node, local);
-        self.drive_location_ownership(node, local)?;
-        self.receive_catch_up(node);
-        // The election and catch-up state machines can each produce input for the other.
-        let alive = self.execute_election_outputs(node)?
-            && self.execute_catch_up_outputs(node)
-            && self.execute_election_outputs(node)?
-            && self.execute_catch_up_outputs(node);
-        self.execute_repair_outputs(node);
-        if !alive {
-            self.end(node, "halted");
-            return Ok(());
-        }
-        let process = self.process(node);
-        let persisting = process.persisting;
-        let deadline = process.control.deadline().min(process.lane.deadline());
-        let deadline = deadline.min(process.changes.deadline()).min(process.masters.deadline());
-        let (shortest, longest) = CONTROL_SLEEP_NS;
-        let next = if let Some((_, until)) = persisting {
-            until
-        } else {
-            let at = self.machines[node].clock.world(deadline);
-            at.clamp(self.now.plus(shortest), self.now.plus(longest))
-        };
-        self.wake(node, Part::Control, next);
-        Ok(())
-    }
-
-    /// Handles the notifications from the core.
-    fn receive_notifications(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
-        let facts: Vec<_> = self.process(node).control_link.from_core.try_iter().collect();
-        for notification in facts {
-            self.check_notification(node, &notification)?;
-            if let CoreToControl::Fenced { leadership, recency, .. } = notification {
-                self.checks.ended_at_fence(node, leadership, recency.tail.0)?;
-            }
-            match notification {
-                CoreToControl::Lane(notification) => {
-                    self.handle_catch_up_input(node, LaneInput::Core(notification));
-                }
-                CoreToControl::Fenced { leadership, .. } => {
-                    self.handle_catch_up_input(node, LaneInput::Fenced(leadership));
-                }
-                CoreToControl::Opened(leadership) => {
-                    self.lead_locations(node, local, leadership)?;
-                }
-                _ => {}
-            }
-            self.process(node).closing.on_core(&notification);
-            self.process(node).handle_notification(local, notification);
-        }
-        Ok(())
-    }
-
-    /// Authenticates, decodes and handles a control datagram.
-    fn receive_control_datagram(
-        &mut self,
-        node: usize,
-        local: Nanos,
-        datagram: &[u8],
-    ) -> Result<(), Violation> {
-        let process = self.process(node);
-        let ours = |bytes: &[u8]| is_ours(bytes, GROUP);
-        let Some(bytes) = process.guard.strip(datagram, ours, |_| false) else { return Ok(()) };
-        if process.guard.is_keyed() && ours(bytes) {
-            process.witness.control_datagram(datagram);
-            Violation::keyed(process.witness.wrong())?;
-        }
-        let Ok((envelope, _)) = Envelope::decode(bytes, GROUP) else { return Ok(()) };
-        if let Some(wall) = ControlDatagram::clock(bytes) {
-            let now = self.now;
-            self.process(node).clock_guard.hear(now, envelope.from, wall);
-        }
-        if matches!(envelope.message, Message::Announce(_)) {
-            self.process(node).versions.hear(envelope.from, ControlDatagram::versions(bytes));
-            self.receive_level(node, envelope.from, ControlDatagram::versions(bytes));
-        }
-        self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
-        self.receive_envelope(node, local, envelope)
-    }
-
-    fn check_clock(&mut self, node: usize) {
-        let (now, wall) = (self.now, self.machines[node].clock.wall(self.now));
-        let process = self.process(node);
-        process.clock_guard.update(now, wall, &process.changes.members());
-    }
-
-    fn look_at_disk(&mut self, node: usize, local: Nanos) {
-        let process = self.process(node);
-        process.disk_watch.look(local, DiskFacts::of(process.shared.words()));
-        process.control.set_disk(local, process.disk_watch.state());
-        let events: Vec<_> = core::iter::from_fn(|| process.disk_watch.poll()).collect();
-        for event in events {
-            let stalled = matches!(event, control::event::Event::DiskStalled { .. });
-            self.coverage.hit("disk-stall-told", u64::from(stalled));
-            self.trace.line(self.now, || format!("node {node}: {event:?}"));
-        }
-    }
-
-    fn check_notification(
-        &mut self,
-        node: usize,
-        notification: &CoreToControl,
-    ) -> Result<(), Violation> {
-        self.trace.line(self.now, || format!("node {node}: {notification:?}"));
-        match notification {
-            CoreToControl::Event(CoreEvent::Cut { from, to, .. }) => {
-                self.coverage.hit("cut", 1);
-                self.checks.truncation_reported(node, *from, *to);
-            }
-            CoreToControl::Fenced { leadership, recency, .. } => {
-                let now = self.process(node).core.observe();
-                self.checks.fenced(node, (*leadership, recency.tail.0), &now)?;
-            }
-            CoreToControl::Event(CoreEvent::KeepsLog { position, .. }) => {
-                if let Some(lost) = &mut self.lost {
-                    lost.keeps(node, *position);
-                }
-            }
-            CoreToControl::Event(CoreEvent::DiskFailed) => {
-                self.coverage.hit("disk-failed", 1);
-                // The supervisor restarts the process, and recovery rewrites the range into a new file.
-                let at = self.now.plus(self.random.below(SUPERVISOR_NS));
-                let life = self.machines[node].life;
-                self.schedule(at, Event::Replace { node, life });
-            }
-            CoreToControl::ServiceVersion { entry, .. } => {
-                self.coverage.hit("version-raised", u64::from(entry.0 > 1));
-            }
-            CoreToControl::Event(CoreEvent::RangeGone { .. }) => self.coverage.hit("range-gone", 1),
-            CoreToControl::Event(CoreEvent::OutOfSegments { .. }) => {
-                self.coverage.hit("out-of-segments", 1);
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Executes the election's outputs. Returns false if the process must halt.
-    fn execute_election_outputs(&mut self, node: usize) -> Result<bool, Violation> {
-        let constants = GroupConstants::from_fn(|_| 0);
-        while let Some(output) = self.process(node).control.poll() {
-            match output {
-                Output::ToCore(order) => {
-                    self.trace.line(self.now, || format!("node {node}: core is told {order:?}"));
-                    if let ControlToCore::Fence(to) = order {
-                        self.checks.fence_sent(node, to);
-                    }
-                    if let ControlToCore::Lead(_) = order {
-                        self.send_bootstrap_level(node);
-                    }
-                    // The core drains its channel every duty cycle, so a full channel means that it is stuck.
-                    if self.process(node).control_link.to_core.try_send(order).is_err() {
-                        return Ok(false);
-                    }
-                    self.wake_soon(node, Part::Core);
-                }
-                Output::Persist(promise) => {
-                    self.trace.line(self.now, || format!("node {node}: persists {promise:?}"));
-                    let until = self.write_ends(node, &promise);
-                    self.process(node).persisting = Some((promise, until));
-                    return Ok(true); // the thread blocks until the write completes
-                }
-                Output::Send(to, envelope) => {
-                    self.trace.line(self.now, || format!("node {node}: to {to:?} {envelope:?}"));
-                    if let Message::Vote { granted: true, .. } = envelope.message {
-                        self.votes(node, &envelope, to)?;
-                    }
-                    let durable = self.process(node).shared.words().durable.load(Acquire);
-                    let envelope = Holdings::fill_in(envelope, Durable(Position(durable)));
-                    let wall = self.machines[node].clock.wall(self.now);
-                    let datagram = envelope.encode(GROUP, &constants).with_clock(wall);
-                    let datagram = datagram.with_versions((1..=self.machines[node].build).into());
-                    let mut bytes = datagram.as_bytes().to_vec();
-                    self.process(node).guard.append(envelope.from, &mut bytes);
-                    let bytes: Rc<[u8]> = bytes.into();
-                    let to = usize::from(to.0);
-                    let ends = (Endpoint::Node(node), Endpoint::Node(to));
-                    let fates = self.paths.fates(&mut self.random, &self.plan, ends, true);
-                    for fate in fates.into_iter().flatten() {
-                        let changed = fate.corrupt && self.plan.is_keyed();
-                        let bytes =
-                            if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
-                        self.schedule(self.now.plus(fate.after_ns), Event::Control { to, bytes });
-                    }
-                }
-                Output::Event(event) => {
-                    match event {
-                        control::event::Event::Founded { .. } => {
-                            self.coverage.hit("founded", 1);
-                            self.founders |= 1 << node;
-                        }
-                        control::event::Event::Transferred { .. } => {
-                            self.coverage.hit("handed-over", 1);
-                        }
-                        control::event::Event::Updated { .. } => {
-                            self.coverage.hit("durability-changed", 1);
-                        }
-                        control::event::Event::Intruder { .. } => {
-                            self.coverage.hit("intruder", 1);
-                        }
-                        control::event::Event::GaveUpLead { .. } => {
-                            self.coverage.hit("lead-given-up", 1);
-                        }
-                        control::event::Event::TransferFailed { .. } => {
-                            self.coverage.hit("hand-over-failed", 1);
-                        }
-                        _ => {}
-                    }
-                    self.trace.line(self.now, || format!("node {node}: {event:?}"));
-                }
-                Output::Pull { from, recency } => {
-                    self.coverage.hit("pull", 1);
-                    self.trace.line(self.now, || format!("node {node}: takes over {from:?}'s log"));
-                    self.handle_catch_up_input(node, LaneInput::Pull { from, recency });
-                }
-                Output::Renew => self.stop(node),
-                Output::GoAlone => self.stop_to_continue_alone(node),
-                Output::Halt => return Ok(false),
-            }
-        }
-        Ok(true)
-    }
-
-    fn votes(&mut self, node: usize, vote: &Envelope, to: NodeId) -> Result<(), Violation> {
-        let fence = self.process(node).core.observe().fence;
-        let by = self.process(node).control.standing();
-        let kept = self.checks.votes(node, vote.leadership, to, fence, by)?;
-        self.coverage.hit("kept-vote-given", u64::from(kept));
-        Ok(())
-    }
-
-    fn persist(
-        &mut self,
-        node: usize,
-        promise: Promise,
-    ) -> Result<Result<(), NodeStateError>, Violation> {
-        let process = self.process(node);
-        let durable = Durable(Position(process.shared.words().durable.load(Acquire)));
-        let forced = matches!(
-            self.plan.mutant,
-            Some(
-                Mutant::VoteTwice
-                    | Mutant::ReservedVoteTwice
-                    | Mutant::ForgetVote
-                    | Mutant::ReadmitAnyLife
-            )
-        );
-        let process = self.process(node);
-        let update = process.store.update(|state| {
-            let kept = state.keep(&promise, durable);
-            if kept.is_err() && forced && promise.leadership >= state.leadership {
-                // The node state is a second defence that would mask this planted bug, so bypass it.
-                (state.leadership, state.vote) = (promise.leadership, promise.vote);
-                state.provisional &= promise.readmitted.is_none();
-                return Ok(());
-            }
-            kept
-        });
-        if update.is_ok() {
-            let standing = self.process(node).control.standing();
-            self.checks.promised(node, &promise, standing)?;
-            if promise.admitted || promise.readmitted.is_some() {
-                self.blank &= !(1 << node);
-            }
-        }
-        Ok(update.map(drop))
-    }
-
     /// Advances a clean stop: waits for the core's final tail and its sync, then writes the clean mark.
-    fn step_stopping(&mut self, node: usize) {
+    pub(super) fn step_stopping(&mut self, node: usize) -> Result<(), Violation> {
         self.record_hashes(node);
         let process = self.process(node);
         process.control_link.pass_over_lists();
@@ -505,19 +172,39 @@ impl World {
             }
         }
         if process.shared.words().sync_failed.load(Relaxed) != 0 {
-            return self.end(node, "stopped");
+            self.end(node, "stopped");
+            return Ok(());
         }
         if let Stopping::Said(tail, commit) = process.stopping {
             let durable = Durable(Position(process.shared.words().durable.load(Acquire)));
             if durable.0 >= tail.position {
                 let marked =
                     process.store.update(|state| state.stop(CleanMark { tail, commit }, durable));
-                let how = if marked.is_ok() { "stopped in order" } else { "stopped" };
-                self.renew(node, tail.position);
-                return self.end(node, how);
+                return self.finish_stop(node, tail.position, marked.is_ok());
             }
         }
         self.wake(node, Part::Control, self.now.plus(Nanos::MILLISECOND));
+        Ok(())
+    }
+
+    /// Ends a stopped process. A node that restarts by itself keeps its modes, and carries out its order.
+    fn finish_stop(
+        &mut self,
+        node: usize,
+        tail: Position,
+        is_marked: bool,
+    ) -> Result<(), Violation> {
+        self.process(node).handle(Input::Stopped);
+        self.carry_out(node)?;
+        self.renew(node, tail);
+        let Process { controller, restart, core, .. } = self.process(node);
+        let restarts = is_marked && restart.is_some();
+        let modes = restarts.then(|| controller.overwrite().modes());
+        let order = controller.order().filter(|_| restarts);
+        let order = order.map(|order| (order.clone(), core.state().service().entries().to_vec()));
+        self.end(node, if is_marked { "stopped in order" } else { "stopped" });
+        self.machines[node].modes = modes;
+        order.map_or(Ok(()), |(order, entries)| self.carry_out_order(node, &order, entries))
     }
 
     /// Begins a clean stop.
@@ -548,74 +235,6 @@ impl World {
         self.schedule(at, Event::Start(node));
     }
 
-    /// Randomly delays control after it has sampled the core status, so that it later acts on a stale
-    /// sample. Returns whether it did.
-    fn is_held_up(&mut self, node: usize, local: Nanos) -> bool {
-        const ONE_IN: u64 = 2;
-        let held_ns = self.plan.look_ns;
-        let calm = self.phase != super::nemesis::Phase::Chaos;
-        let process = self.process(node);
-        if process.looked.is_some() || held_ns == 0 || calm || process.stopping != Stopping::No {
-            return false;
-        }
-        let glance = Glance::of(process.shared.words());
-        if self.random.below(ONE_IN) > 0 {
-            return false;
-        }
-        self.process(node).looked = Some((glance, local));
-        let until = self.now.plus(1 + self.random.below(held_ns));
-        self.machines[node].paused_until[Part::Control as usize] = until;
-        self.wake(node, Part::Control, until);
-        true
-    }
-
-    /// Returns when the write of `promise` completes. Schedules a pending `VoteCrash` near that time.
-    fn write_ends(&mut self, node: usize, promise: &Promise) -> Nanos {
-        let took = 1_000 + self.plan.slow_state_ns + self.random.below(self.plan.sync_ns);
-        let until = self.now.max(self.machines[node].disk_stalls_until).plus(took);
-        if let Some((before, down_ns)) = self.dies_voting[node]
-            && promise.vote.is_some()
-        {
-            self.dies_voting[node] = None;
-            if self.now < before && self.phase == super::nemesis::Phase::Chaos {
-                let at = self.now.plus(self.random.below(2 * took + 400_000));
-                let life = self.machines[node].life;
-                self.doom(node, at);
-                self.schedule(at, Event::Die { node, life, down_ns });
-            }
-        }
-        until
-    }
-
-    /// Delivers a control message, and checks that a follower that hears its leader does not help to
-    /// depose it.
-    fn receive_envelope(
-        &mut self,
-        node: usize,
-        local: Nanos,
-        envelope: Envelope,
-    ) -> Result<(), Violation> {
-        if let Some(worker) = &mut self.process(node).worker {
-            worker.holdings.hear(&envelope);
-        }
-        self.hints.heard(node, envelope.from, local);
-        let control = &mut self.process(node).control;
-        // Leaders are exempt: one that learns of a newer term campaigns again, in a higher term.
-        let follows = control.backs_leader(local) && !control.leads();
-        let before = follows && !control.is_led_by(envelope.from);
-        control.handle(local, Input::Message(envelope));
-        if let Message::StateHash { sequence, hash } = envelope.message {
-            self.checks.hash_received(node, envelope.from, sequence, hash);
-        }
-        let control = &mut self.process(node).control;
-        let asked = matches!(envelope.message, Message::VoteRequest { transfer: false, .. });
-        if asked && before && !control.backs_leader(local) {
-            let text = format!("node {node} hears its leader, and gives it up for {envelope:?}");
-            return Err(Violation::deposed(text));
-        }
-        Ok(())
-    }
-
     /// Starts a node's process, unless it is running or must stay down.
     pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let is_down = self.lost.as_ref().is_some_and(|lost| lost.is_down(node))
@@ -626,9 +245,13 @@ impl World {
         let seed = self.random.next_u64();
         let local = self.machines[node].clock.local(self.now);
         self.choose_build(node);
+        self.pause_at_start(node);
         let started = self.machines[node].start(&self.plan, local, seed);
         if let Some(why) = self.machines[node].stopped {
             return Err(Violation::service_stopped(node, why));
+        }
+        if let Some(entry) = self.machines[node].panicked.take() {
+            return self.meet_poison(node, entry).map(drop);
         }
         match started {
             Ok(mut started) => {
@@ -714,8 +337,12 @@ impl World {
             self.pace.waited_ns += waited_ns;
             self.pace.longest_wait_ns = self.pace.longest_wait_ns.max(waited_ns);
             self.checks.ended(self.now, ended)?;
+            self.credentials.check(self.clients[client].credential, ended)?;
             if let Some(lost) = &mut self.lost {
                 lost.record_reply(ended);
+            }
+            if let Some(skipping) = &mut self.skipping {
+                skipping.record_reply(ended);
             }
         }
         self.transmit(Endpoint::Client(client));

@@ -20,6 +20,7 @@ use super::check::Violation;
 use super::client::{ClientResult, Ended};
 use super::designated_primary::Log;
 use super::faults::{Fault, Strike};
+use super::forced::Overwriting;
 use super::machine::{Alone, GROUP, Machine, Part, standing};
 use super::members::configured;
 use super::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
@@ -27,8 +28,11 @@ use super::plan::Plan;
 use super::world::{Event, World};
 use crate::control::changes::Wish;
 use crate::control::disk::DiskState;
+use crate::control::forced_recovery::online::{
+    Refusal, Request, Survivor, overwrite_list, recovery_list,
+};
 use crate::control::message::{Opinion, Standing};
-use crate::control::rejoin::{OverrideRefusal, alone, as_survivor, is_needed};
+use crate::control::rejoin::as_survivor;
 use crate::frame::Predecessor;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::journal::node_state::{NodeState, NodeStateStore};
@@ -47,8 +51,12 @@ const CHANGE_NS: u64 = Nanos::SECOND;
 /// The stages of the phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
+    /// The operator tries to recover the survivor before anything is lost.
+    Doubt { until: Nanos },
     /// All nodes but the survivor are lost.
     Loss,
+    /// The running survivor must offer a plan before `until`.
+    Confirm { until: Nanos },
     /// The survivor continues alone, and must answer every client before `until`.
     Alone { until: Nanos },
     /// All nodes have returned, and must converge before `until`.
@@ -57,7 +65,7 @@ pub(super) enum Stage {
 
 /// Where a node's log diverges from the cluster's.
 #[derive(Clone, Copy, Debug)]
-enum Parts {
+pub(super) enum Parts {
     Behind(Position),
     /// Unknown, because retention has deleted that part of the cluster's log.
     Somewhere,
@@ -65,13 +73,16 @@ enum Parts {
 
 /// The state of the phase.
 pub(super) struct Lost {
-    survivor: usize,
+    pub(super) survivor: usize,
+    /// The survivor keeps running, and is recovered through its controller.
+    online: bool,
+    pub(super) overwriting: Overwriting,
     /// Bit mask of the nodes that stay down until the survivor serves clients.
-    down: u32,
+    pub(super) down: u32,
     /// Bit mask of the nodes that know committed entries which the survivor lacks. `keep` has the
     /// divergence point of each node that has refused to truncate.
     know_more: u32,
-    keep: Vec<Option<Parts>>,
+    pub(super) keep: Vec<Option<Parts>>,
     /// The first node that refuses to truncate becomes the survivor of a second forced recovery.
     overwrites: bool,
     /// The time of the loss. `before` has the commands that the survivor had applied by then, and
@@ -85,24 +96,33 @@ impl Plan {
     /// Whether the run includes this phase.
     pub(super) fn loses_its_quorum(&self) -> bool {
         let ordinary = !self.solo && !self.members_change && self.far.0 == 0;
-        self.loses_quorum && self.mutant.is_none() && ordinary && self.voters().count() > 1
+        self.loses_quorum
+            && (self.mutant.is_none() || self.needs_quorum_loss())
+            && ordinary
+            && self.voters().count() > 1
     }
 }
 
-/// The survivor's new member list, under the same rules as an operator's forced recovery.
+/// The member list of a forced generation. No other member answers.
 pub(super) fn survivors_list(
     plan: &Plan,
     own: NodeId,
     recovered: &Log,
     list: &MemberList,
-) -> Result<MemberList, OverrideRefusal> {
+    why: Alone,
+) -> Result<MemberList, Refusal> {
     let list = if list.is_empty() { configured(plan) } else { *list };
     let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
     let standing = as_survivor(standing(recovered), recovered.tail.position);
     let (hears, seen_leader, disk) = (false, false, DiskState::Good);
     let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
-    is_needed(&list, (own, opinion), &[], false)?;
-    alone(&list, own)
+    let survivor =
+        Survivor { node: own, opinion, astray: false, always_follower: false, has_marks: true };
+    match why {
+        Alone::Overwrite => Ok(overwrite_list(&list, &configured(plan), own)?),
+        Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, &[], request),
+        _ => recovery_list(&list, &survivor, &[], Request { required: 1, overwrite: false }),
+    }
 }
 
 impl Lost {
@@ -114,6 +134,14 @@ impl Lost {
         {
             self.answered.insert(number);
         }
+    }
+
+    /// The history of `node`, which has applied `entries`, replaces the cluster's. The old generation
+    /// may answer clients until all have left it, so no answer counts before then.
+    pub(super) fn overwritten_by(&mut self, node: usize, entries: Vec<u64>) {
+        (self.overwriting, self.before) = (Overwriting::Opened(node), entries);
+        (self.know_more, self.since) = (0, Nanos(u64::MAX));
+        self.answered.clear();
     }
 
     pub(super) fn is_down(&self, node: usize) -> bool {
@@ -137,13 +165,15 @@ impl Lost {
 }
 
 impl World {
-    /// Begins the phase after convergence. Chooses the survivor, and may isolate it so that it lags.
-    pub(super) fn begin_loss(&mut self) {
+    /// Begins the phase after convergence. Chooses the survivor, and how it is recovered.
+    pub(super) fn begin_loss(&mut self) -> Result<(), Violation> {
         self.paths.heal();
         // A stateless node has nothing to continue from.
         let able = |node: &usize| {
             let process = self.machines[*node].process.as_ref();
-            process.is_some_and(|process| process.control.standing() != Standing::Stateless)
+            process.is_some_and(|process| {
+                process.controller.election().standing() != Standing::Stateless
+            })
         };
         let mut able: Vec<usize> = self.plan.voters().filter(able).collect();
         if let Some(observer) = self.plan.observers.iter().position(|observes| *observes)
@@ -154,14 +184,34 @@ impl World {
         // Exclude nodes that would refuse to start because of corruption.
         able.retain(|node| self.rotten[*node].is_none());
         if able.is_empty() {
-            return;
+            return Ok(());
         }
         let survivor = able[self.fault_random.below(able.len() as u64) as usize];
         let (down, know_more, keep) = (0, 0, vec![None; self.plan.nodes]);
         let (since, before, answered) = (self.now, Vec::new(), BTreeSet::new());
-        let overwrites = self.fault_random.below(3) == 0;
-        self.lost =
-            Some(Lost { survivor, down, know_more, keep, overwrites, since, before, answered });
+        let (overwrites, overwriting) = (self.fault_random.below(2) == 0, Overwriting::Off);
+        let online = !self.plan.observers[survivor] && self.fault_random.below(2) == 0;
+        self.lost = Some(Lost {
+            survivor,
+            online,
+            overwriting,
+            down,
+            know_more,
+            keep,
+            overwrites,
+            since,
+            before,
+            answered,
+        });
+        if !(online && self.fault_random.below(2) == 0 && self.begin_doubt()?) {
+            self.approach_loss();
+        }
+        Ok(())
+    }
+
+    /// Schedules the loss, and may isolate the survivor until then, so that it lags.
+    pub(super) fn approach_loss(&mut self) {
+        let survivor = self.lost.as_ref().expect("it is being lost").survivor;
         self.phase = Phase::Lost(Stage::Loss);
         self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
         if self.fault_random.below(2) == 0 {
@@ -176,58 +226,98 @@ impl World {
     /// Enters a stage, or checks again whether it is complete.
     pub(super) fn enter_loss(&mut self, stage: Stage) -> Result<(), Violation> {
         match stage {
+            Stage::Doubt { until } => self.see_doubt(until),
             Stage::Loss => self.lose_the_others(),
+            Stage::Confirm { until } => self.see_confirmation(until),
             Stage::Alone { until } => {
                 if !self.clients_are_answered() {
                     return self.look_again(until, Phase::Lost(stage));
                 }
                 self.lost.as_mut().expect("it was lost").down = 0;
+                self.ask_for_overwrite();
                 for node in 0..self.plan.nodes {
                     let at = self.now.plus(self.fault_random.below(SOON_NS / self.plan.pace) + 1);
                     self.schedule(at, Event::Start(node));
                 }
                 let until = self.now.plus(2 * AGREE_NS);
-                return self.look_again(until, Phase::Lost(Stage::Back { until }));
+                self.look_again(until, Phase::Lost(Stage::Back { until }))
             }
             Stage::Back { until } => {
                 if !self.decide_who_keeps()? {
                     return Ok(());
                 }
+                self.count_answers_after_overwrite();
                 if self.are_voters_again() && self.all_agree() {
                     self.phase = Phase::Over;
                     return self.nothing_else_was_lost();
                 }
-                return self.look_again(until, Phase::Lost(stage));
+                self.look_again(until, Phase::Lost(stage))
             }
         }
-        Ok(())
     }
 
-    fn lose_the_others(&mut self) {
+    fn lose_the_others(&mut self) -> Result<(), Violation> {
         self.paths.heal();
-        let survivor = self.lost.as_ref().expect("it is being lost").survivor;
-        let mut know_more = 0;
+        let Lost { survivor, online, .. } = *self.lost.as_ref().expect("it is being lost");
         for node in (0..self.plan.nodes).filter(|&node| node != survivor) {
             if self.fault_random.below(3) == 0 {
                 self.wipe(node);
-            } else {
-                know_more |= u32::from(self.checks.knows_more(node, survivor)) << node;
             }
         }
         self.coverage.hit("quorum-lost-for-good", 1);
-        self.go_on_with(survivor, know_more);
+        if online {
+            return self.recover_online();
+        }
+        self.recover_offline(survivor, self.know_more_than(survivor));
+        Ok(())
+    }
+
+    /// Bit mask of the nodes that know committed entries which `survivor` lacks.
+    pub(super) fn know_more_than(&self, survivor: usize) -> u32 {
+        let nodes = (0..self.plan.nodes).filter(|node| self.checks.knows_more(*node, survivor));
+        nodes.map(|node| 1 << node).sum()
     }
 
     /// Stops all nodes, and forces `survivor` to continue alone.
-    fn go_on_with(&mut self, survivor: usize, know_more: u32) {
-        self.checks.rest(survivor);
+    fn recover_offline(&mut self, survivor: usize, know_more: u32) {
         // An observer must first be configured as a voter.
         let observed = core::mem::take(&mut self.plan.observers[survivor]);
         self.coverage.hit("observer-survives", observed.into());
-        let process = self.machines[survivor].process.as_ref();
-        let entries = process.map(|process| process.core.state().service().entries().to_vec());
+        self.go_on_with(survivor, know_more);
         (0..self.plan.nodes).for_each(|node| self.crash(node));
         self.machines[survivor].alone = Some(Alone::Survivor);
+    }
+
+    /// In half of the runs with a second recovery, a returning node forces it by the start-up overwrite.
+    fn ask_for_overwrite(&mut self) {
+        let lost = self.lost.as_mut().expect("it was lost");
+        let node = self.plan.voters().find(|node| lost.know_more >> node & 1 == 1);
+        if let Some(node) = node.filter(|_| lost.overwrites && self.fault_random.below(2) == 0) {
+            (lost.overwrites, lost.overwriting) = (false, Overwriting::Armed(node));
+            self.machines[node].wants_overwrite = true;
+        }
+    }
+
+    /// Once all nodes are in the generation of an overwrite, every answer must stay true.
+    fn count_answers_after_overwrite(&mut self) {
+        let generation =
+            |machine: &Machine| Some(machine.process.as_ref()?.core.observe().fence.generation);
+        let lost = self.lost.as_mut().expect("it was lost");
+        if let Overwriting::Opened(node) = lost.overwriting
+            && lost.since > self.now
+            && let Some(opened) = generation(&self.machines[node])
+            && self.machines.iter().all(|machine| generation(machine) == Some(opened))
+        {
+            lost.since = self.now;
+            self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        }
+    }
+
+    /// Makes the log of `survivor` authoritative, and expects it to serve alone.
+    pub(super) fn go_on_with(&mut self, survivor: usize, know_more: u32) {
+        self.checks.rest(survivor);
+        let process = self.machines[survivor].process.as_ref();
+        let entries = process.map(|process| process.core.state().service().entries().to_vec());
         let lost = self.lost.as_mut().expect("it is lost");
         lost.down = !(1 << survivor);
         (lost.know_more, lost.before) = (know_more, entries.unwrap_or_default());
@@ -256,15 +346,21 @@ impl World {
         };
         let know_more = self.machines.iter().filter(more).map(|machine| 1 << machine.node).sum();
         self.coverage.hit("log-overwrites", 1);
-        self.go_on_with(keeper, know_more);
+        self.recover_offline(keeper, know_more);
     }
 
     /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or
     /// makes one of them the new survivor. Returns false in the second case.
     fn decide_who_keeps(&mut self) -> Result<bool, Violation> {
         for node in 0..self.plan.nodes {
-            let standing = self.machines[node].process.as_ref().map(|p| p.control.standing());
+            let standing =
+                self.machines[node].process.as_ref().map(|p| p.controller.election().standing());
             let lost = self.lost.as_mut().expect("it was lost");
+            let overwrites = matches!(lost.keep[node], Some(Parts::Behind(_)))
+                && self.machines[node].is_overwriting();
+            if overwrites || matches!(lost.overwriting, Overwriting::Opened(_)) {
+                continue; // this needs no operator
+            }
             let Some(parts) = lost.keep[node].take() else { continue };
             if let Parts::Behind(from) = parts
                 && lost.overwrites
@@ -300,14 +396,14 @@ impl World {
         let process = self.process(leader);
         let role =
             |list: &MemberList, node| list.find(NodeId(node as u16)).and_then(ListedMember::role);
-        let list = *process.changes.list();
+        let list = *process.controller.members().list();
         let Some(node) = voters.into_iter().find(|&n| role(&list, n) != Some(MemberRole::Voter))
         else {
             return true;
         };
         let wish = Wish::Promote { node: NodeId(node as u16), priority: 1 };
         // Refused while another change is in progress.
-        if process.changes.ask(local, wish, CHANGE_NS).is_ok() {
+        if process.controller.members_mut().ask(local, wish, CHANGE_NS).is_ok() {
             self.wake_soon(leader, Part::Control);
         }
         false
@@ -341,7 +437,11 @@ impl World {
 
 impl Machine {
     /// Discards a stopped node's log after `at`, or all of it, as an operator would.
-    fn give_up(&mut self, plan: &Plan, at: Option<Predecessor>) -> Result<(), RecoveryError> {
+    pub(super) fn give_up(
+        &mut self,
+        plan: &Plan,
+        at: Option<Predecessor>,
+    ) -> Result<(), RecoveryError> {
         let store = NodeStateStore::open(&self.disk, GROUP, NodeId(self.node as u16));
         let store = store.map_err(RecoveryError::NodeState)?;
         let (boot, settings) = (self.boot(), self.recovery_settings(plan));
@@ -372,7 +472,7 @@ mod tests {
     #[test]
     fn forced_recovery_discards_no_history_silently() {
         let mut total = Coverage::default();
-        let worlds: u64 = std::env::var("QUORATE_LOSSES").map_or(16, |n| n.parse().unwrap());
+        let worlds: u64 = std::env::var("QUORATE_LOSSES").map_or(48, |n| n.parse().unwrap());
         for seed in 0..worlds {
             let plan = Plan { loses_quorum: true, ..Plan::draw_short(seed, None) };
             let outcome = run(&plan, false);
@@ -383,7 +483,15 @@ mod tests {
             }
             total.add(&outcome.coverage);
         }
-        for what in ["quorum-lost-for-good", "log-cut-by-hand", "log-given-up", "log-overwrites"] {
+        for what in [
+            "quorum-lost-for-good",
+            "log-cut-by-hand",
+            "log-given-up",
+            "log-overwrites",
+            "recovery-refused",
+            "recovered-online",
+            "overwritten-at-start",
+        ] {
             assert!(total.of(what) > 0, "{what}: {total:?}");
         }
     }

@@ -10,9 +10,6 @@ use super::faults::Fault;
 use super::plan::Plan;
 use super::world::World;
 use crate::frame::controls::Who;
-use crate::frame::members::ListedMember;
-use crate::frame::output::OUTPUT_LEVEL;
-use crate::frame::versions::VersionRange;
 use crate::link::ControlToCore;
 use crate::mutants::Mutant;
 use crate::stream::prng::Prng;
@@ -49,12 +46,10 @@ impl Plan {
     #[doc(hidden)]
     #[must_use]
     pub fn needs_upgrade(&self) -> bool {
-        matches!(self.mutant, Some(Mutant::UpgradeUnasked | Mutant::NewestRules))
-    }
-
-    /// The feature level that a node reports if its newest service version is `build`.
-    pub(super) fn feature_level(&self, build: u32) -> u64 {
-        OUTPUT_LEVEL - u64::from(self.upgrade && build < NEW_VERSION)
+        matches!(
+            self.mutant,
+            Some(Mutant::UpgradeUnasked | Mutant::NewestRules | Mutant::SwitchUnasked)
+        )
     }
 
     /// When `node` gets the new build: in the first two thirds of the faults.
@@ -93,37 +88,15 @@ impl World {
         {
             return Err(Violation::service_stopped(node, why));
         }
-        if self.now.0 >= self.plan.chaos_ns {
-            return Ok(());
-        }
-        if self.needs_new_build(node) {
+        let in_chaos = self.now.0 < self.plan.chaos_ns;
+        // A node that was added after the switch is excluded until it is upgraded.
+        let must = in_chaos || self.coverage.of("level-switch-requested") > 0;
+        if must && self.needs_new_build(node) {
             self.stop(node);
-        } else {
+        } else if in_chaos {
             self.ask_for_new_version(node);
         }
         Ok(())
-    }
-
-    pub(super) fn receive_level(&mut self, node: usize, from: NodeId, build: Option<VersionRange>) {
-        let level = build.map_or(0, |build| self.plan.feature_level(build.newest));
-        self.process(node).levels.hear(from, level);
-    }
-
-    pub(super) fn send_bootstrap_level(&mut self, node: usize) {
-        let process = self.process(node);
-        let order = process.levels.bootstrap_request(process.changes.list());
-        // If the channel is full, the request to lead fails too and ends the process.
-        let _ = process.control_link.to_core.try_send(order);
-    }
-
-    pub(super) fn switch_level(&mut self, node: usize, local: Nanos) {
-        let process = self.process(node);
-        let (in_force, members) = (process.core.state().feature_level(), process.changes.list());
-        if let Some(order) = process.levels.poll(local, in_force, &process.control, members) {
-            let _ = process.control_link.to_core.try_send(order); // asked again if it is lost
-            self.coverage.hit("level-switch-requested", 1);
-            self.wake_soon(node, super::machine::Part::Core);
-        }
     }
 
     pub(super) fn record_hashes(&mut self, node: usize) {
@@ -147,24 +120,23 @@ impl World {
         let builds: Vec<_> = self.machines.iter().map(|machine| machine.build).collect();
         let process = self.process(node);
         let in_force = process.core.state().service_version();
-        let list = process.changes.list();
+        let list = process.controller.members().list();
         // A node that may join later cannot report yet, so the operator upgrades it first.
         let ready = |(spare, build)| {
             build == NEW_VERSION || list.members().any(|member| member.node() == NodeId(spare))
         };
-        let due =
-            process.control.leads() && in_force < NEW_VERSION && now >= process.ask_version_at;
+        let due = process.controller.election().leads()
+            && in_force < NEW_VERSION
+            && now >= process.ask_version_at;
         if !due || !(0..).zip(builds).all(ready) {
             return;
         }
-        let responds = |member| (member, process.control.present().any(|other| other == member));
-        let members = list.members().map(ListedMember::node).map(responds);
-        let allowed = process.versions.allow(in_force, NEW_VERSION, members).is_ok();
         process.ask_version_at = now.plus(ASK_NS);
-        if allowed || unasked {
-            let order = ControlToCore::RaiseVersion { version: NEW_VERSION, by: Who::default() };
-            let _ = process.control_link.to_core.try_send(order); // asked again if it is lost
-        } else {
+        let (version, by) = (NEW_VERSION, Who::default());
+        if unasked {
+            let _ =
+                process.control_link.to_core.try_send(ControlToCore::RaiseVersion { version, by });
+        } else if process.controller.raise_version(version, by).is_err() {
             self.coverage.hit("version-refused", 1);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use zerocopy::FromBytes;
 
@@ -14,6 +15,7 @@ use super::closing::GroupEnd;
 use super::coverage::Coverage;
 use super::faults::Strike;
 use super::hints::Hints;
+use super::identities::Credentials;
 use super::keyed::is_whole;
 use super::machine::{GROUP, Machine, Part};
 use super::nemesis::Phase;
@@ -21,6 +23,7 @@ use super::paths::Paths;
 use super::plan::Plan;
 use super::reader::SimReader;
 use super::replay::Captured;
+use super::skipping::Skipping;
 use super::survivors::Lost;
 use super::trace::Trace;
 use super::wire::{Endpoint, Sent};
@@ -175,6 +178,9 @@ pub(super) struct World {
     pub(super) lost: Option<Lost>,
     /// The state of the group stop phase, once it has begun.
     pub(super) group_end: Option<GroupEnd>,
+    /// The state of the skip phase, once it has begun.
+    pub(super) skipping: Option<Skipping>,
+    pub(super) credentials: Credentials,
     agenda: Agenda,
     played: u64,
 }
@@ -232,7 +238,9 @@ impl World {
             let drift = drift - plan.drift_ppm.cast_signed();
             Clock::new(random.below(CLOCK_OFFSETS_NS), drift)
         };
-        let machines = (0..plan.nodes).map(|node| Machine::new(node, plan, clock())).collect();
+        let poison = Arc::default();
+        let machines =
+            (0..plan.nodes).map(|node| Machine::new(node, plan, clock(), &poison)).collect();
         let clients = (0..plan.clients)
             .map(|client| {
                 let seed = plan.seed.wrapping_mul(31).wrapping_add(client as u64 + 1);
@@ -284,6 +292,8 @@ impl World {
             answered_before: Vec::new(),
             lost: None,
             group_end: None,
+            skipping: None,
+            credentials: Credentials::new(plan),
             agenda: Agenda::new(plan.nodes, plan.clients, plan.askers),
             played: 0,
         }

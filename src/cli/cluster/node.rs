@@ -87,7 +87,7 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     };
     let watch = |node: Option<&Node>| notifier.watch(node);
     let mut launcher = Launcher::new(settings, service, options, true);
-    launcher.handles.forced.lock().always_follower = modes.always_follower;
+    launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {
         Ok(Ended::Orderly) => EXIT_DONE,

@@ -1,87 +1,228 @@
-//! Decides when the cluster switches to this release's feature level.
+//! Feature levels: which one each member's release supports, which ones the log uses, and when the
+//! cluster switches to the newest.
+//!
+//! | Level | Adds | Used once |
+//! |---|---|---|
+//! | 1 | DNS names in the member list | a logged list has one |
+//! | 2 | service versions, and new commands of built-in services | the version is raised, or such a command is applied |
+//! | 3 | output streams, identities, encryption | the leader has appended the switch |
+//!
+//! # Invariants
+//!
+//! * The leader switches only while every member responds and reports the level.
+//! * Each used level gets a marker in the data directory, which makes older releases refuse it.
+//! * A marker cannot stop an older release in an empty directory. So no message is accepted from
+//!   or sent to a member that reports a lower level than the log uses.
 
 use crate::control::election::Election;
+use crate::control::output::{Output, Outputs, Record, Report};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::limits::NODES_MAX;
 use crate::link::ControlToCore;
+use crate::mutants::{Mutant, Mutants};
 use crate::types::{Nanos, NodeId};
 
+pub(crate) const NAMES_LEVEL: u64 = 1;
+pub(crate) const SERVICE_LEVEL: u64 = 2;
 /// The pause between a leader's requests for the switch, ns.
-const RETRY_NS: u64 = 50 * Nanos::MILLISECOND;
+const SWITCH_RETRY_NS: u64 = 50 * Nanos::MILLISECOND;
+/// The pause before a marker that could not be stored is tried again, ns.
+const MARKER_RETRY_NS: u64 = 10 * Nanos::SECOND;
 
-/// The feature level in each node's latest announcement.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LevelSwitch {
-    reports: [Option<u64>; NODES_MAX],
-    retry_at: Nanos,
+#[derive(Clone, Copy, Debug, Default)]
+struct Peer {
+    /// From its latest announcement.
+    level: Option<u64>,
+    excluded: bool,
 }
 
-impl LevelSwitch {
-    pub(crate) fn hear(&mut self, node: NodeId, level: u64) {
-        if let Some(report) = self.reports.get_mut(usize::from(node.0)) {
-            *report = Some(level);
+#[derive(Clone, Copy, Debug, Default)]
+struct Level {
+    used: bool,
+    marked: bool,
+    mark_at: Nanos,
+}
+
+/// One node's knowledge of feature levels.
+#[derive(Clone, Debug)]
+pub(crate) struct FeatureLevels {
+    /// The level of this node's release.
+    supported: u64,
+    /// By node id, including this node.
+    peers: [Peer; NODES_MAX],
+    /// By level.
+    levels: [Level; OUTPUT_LEVEL as usize + 1],
+    in_force: u64,
+    switch_at: Nanos,
+    mutants: Mutants,
+}
+
+impl FeatureLevels {
+    /// `has_marker` says whether the data directory has the marker of a level.
+    pub(crate) fn new(
+        (own, supported): (NodeId, u64),
+        has_marker: impl Fn(u64) -> bool,
+        mutants: Mutants,
+    ) -> Self {
+        let level = |level| {
+            let marked = level > 0 && has_marker(level as u64);
+            Level { used: marked, marked, mark_at: Nanos(0) }
+        };
+        let (peers, levels) = ([Peer::default(); NODES_MAX], core::array::from_fn(level));
+        let mut new = Self { supported, peers, levels, in_force: 0, switch_at: Nanos(0), mutants };
+        new.record(own, supported);
+        new
+    }
+
+    pub(crate) const fn supported(&self) -> u64 {
+        self.supported
+    }
+
+    /// The level that the applied entries have switched to: 0 or [`OUTPUT_LEVEL`].
+    pub(crate) const fn in_force(&self) -> u64 {
+        self.in_force
+    }
+
+    /// The highest level that the log uses, even if the entry is not applied yet after a start.
+    pub(crate) fn in_use(&self) -> u64 {
+        self.levels.iter().rposition(|level| level.used).unwrap_or(0) as u64
+    }
+
+    pub(crate) fn is_used(&self, level: u64) -> bool {
+        self.levels[level as usize].used
+    }
+
+    /// The level that a node last reported.
+    pub(crate) fn of(&self, node: NodeId) -> Option<u64> {
+        self.peers.get(usize::from(node.0))?.level
+    }
+
+    /// A member that has not reported this level.
+    pub(crate) fn member_below(&self, level: u64, members: &MemberList) -> Option<NodeId> {
+        members.members().map(ListedMember::node).find(|node| self.of(*node) < Some(level))
+    }
+
+    pub(crate) const fn mark_used(&mut self, level: u64) {
+        self.levels[level as usize].used = true;
+    }
+
+    pub(in crate::control) fn record(&mut self, node: NodeId, level: u64) {
+        if let Some(peer) = self.peers.get_mut(usize::from(node.0)) {
+            peer.level = Some(level);
         }
     }
 
-    /// What the core must know before it leads, in case the log is empty.
+    /// Returns whether a message of `node` may be used. Reports each exclusion once.
+    pub(in crate::control) fn admit(&mut self, node: NodeId, outputs: &mut Outputs) -> bool {
+        let in_use = if self.mutants.has(Mutant::AdmitOldRelease) { 0 } else { self.in_use() };
+        let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return true };
+        let too_low = peer.level.filter(|level| *level < in_use);
+        if !core::mem::replace(&mut peer.excluded, too_low.is_some())
+            && let Some(level) = too_low
+        {
+            outputs.report(Report::PeerExcluded { node, level, in_use });
+        }
+        !peer.excluded
+    }
+
+    pub(in crate::control) fn excludes(&self, node: NodeId) -> bool {
+        self.peers.get(usize::from(node.0)).is_some_and(|peer| peer.excluded)
+    }
+
+    pub(in crate::control) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
+        self.in_force = level;
+        if level >= OUTPUT_LEVEL && !self.is_used(OUTPUT_LEVEL) {
+            self.mark_used(OUTPUT_LEVEL);
+            outputs.report(Report::LevelRaised(level));
+        }
+    }
+
+    pub(in crate::control) fn store_markers(&mut self, now: Nanos, outputs: &mut Outputs) {
+        for (number, level) in (0..).zip(&mut self.levels) {
+            if level.used && !level.marked && now >= level.mark_at {
+                level.mark_at = now.plus(MARKER_RETRY_NS);
+                outputs.push(Output::Store(Record::FeatureLevel(number)));
+            }
+        }
+    }
+
+    pub(in crate::control) const fn marker_stored(&mut self, level: u64) {
+        self.levels[level as usize].marked = true;
+    }
+
+    /// The level at which a new log begins.
     ///
     /// A member that has not started does not delay a new cluster's level, because the messages of
     /// the first commands would be lost. If it starts with an older release, it is excluded.
-    pub(crate) fn bootstrap_request(&self, members: &MemberList) -> ControlToCore {
-        let nodes = members.members().map(ListedMember::node);
-        ControlToCore::FoundingLevel(self.founding_level(nodes))
+    pub(in crate::control) fn bootstrap_level(&self, members: &MemberList) -> u64 {
+        let mut reported = members.members().filter_map(|member| self.of(member.node()));
+        if reported.all(|level| level >= OUTPUT_LEVEL) { OUTPUT_LEVEL } else { 0 }
     }
 
-    /// The request for the core to append the switch, if it is due.
-    pub(crate) fn poll(
+    /// On the leader: asks the core to append the switch, if it is due.
+    pub(in crate::control) fn switch(
         &mut self,
         now: Nanos,
-        in_force: u64,
         election: &Election,
         members: &MemberList,
-    ) -> Option<ControlToCore> {
-        if in_force >= OUTPUT_LEVEL || !election.leads() || now < self.retry_at {
-            return None;
+        outputs: &mut Outputs,
+    ) {
+        if self.in_force < OUTPUT_LEVEL && election.leads() && now >= self.switch_at {
+            self.switch_at = now.plus(SWITCH_RETRY_NS);
+            if self.may_switch(members, |node| election.is_present(node)) {
+                outputs.push(Output::ToCore(ControlToCore::RaiseLevel(OUTPUT_LEVEL)));
+            }
         }
-        self.retry_at = now.plus(RETRY_NS);
-        let responds = |node| (node, election.present().any(|present| present == node));
-        self.all_support(members.members().map(ListedMember::node).map(responds))
-            .then_some(ControlToCore::RaiseLevel(OUTPUT_LEVEL))
-    }
-
-    fn founding_level(&self, mut members: impl Iterator<Item = NodeId>) -> u64 {
-        if members.any(|node| self.supports(node) == Some(false)) { 0 } else { OUTPUT_LEVEL }
     }
 
     /// The report of a member that is down does not count: it may return with an older release.
-    fn all_support(&self, mut members: impl Iterator<Item = (NodeId, bool)>) -> bool {
-        members.all(|(node, responds)| responds && self.supports(node) == Some(true))
-    }
-
-    fn supports(&self, node: NodeId) -> Option<bool> {
-        self.reports.get(usize::from(node.0))?.map(|level| level >= OUTPUT_LEVEL)
+    fn may_switch(&self, members: &MemberList, responds: impl Fn(NodeId) -> bool) -> bool {
+        let unasked = self.mutants.has(Mutant::SwitchUnasked);
+        let level = |node| if unasked { Some(self.supported) } else { self.of(node) };
+        let mut nodes = members.members().map(ListedMember::node);
+        nodes.all(|node| responds(node) && level(node) >= Some(OUTPUT_LEVEL))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::frame::members::MemberRole;
+
+    fn levels() -> FeatureLevels {
+        FeatureLevels::new((NodeId(0), OUTPUT_LEVEL), |_| false, Mutants::NONE)
+    }
 
     #[test]
     fn switch_needs_every_member_and_a_new_cluster_needs_no_objection() {
-        let (mut switch, other) = (LevelSwitch::default(), NodeId(1));
-        let decide = |switch: &LevelSwitch, responds| {
-            let members = [(NodeId(0), true), (other, responds)].into_iter();
-            let founding = switch.founding_level(members.clone().map(|(node, _)| node));
-            (founding, switch.all_support(members))
+        let (mut levels, other) = (levels(), NodeId(1));
+        let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
+        let members = MemberList::of([0, 1].map(member)).unwrap();
+        let decide = |levels: &FeatureLevels, responds: bool| {
+            let may_switch = levels.may_switch(&members, |node| node != other || responds);
+            (levels.bootstrap_level(&members), may_switch)
         };
-        switch.hear(NodeId(0), OUTPUT_LEVEL);
-        assert_eq!(decide(&switch, true), (OUTPUT_LEVEL, false));
-        switch.hear(other, OUTPUT_LEVEL - 1);
-        assert_eq!(decide(&switch, true), (0, false));
-        switch.hear(other, OUTPUT_LEVEL);
-        assert_eq!(decide(&switch, true), (OUTPUT_LEVEL, true));
-        assert_eq!(decide(&switch, false), (OUTPUT_LEVEL, false));
+        assert_eq!(decide(&levels, true), (OUTPUT_LEVEL, false));
+        levels.record(other, OUTPUT_LEVEL - 1);
+        assert_eq!(decide(&levels, true), (0, false));
+        levels.record(other, OUTPUT_LEVEL);
+        assert_eq!(decide(&levels, true), (OUTPUT_LEVEL, true));
+        assert_eq!(decide(&levels, false), (OUTPUT_LEVEL, false));
+    }
+
+    #[test]
+    fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
+        for in_use in 1..=OUTPUT_LEVEL {
+            let (mut levels, node, mut outputs) = (levels(), NodeId(2), Outputs::default());
+            levels.record(node, in_use - 1);
+            assert!(levels.admit(node, &mut outputs), "the level is not in use yet");
+            levels.mark_used(in_use);
+            assert!(!levels.admit(node, &mut outputs) && !levels.admit(node, &mut outputs));
+            assert!(outputs.pop().is_some() && outputs.pop().is_none(), "reported once");
+            assert!(levels.excludes(node) && !levels.excludes(NodeId(1)));
+            levels.record(node, in_use);
+            assert!(levels.admit(node, &mut outputs) && !levels.excludes(node));
+        }
     }
 }

@@ -7,7 +7,6 @@
 
 use super::{Election, Mutant, Phase, Reason, Target};
 use crate::control::message::{Message, Opinion};
-#[cfg(any(test, feature = "io", feature = "sim"))]
 use crate::types::Leadership;
 use crate::types::{Nanos, NodeId};
 
@@ -30,7 +29,6 @@ pub(super) struct CrashHint {
     confirmed: Option<Nanos>,
 }
 
-#[cfg(any(test, feature = "io", feature = "sim"))]
 impl Election {
     /// Sets the heartbeat interval, which decides how long a hint is probed.
     pub(crate) fn with_heartbeat(self, heartbeat_ns: u64) -> Self {
@@ -71,7 +69,6 @@ impl Election {
 
 impl Election {
     /// The leader that a confirmed hint is about.
-    #[cfg(any(test, feature = "io"))]
     pub(crate) fn suspected_leader(&self) -> Option<NodeId> {
         self.hint.filter(|hint| hint.confirmed.is_some()).map(|hint| hint.target.leader)
     }

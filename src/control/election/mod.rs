@@ -61,6 +61,7 @@ pub(crate) mod tests;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::collections::VecDeque;
 
+pub(crate) use self::cluster_settings::NotLeading;
 pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
 pub use self::pre_vote::can_elect;
@@ -372,6 +373,10 @@ impl Election {
             .map(|(member, _)| member.node)
     }
 
+    pub(crate) fn is_present(&self, node: NodeId) -> bool {
+        self.present().any(|present| present == node)
+    }
+
     /// The current term: the newest leadership that this node has made durable.
     #[must_use]
     pub fn promised(&self) -> Leadership {
@@ -408,7 +413,6 @@ impl Election {
     }
 
     /// The leader of `leadership`, while this node leads or follows in it.
-    #[cfg(feature = "io")]
     pub(crate) fn leader_of(&self, leadership: Leadership) -> Option<NodeId> {
         self.leader().filter(|_| self.promised() == leadership)
     }

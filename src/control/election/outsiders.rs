@@ -72,7 +72,6 @@ impl Election {
     }
 
     /// Follows the leader of a generation that overwrites this node's, even if this node has a leader.
-    #[cfg(feature = "io")]
     pub(crate) fn follow_overwrite(&mut self, now: Nanos, call: &Envelope) {
         self.on_leader_announcement(
             now,

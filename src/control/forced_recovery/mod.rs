@@ -1,8 +1,10 @@
 //! Forced recovery after the loss of a quorum. Raft has no equivalent.
 //!
 //! `rules.rs` says whether a new generation may be opened, and who votes in it. `online.rs` has the
-//! decisions of running nodes: recovery on a survivor, and the start-up overwrite.
+//! rules for running nodes, which `survivor.rs` applies to an operator's request and `overwrite.rs`
+//! to the start-up overwrite.
 
-#[cfg(feature = "io")]
 pub(crate) mod online;
+pub(crate) mod overwrite;
 pub mod rules;
+pub(crate) mod survivor;

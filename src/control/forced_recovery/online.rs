@@ -6,7 +6,7 @@ use zerocopy::FromBytes;
 use crate::control::forced_recovery::rules::{OverrideRefusal, alone, is_needed};
 use crate::control::message::{ControlDatagram, Message, Opinion};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::types::{Generation, NodeId};
+use crate::types::{Generation, NodeId, Position};
 
 #[cfg(test)]
 mod tests;
@@ -18,6 +18,18 @@ pub(crate) struct Request {
     pub(crate) required: usize,
     /// Continue even if another member has, or may have, a newer log.
     pub(crate) overwrite: bool,
+}
+
+/// Work on the log of the stopped node, before its next start. A crash cancels an order that has
+/// not begun.
+#[derive(Clone, Debug)]
+pub(crate) enum Order {
+    /// An operator has confirmed a plan for the log that ends at `tail`.
+    Recover { by: String, request: Request, tail: Position },
+    /// The start-up overwrite, whose use is already recorded.
+    Overwrite,
+    /// The generation led by `leader` overwrites this node's log.
+    Discard { leader: NodeId, conflict: Conflict },
 }
 
 /// The node on which the recovery runs.
@@ -49,6 +61,14 @@ pub(crate) enum Refusal {
         "requiring more than one node needs feature level 3; require 1, then promote the others"
     )]
     Level,
+    #[error("this program does not restart its node; stop it, then run `recover`")]
+    Unsupervised,
+    #[error("a recovery is in progress")]
+    InProgress,
+    #[error("this plan is unknown, used or expired; request a new plan")]
+    UnknownPlan,
+    #[error("the log has changed since this plan; request a new plan")]
+    LogChanged,
     #[error(transparent)]
     Other(#[from] OverrideRefusal),
 }

@@ -313,20 +313,17 @@ impl Changes {
     }
 
     /// Sets the DNS name of the node that the request just accepted by `ask` adds or moves.
-    #[cfg(feature = "io")]
     pub(crate) fn set_host(&mut self, host: Option<String>) {
         self.host = host;
     }
 
     /// Overrides the logged addresses with those of `list`, or ends the override.
-    #[cfg(feature = "io")]
     pub(crate) fn set_readdressed(&mut self, list: Option<&MemberList>) {
         (self.readdressed, self.logs_addresses) = (list.copied(), false);
     }
 
     /// Makes this node log the overriding addresses whenever it leads, unless they would be the
     /// log's first DNS names and not all members support those.
-    #[cfg(feature = "io")]
     pub(crate) fn log_addresses(&mut self, names_supported: bool) {
         let has_names = |list: &MemberList| list.hosts().next().is_some();
         self.logs_addresses =
@@ -336,7 +333,6 @@ impl Changes {
     /// Whether the override has served its purpose: the member list is committed and has the new
     /// addresses. A follower needs only its own and the leader's; where the list differs for
     /// another member, the leader has changed it since or is about to.
-    #[cfg(feature = "io")]
     pub(crate) fn is_readdressed(&self, commit: Commit, leader: Option<NodeId>) -> bool {
         let (list, addressed) = (self.list(), self.addressed());
         let agrees = |node| {

@@ -109,6 +109,31 @@ impl Speed {
     }
 }
 
+/// How far a node's snapshots have come.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplayProgress {
+    pub(crate) replayed: Position,
+    pub(crate) speed: Speed,
+    /// The last snapshot failed. Until one succeeds, neither hurrying nor slowing would free any disk space.
+    pub(crate) failing: bool,
+}
+
+impl ReplayProgress {
+    /// A step of the snapshotter, between `began` and `now`, has moved its position from `from` to `to`.
+    pub(crate) fn stepped(&mut self, (began, now): (Nanos, Nanos), from: Position, to: Position) {
+        self.replayed = to;
+        if to > from {
+            self.speed.replayed(to.since(from), began, now);
+        }
+    }
+
+    /// The log rate to ask for, if the log can be replayed up to `end`.
+    pub(crate) fn limit(&self, now: Nanos, policy: &BacklogPolicy, end: Position) -> Option<u64> {
+        let speed = self.speed.bytes_per_second(now).filter(|_| !self.failing)?;
+        policy.limit(policy.backlog(self.replayed, end), speed)
+    }
+}
+
 /// The limits that the members have asked the leader for, and when each lapses.
 #[derive(Debug, Default)]
 pub(crate) struct IntakeLimits([(u64, Nanos); NODES_MAX]);

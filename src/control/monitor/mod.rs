@@ -1,10 +1,10 @@
-//! Monitors of this node and its peers: disk health, wall clocks, state hashes, log progress and
-//! snapshot backlog.
+//! Monitors of this node and its peers: disk health, wall clocks, state hashes, log progress,
+//! snapshot backlog, and the quorum.
 
-#[cfg(feature = "io")]
 pub(crate) mod backlog;
-#[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) mod clock;
 pub mod disk;
+pub(crate) mod intake;
 pub mod peer_progress;
 pub mod state_hashes;
+pub(crate) mod view;

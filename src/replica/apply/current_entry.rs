@@ -32,7 +32,7 @@ fn set(entry: EntryId) {
 }
 
 /// The entry that this thread is applying, or was applying when it panicked.
-#[cfg(feature = "io")]
+#[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) fn get() -> Option<EntryId> {
     Some(CURRENT.get()).filter(|entry| *entry != NONE)
 }

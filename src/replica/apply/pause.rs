@@ -31,7 +31,7 @@ pub(in crate::replica) struct Pause {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the entry and the start of the pause, before the first duty cycle.
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
         self.applier.pause =
             pause.map(|(entry, since)| Pause { entry, since, searched: None, resolved: false });

@@ -12,6 +12,7 @@ use crate::frame::identities::{Change, SessionCredential};
 use crate::frame::output::{IdentityName, OUTPUT_LEVEL};
 use crate::journal::SegmentMemory;
 use crate::link::mail;
+use crate::mutants::Mutant;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::identities::Registry;
 use crate::service::{CloseReason, Service};
@@ -64,7 +65,7 @@ impl Caller {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn link_identities(&mut self, link: IdentityLink) {
         self.serving.identities.link = Some(link);
         self.take_identity_keys();
@@ -170,7 +171,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn close_revoked(&mut self, now: Now) -> bool {
         let (mut session, mut all) = (SessionId(0), self.may_append(now));
         loop {
-            let Some(next) = self.state.identities().next_revoked(session) else { return all };
+            let next = self.state.identities().next_revoked(session);
+            let Some(next) = next.filter(|_| !self.planted(Mutant::KeepRevokedSessions)) else {
+                return all;
+            };
             session = next;
             all = all && self.append_close(now, session, CloseReason::Operator);
             if !all && let Some(lane) = self.clients.lanes.find(session) {

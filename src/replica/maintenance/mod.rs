@@ -8,4 +8,8 @@ pub(crate) mod output_start;
 pub(crate) mod recorder;
 pub(super) mod replay;
 pub mod retainer;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod skip_files;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod skip_startup;
 pub mod snapshotter;

@@ -167,7 +167,7 @@ impl<D: Disk> ReplayLog<'_, D> {
     }
 
     /// Where `entry` ends, if the log has it between `from` and `limit`.
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn end_of(
         &self,
         from: Place,

@@ -175,13 +175,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
 
     /// Replays only what the core has applied, so that no snapshot holds an entry on which the core panics or pauses. An
     /// entry must be in `skipped` before the core skips it.
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn follow_core(&mut self, skipped: Arc<Mutex<Skipped>>) {
         self.skipped = Some(skipped);
     }
 
     /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn replayed(&self) -> Position {
         self.work.as_ref().map_or(self.newest, |work| work.at.before.position)
     }

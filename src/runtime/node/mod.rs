@@ -16,7 +16,6 @@ pub(crate) mod restart_loop;
 pub(crate) mod run_queue;
 mod settings;
 pub(crate) mod skip_files;
-mod skip_startup;
 #[cfg(test)]
 mod tests;
 pub(crate) mod threads;
@@ -46,9 +45,8 @@ pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::settings::snapshot_settings;
 pub use self::settings::state_limits;
+use self::skip_files::{DataDirectory, skip_files};
 pub use self::skip_files::{PauseError, pause_before};
-use self::skip_files::{SkipFiles, StoredPause};
-use self::skip_startup::ReplayFailure;
 use self::wiring::{Ready, Wakers, wire};
 use super::config::Settings;
 pub use super::environment::error::NodeError;
@@ -59,6 +57,8 @@ use crate::journal::service_name;
 use crate::journal::snapshot::{SnapshotError, set_aside_for};
 use crate::link::{Outlet, Shared, SharedWords};
 use crate::replica::maintenance::recorder::Records;
+use crate::replica::maintenance::skip_files::{SkipFiles, StoredPause, Unapplied};
+use crate::replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{ReplayLog, Replayed, stop_in};
 use crate::runtime::edge::supervisor::OwnModules;
@@ -177,7 +177,7 @@ impl Node {
             pristine,
         );
         let mut snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
-        snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
+        snapshotter.follow_core(Arc::clone(&skips.0.for_snapshots));
         snapshotter.wait_for(output.store.floor());
         let newest = replayed.snapshot;
         let ready = Ready {
@@ -258,7 +258,10 @@ fn bring_up<E: Storage, S: Service>(
 ) -> Result<BroughtUp, NodeError> {
     let records = read_records(&opened.disk, events);
     state.expect(&records.checkpoints());
-    let unapplied = skip_startup::unapplied(settings, opened);
+    let mut files = skip_files(&settings.node.data_dir);
+    files.0.dry_run = opened.outputs.dry_run;
+    let (rolled_back, is_observer) = (opened.rollback.is_some(), settings.own().observer);
+    let unapplied = Unapplied::after_recovery(files, &opened.recovered, rolled_back, is_observer);
     let unapplied = unapplied.map_err(host("reading the record of an earlier panic"))?;
     let guard = PanicGuard::new(events, &opened.shared, unapplied);
     let files = &guard.unapplied.files;
@@ -271,24 +274,17 @@ fn bring_up<E: Storage, S: Service>(
 fn replay<E: Storage, S: Service>(
     settings: &Settings,
     opened: &Opened<E>,
-    files: &SkipFiles,
+    files: &SkipFiles<DataDirectory>,
     state: &mut State<S>,
     events: &mut EventSink,
-    output: Option<&mut OutputReplay<'_, E::Disk, S>>,
+    mut output: Option<&mut OutputReplay<'_, E::Disk, S>>,
 ) -> Result<(Replayed, Option<StoredPause>), NodeError> {
     let (group, disk) = (&settings.group, &opened.disk);
     let log = ReplayLog { disk, group: group.id, segment_bytes: group.segment_bytes };
-    let tail = opened.recovered.tail.position;
-    // Only the snapshot at first: which entries are applied depends on the log behind it.
-    let restored = log.replay(Commit::default(), tail, state).map_err(ReplayFailure::Log);
-    let replayed = restored.and_then(|restored| {
-        let (at, pause) = skip_startup::replay(&log, opened, files, restored.at, state, output)?;
-        Ok((Replayed { at, ..restored }, pause))
-    });
-    let (replayed, pause) = replayed.map_err(|failure| {
+    let (commit, tail) = (opened.recovered.known_commit.position(), opened.recovered.tail.position);
+    let mut explain = |failure, state: &mut State<S>| {
         let trouble = match failure {
             ReplayFailure::Log(trouble) => trouble,
-            ReplayFailure::Output(error) => return host("opening the output files")(error),
             ReplayFailure::File(error) => {
                 return host("updating the files about skipped entries")(error);
             }
@@ -301,7 +297,22 @@ fn replay<E: Storage, S: Service>(
         let refused = refused.iter().map(|(position, error)| unusable(*position, error));
         let directory = settings.node.data_dir.clone();
         NodeError::Replay { directory, trouble, refused: refused.collect() }
-    })?;
+    };
+    // Only the snapshot at first: which entries are applied depends on the log after it.
+    let restored = log.replay(Commit::default(), tail, state);
+    let restored = restored.map_err(|trouble| explain(ReplayFailure::Log(trouble), state))?;
+    let replay = StartupReplay::prepare(&log, files, (restored.at, commit, tail), state);
+    let replay = replay.map_err(|failure| explain(failure, state))?;
+    if let Some(output) = &mut output {
+        let opened = output.open(&log, state, restored.at, replay.goal());
+        opened.map_err(host("opening the output files"))?;
+    }
+    let at = replay.run(state, |state, end| {
+        if let Some(output) = &mut output {
+            output.entry(state, end);
+        }
+    });
+    let replayed = Replayed { at: at.map_err(|failure| explain(failure, state))?, ..restored };
     for (position, error) in &replayed.refused {
         let kept = set_aside_for(disk, *position, error);
         report_unusable(*position, error, kept.as_deref(), events);
@@ -310,7 +321,7 @@ fn replay<E: Storage, S: Service>(
         let text = format!("restored the snapshot {}", describe(stamp));
         events.emit(EventCode::NODE_STARTED, text, snapshot_fields(stamp));
     }
-    Ok((replayed, pause))
+    Ok((replayed, replay.pause))
 }
 
 /// The generation and term in a node's counters.

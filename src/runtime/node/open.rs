@@ -9,7 +9,7 @@ use serde_json::json;
 use super::control::{Bell, Sources};
 use super::forced_state::SharedForced;
 use super::recovery::startup_repair::{Damaged, mend};
-use super::skip_files::SkipFiles;
+use super::skip_files::skip_files;
 use super::{MARKER_NAMES, NodeError, NodeOptions, host};
 use crate::io::beside::BesideDisk;
 use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
@@ -190,7 +190,7 @@ impl<E: Environment> Opened<E> {
 
 /// How much of the log a paused node needs in its hot tier, from which the core applies it later.
 fn paused_bytes(disk: &impl Disk, hot: &impl HotTier, settings: &Settings) -> std::io::Result<u64> {
-    let Some(pause) = SkipFiles::new(&settings.node.data_dir).pause()? else { return Ok(0) };
+    let Some(pause) = skip_files(&settings.node.data_dir).pause()? else { return Ok(0) };
     let names = disk.list()?;
     let last = names.iter().filter_map(|name| parse_segment_name(name)).chain(hot.list()?).max();
     let end = last.unwrap_or_default().plus(settings.group.segment_bytes);

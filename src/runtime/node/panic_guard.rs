@@ -11,9 +11,10 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use serde_json::json;
 
-use super::skip_files::Unapplied;
+use super::skip_files::DataDirectory;
 use crate::link::{Shared, SharedWords};
 use crate::replica::apply::current_entry;
+use crate::replica::maintenance::skip_files::Unapplied;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
 /// The longest panic message in an event, in characters.
@@ -49,12 +50,16 @@ pub(crate) struct PanicGuard {
     events: Mutex<EventSink>,
     shared: Shared,
     panicked: AtomicBool,
-    pub(crate) unapplied: Unapplied,
+    pub(crate) unapplied: Unapplied<DataDirectory>,
 }
 
 impl PanicGuard {
     /// The first call in a process installs the hook, which then calls the previous hook.
-    pub(crate) fn new(events: &EventSink, shared: &Shared, unapplied: Unapplied) -> Arc<Self> {
+    pub(crate) fn new(
+        events: &EventSink,
+        shared: &Shared,
+        unapplied: Unapplied<DataDirectory>,
+    ) -> Arc<Self> {
         static HOOK: Once = Once::new();
         HOOK.call_once(|| {
             let previous = panic::take_hook();

@@ -34,7 +34,7 @@ impl<S: Service + Clone + 'static> Launcher<S> {
         restarts: bool,
     ) -> Self {
         let handles = Handles::new();
-        handles.forced.lock().supervised = restarts;
+        handles.forced.lock().modes.supervised = restarts;
         Self { settings, service, options, handles }
     }
 

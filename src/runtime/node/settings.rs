@@ -3,7 +3,6 @@
 use super::catch_up::transport::TransferSettings;
 use crate::control::constants::{Constant, GroupConstants};
 use crate::control::election::{ElectionSettings, Member, Mutants};
-use crate::control::lane::Lane;
 use crate::control::message::Standing;
 use crate::control::repair::Repairs;
 use crate::frame::controls::GroupControl;
@@ -114,12 +113,6 @@ pub(super) fn carrier_settings(settings: &Settings) -> TransferSettings {
         segment_bytes: settings.group.segment_bytes,
         bytes_per_second: settings.catch_up.bytes_per_second,
     }
-}
-
-/// The lane's machine.
-pub(super) fn lane_machine(settings: &Settings) -> Lane {
-    let first = random_u64();
-    Lane::new(first, settings.node.id, settings.members.iter().map(|member| member.id))
 }
 
 /// The machine that has damaged files repaired.

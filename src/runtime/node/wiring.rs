@@ -13,9 +13,9 @@ use super::control::cluster_settings::ClusterSettings;
 use super::control::cluster_view::ClusterView;
 use super::control::core_link::CoreLink;
 use super::control::crash_watch::CrashWatch;
-use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
 use super::control::exports::Exports;
+use super::control::feature_level::LevelHandler;
 use super::control::group_survey::GroupSurvey;
 use super::control::health::HealthHandler;
 #[cfg(feature = "http")]
@@ -24,11 +24,9 @@ use super::control::identities::IdentityHandler;
 use super::control::latency::LatencyHandler;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
-use super::control::output_level::OutputLevel;
 use super::control::overwrite::OverwriteHandler;
 use super::control::recovery::RecoveryHandler;
 use super::control::restart::Restart;
-use super::control::service_version::ServiceVersion;
 use super::control::shutdown::GroupStop;
 use super::control::skip::SkipHandler;
 use super::control::subscribers::SubscriberHandler;
@@ -44,14 +42,15 @@ use super::placement::CorePlacement;
 use super::run_queue::RunQueueWatch;
 use super::settings::{
     carrier_settings, core_settings, election_settings, group_constants, hot_settings, identity,
-    lane_machine, retainer_settings, syncer_settings,
+    retainer_settings, syncer_settings,
 };
 use super::threads::{
     Common, CoreOf, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
 };
 use super::{NodeError, NodeOptions, host};
-use crate::control::constants::Door;
-use crate::control::election::Election;
+use crate::control::cluster::skips::Skips;
+use crate::control::controller::{Controller, ControllerSettings};
+use crate::control::election::ElectionSettings;
 use crate::frame::controls::GroupControl;
 use crate::io::archive::ArchiveFolder;
 use crate::io::background;
@@ -93,10 +92,12 @@ use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::server::{Links, Server};
 use crate::service::Service;
 use crate::session::State;
-use crate::types::{Applied, Commit};
+use crate::types::{Applied, Commit, Nanos};
 
 /// Priority of a core thread of class fifo: above everything ordinary, below the kernel's own.
 const FIFO_PRIORITY: u8 = 10;
+/// How often the designated primary's wait is doubled after failed attempts to continue alone.
+const SOLO_DOUBLINGS_MAX: u32 = 7;
 
 /// What recovery and the networks gave, and the state brought up to `applied`.
 pub(super) struct Ready<E: Environment, S> {
@@ -111,7 +112,7 @@ pub(super) struct Ready<E: Environment, S> {
     /// The replay hashes that earlier runs recorded.
     pub(super) records: Records,
     pub(super) guard: Arc<PanicGuard>,
-    pub(super) skips: SkipHandler,
+    pub(super) skips: (SkipHandler, Skips),
     pub(super) output: StartedOutput<E::Disk>,
 }
 
@@ -137,14 +138,11 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let Opened { lock, disk, hot, store, recovered, shared, forced, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
-    let (identity, validator) = (
-        identity(settings, state.service().name(), multicast),
-        Door::new(group_constants(settings, state.service().name())),
-    );
+    let identity = identity(settings, state.service().name(), multicast);
     let cluster_settings = ClusterSettings::new(&state, settings.group.durability);
     let (identities, identity_link) =
         IdentityHandler::new(settings.group.id, state.identities().registry(), keys.guard.keys());
-    let service_version = ServiceVersion::new(&state, settings);
+    let (level_handler, levels) = LevelHandler::new(settings, &state);
     let (recording_work, recording, recorder) = recording(disk.clone(), records);
     let (core_link, control_link, sync_link, keeper_link) = link();
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
@@ -164,14 +162,30 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     };
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
-    let (machine, tries) = (election(settings, &recovered, &state), options.alone_tries);
+    let election = election(settings, &recovered, &state);
     let (retention_work, retention) =
         retention_parts::<E>(settings, &disk, &shared, output.store.floor());
     let restart = Restart::new(disk.clone(), core_settings.segment_bytes);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
         tiers.machines(settings, recovered, &core_settings, applied);
-    let members = Membership::new(settings, tries, (&log, &state, applied), (waker, &mut events));
+    let (members, changes) =
+        Membership::new(settings, (&log, &state, applied), (waker, &mut events));
+    let overwrite = OverwriteHandler::new(settings, forced.clone(), &mut events);
+    let controller = ControllerSettings {
+        election,
+        heartbeat_ns: settings.timing.heartbeat_ns,
+        members: changes,
+        primary_second_ns: Nanos::SECOND << options.alone_tries.min(SOLO_DOUBLINGS_MAX),
+        constants: group_constants(settings, state.service().name()),
+        levels,
+        service_versions: state.service().versions().into(),
+        service_version: state.service_version(),
+        skips: skips.1,
+        modes: overwrite.modes(),
+        disk: settings.disk,
+    };
+    let controller = Controller::new(HostClock.now(), controller, Arc::clone(&shared));
     let monitor = NetworkMonitor::new(settings, &network);
     let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id));
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
@@ -179,7 +193,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     core.set_recorder(recorder);
     core.set_output(output.tap);
     core.link_identities(identity_link);
-    core.pause_before(skips.pause());
+    core.pause_before(controller.skips().pause());
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
@@ -209,32 +223,29 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let control_thread = ControlThread {
         group: settings.group.id,
         identity,
-        election: machine,
+        controller,
         crash_watch: CrashWatch::new(settings),
         view: ClusterView::new(HostClock.now()),
         health: HealthHandler::default(),
         latency: LatencyHandler::new(Arc::clone(&sync_thread.durations)),
         members,
         settings: cluster_settings,
-        service_version,
-        feature_level: OutputLevel::new(settings),
+        levels: level_handler,
         recording,
         output,
-        skips,
+        skips: skips.0,
         guard,
         group_stop: GroupStop::default(),
         restart,
-        recovery: RecoveryHandler::new(settings, forced.clone()),
-        overwrite: OverwriteHandler::new(settings, forced, &mut events),
+        recovery: RecoveryHandler::new(settings, forced),
+        overwrite,
         locations,
         catch_up: lane,
         snapshots,
         retention,
-        disk: DiskHealth::new(settings.disk),
         network: monitor,
         wall,
         run_queue: RunQueueWatch::new(Arc::clone(&core_number), shared_cpu),
-        validator,
         dropped: DropStats::default(),
         keys,
         identities,
@@ -286,19 +297,19 @@ fn equip<E: Environment, S: Service>(
     core
 }
 
-/// The control machine, which begins with what the group's controls are set to.
+/// The election's settings, with the cluster settings that the log has changed.
 fn election<M, V, S: Service>(
     settings: &Settings,
     recovered: &Recovered<M, V>,
     state: &State<S>,
-) -> Election {
+) -> ElectionSettings {
     let mut of = election_settings(settings, &recovered.state, recovered.stateless);
     for control in GroupControl::ALL {
         if let Some(set) = state.control(control) {
             of.take(control, set.value);
         }
     }
-    Election::new(of).with_heartbeat(settings.timing.heartbeat_ns)
+    of
 }
 
 fn common(shared: &Shared, ended: &Arc<AtomicBool>, core_waker: &Waker) -> Common {
@@ -332,9 +343,8 @@ fn lane<E: Environment>(
     repairs: RepairHandler,
     (shared, ended, control): (&Shared, &Arc<AtomicBool>, &Arc<dyn Wake>),
 ) -> Result<CatchUp<E>, NodeError> {
-    let machine = lane_machine(settings);
     let Some(net) = net else {
-        return Ok((None, CatchUpHandler { machine, carrier: None, repairs }));
+        return Ok((None, CatchUpHandler::new(None, repairs)));
     };
     let carrier = CatchUpTransport::new(
         carrier_settings(settings),
@@ -345,7 +355,7 @@ fn lane<E: Environment>(
         Arc::clone(control),
     );
     let (carrier, link) = carrier.map_err(host("starting the catch-up transport"))?;
-    Ok((Some(carrier), CatchUpHandler { machine, carrier: Some(link), repairs }))
+    Ok((Some(carrier), CatchUpHandler::new(Some(link), repairs)))
 }
 
 /// What a node has for the locations of its group.

@@ -132,6 +132,12 @@ pub const CHECKERS: &[&str] = &[
     "in_charge",
     "lost_in_silence",
     "one_end",
+    "skip",
+    "forced_needlessly",
+    "overwrite",
+    "backlog",
+    "feature_level",
+    "revoked",
     "liveness",
     "recovery",
 ];
@@ -145,7 +151,7 @@ pub(super) struct Checks {
     commands: Commands,
     locals: Locals,
     effects: Effects,
-    /// Checks are suspended, because the quorum was lost permanently.
+    /// Checks are suspended, because the quorum was lost permanently or the service panics.
     rests: bool,
     /// The survivor of a forced recovery. Its log is still checked for duplicate commands.
     survivor: Option<usize>,
@@ -285,6 +291,11 @@ impl Checks {
         self.leaderships.configured(plan);
         self.logs.configured(plan);
         self.history.configured(voters(plan));
+    }
+
+    /// Suspends the checks for a phase that has its own.
+    pub(super) const fn suspend(&mut self) {
+        self.rests = true;
     }
 
     /// Suspends the checks after a permanent quorum loss. The log of `survivor` is authoritative.

@@ -101,7 +101,7 @@ fn append_and_fence_in_one_step_is_not_growth_after_the_fence() -> Result<(), Vi
 fn late_leader_may_lack_what_a_newer_term_committed() -> Result<(), Violation> {
     let mut stage = Script::of(3).serving();
     stage.inject(Fault::HandOver, 1, 0);
-    stage.until_so(|stage| stage.process(1).control.leads())?;
+    stage.until_so(|stage| stage.process(1).controller.election().leads())?;
     // Node 1 has won, but its core does not read the result until the others have elected another leader.
     stage.suspend(1, Part::Core, 900);
     stage.isolate(1);

@@ -94,8 +94,8 @@ fn leader_that_halts_during_a_group_stop_leaves_the_rest_to_an_operator() -> Res
     script.plan.chaos_ns = 10 * CLOSE_NS;
     let mut stage = script.serving();
     let now = stage.world.machines[0].clock.local(stage.world.now);
-    stage.world.process(0).closing.asked(now);
-    stage.order(0, ControlToCore::StopGroup(Who::default()));
+    stage.world.process(0).controller.stop_cluster(now, Who::default()).unwrap();
+    stage.world.carry_out(0)?;
     stage.suspend(0, Part::Control, 1000);
     stage.world.begin_closing()?;
     // Node 2 misses the last entry. Node 1 receives it and stops. Node 0 restarts alone.

@@ -103,7 +103,10 @@ fn interrupted_snapshot_transfers_complete() {
     assert!(world.coverage.of("snapshot-installed") > 0, "{:?}", world.coverage);
     for machine in &world.machines {
         let process = machine.process.as_ref().expect("all run at the end");
-        assert!(process.lane.progress(Nanos(0)).is_none() && !process.lane.is_behind());
+        assert!(
+            process.controller.catch_up().progress(Nanos(0)).is_none()
+                && !process.controller.catch_up().is_behind()
+        );
     }
 }
 

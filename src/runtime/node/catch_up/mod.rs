@@ -11,8 +11,7 @@ use std::time::Duration;
 use self::transport::{Passed, TlsFault, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
 use crate::control::lane::{Lane, LaneInput, Progress};
-use crate::frame::members::{ListedMember, MemberList};
-use crate::link::CoreToControl;
+use crate::frame::members::MemberList;
 use crate::runtime::admin::forward::Forwarded;
 use crate::runtime::admin::status::{CatchUp, Transfer};
 use crate::runtime::security::certificates::Credentials;
@@ -22,58 +21,50 @@ use crate::types::{Nanos, NodeId};
 /// An order that must not be lost waits so long for room.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The catch-up state machine and its transport. `carrier` is `None` if the environment has no catch-up transport.
+/// The control thread's end of the catch-up transport.
 pub(crate) struct CatchUpHandler {
-    pub(crate) machine: Lane,
-    pub(crate) carrier: Option<TransferLink>,
-    /// What of this node's files is had back from others.
+    /// `None` if the environment has no catch-up transport.
+    carrier: Option<TransferLink>,
+    /// Without a transport: the nodes to which a request has failed.
+    unreachable: Vec<NodeId>,
+    /// Repairs this node's files from its peers.
     pub(crate) repairs: RepairHandler,
 }
 
 impl CatchUpHandler {
-    /// What of the core's facts is for the lane.
-    pub(crate) fn on_core(&mut self, now: Nanos, fact: &CoreToControl) {
-        match *fact {
-            CoreToControl::Lane(fact) => self.machine.handle(now, LaneInput::Core(fact)),
-            CoreToControl::Fenced { leadership, .. } => {
-                self.machine.handle(now, LaneInput::Fenced(leadership));
-            }
-            _ => {}
-        }
+    pub(crate) const fn new(carrier: Option<TransferLink>, repairs: RepairHandler) -> Self {
+        Self { carrier, unreachable: Vec::new(), repairs }
     }
 
-    /// What came from other nodes.
-    pub(crate) fn receive(&mut self, now: Nanos, forwarded: &mut Forwarded) {
-        while let Some(news) = self.carrier.as_ref().and_then(|link| link.news.try_recv().ok()) {
-            forwarded.on_catch_up(&news);
-            self.repairs.on_lane(now, &news);
-            self.machine.handle(now, news);
-        }
-        self.machine.handle(now, LaneInput::Tick);
+    /// The next input from the transport, after the repairs and forwarded commands have seen it.
+    pub(crate) fn receive(&mut self, now: Nanos, forwarded: &mut Forwarded) -> Option<LaneInput> {
+        let input = match &self.carrier {
+            Some(link) => link.news.try_recv().ok()?,
+            None => LaneInput::Broken(self.unreachable.pop()?),
+        };
+        forwarded.on_catch_up(&input);
+        self.repairs.on_lane(now, &input);
+        Some(input)
     }
 
-    /// Has damaged files repaired.
+    /// Advances the repair of damaged files.
     pub(crate) fn repair(&mut self, now: Nanos, events: &mut EventSink) {
         if let Some(position) = self.carrier.as_ref().and_then(|link| link.counts.take_unreadable())
         {
             self.repairs.suspect(position);
         }
         for (to, order) in self.repairs.turn(now, events) {
-            if self.carrier.is_none() {
-                self.repairs.on_lane(now, &LaneInput::Broken(to));
-            }
-            self.order(now, to, order);
+            self.order(to, order);
         }
     }
 
-    /// Has something carried to `to`. What the carrier has no room for is asked again, as what is lost on the way.
-    pub(crate) fn order(&mut self, now: Nanos, to: NodeId, order: TransferCommand) {
-        match &self.carrier {
-            Some(link) => {
-                let _ = link.orders.try_send(order);
-                self.wake();
-            }
-            None => self.machine.handle(now, LaneInput::Broken(to)),
+    /// Sends something to `to`. If the transport's queue is full it is dropped, and its sender tries again.
+    pub(crate) fn order(&mut self, to: NodeId, order: TransferCommand) {
+        if let Some(link) = &self.carrier {
+            let _ = link.orders.try_send(order);
+            self.wake();
+        } else if !self.unreachable.contains(&to) {
+            self.unreachable.push(to);
         }
     }
 
@@ -83,13 +74,6 @@ impl CatchUpHandler {
             let _ = link.orders.try_send(order); // else it is given up, and begun again
             self.wake();
         }
-    }
-
-    /// The group has these members from now on.
-    pub(crate) fn set_members(&mut self, own: NodeId, list: &MemberList) {
-        let nodes = || list.members().map(ListedMember::node);
-        self.machine.set_nodes(own, nodes());
-        self.repairs.set_nodes(own, nodes());
     }
 
     /// The members serve catch-up at the addresses in `list` from now on.
@@ -139,7 +123,7 @@ impl CatchUpHandler {
         self.carrier.as_ref()?.unproven.try_recv().ok()
     }
 
-    pub(crate) fn status(&self, now: Nanos) -> CatchUp {
+    pub(crate) fn status(&self, now: Nanos, machine: &Lane) -> CatchUp {
         let transfer = |progress: Progress| Transfer {
             from: progress.from.0,
             purpose: match (progress.leader_sync, progress.snapshot) {
@@ -154,8 +138,8 @@ impl CatchUpHandler {
             bytes_per_second: progress.bytes_per_second,
         };
         CatchUp {
-            behind: self.machine.is_behind(),
-            taking: self.machine.progress(now).map(transfer),
+            behind: machine.is_behind(),
+            taking: machine.progress(now).map(transfer),
             ..self.carrier.as_ref().map(|link| link.counts.status()).unwrap_or_default()
         }
     }

@@ -14,31 +14,29 @@ use crate::control::changes::Changes;
 use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use crate::limits::NODES_MAX;
 use crate::link::{ControlToCore, Wake};
+use crate::replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names, Resolution};
-use crate::runtime::node::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
-/// Written once the log has a member list with DNS names. Releases that cannot read such a list
-/// refuse a data directory with an unknown file.
-const FEATURE_MARKER: &str = "needs-newer-quorate-feature-level-1";
-/// Written once the log has a command of feature level 2, which older releases would misapply.
-pub(crate) const SERVICE_MARKER: &str = "needs-newer-quorate-feature-level-2";
-/// Written once the log has enabled output streams.
-pub(super) const OUTPUT_MARKER: &str = "needs-newer-quorate-feature-level-3";
-/// The feature level that adds DNS names to the member list.
-const NAMES_LEVEL: u64 = 1;
+/// The markers of feature levels 1 and up, each written once the log uses its level. An older
+/// release refuses a data directory with an unknown file.
+pub(super) const LEVEL_MARKERS: [&str; 3] = [
+    "needs-newer-quorate-feature-level-1",
+    "needs-newer-quorate-feature-level-2",
+    "needs-newer-quorate-feature-level-3",
+];
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     crate::journal::output::OUTPUT_FOLDER,
     crate::runtime::node::forced_state::OVERWRITE_MARKER,
     READDRESS_MARKER,
-    FEATURE_MARKER,
-    SERVICE_MARKER,
-    OUTPUT_MARKER,
+    LEVEL_MARKERS[0],
+    LEVEL_MARKERS[1],
+    LEVEL_MARKERS[2],
     UNAPPLIED_NAME,
     PAUSE_NAME,
     SKIPPED_NAME,
@@ -51,7 +49,6 @@ const MISPLACED_NS: u64 = 10 * Nanos::SECOND;
 #[derive(Clone, Copy, Debug, Default)]
 struct Contact {
     heard: Option<Nanos>,
-    feature_level: u64,
     /// Since when it sends from an address that its name does not resolve to.
     misplaced: Option<Nanos>,
     /// The override that the core has.
@@ -66,7 +63,6 @@ pub(crate) struct AddressBook {
     own_ip: IpAddr,
     data_dir: PathBuf,
     readdressing: bool,
-    feature_marked: bool,
     /// The member list with every known address filled in.
     located: MemberList,
     contacts: [Contact; NODES_MAX],
@@ -175,7 +171,6 @@ impl AddressBook {
         Self {
             names: Names::new(settings.family(), Some(wake)),
             own_ip: settings.own().control.ip(),
-            feature_marked: data_dir.join(FEATURE_MARKER).exists(),
             data_dir,
             readdressing,
             located: configured,
@@ -246,7 +241,6 @@ impl AddressBook {
         &mut self,
         now: Nanos,
         (node, from): (NodeId, SocketAddr),
-        feature_level: Option<u64>,
         events: &mut EventSink,
     ) -> bool {
         let expected = self.control_address(node);
@@ -254,7 +248,6 @@ impl AddressBook {
         self.names.heard(now, node, from.ip());
         if expected == Some(from) {
             (contact.heard, contact.misplaced) = (Some(now), None);
-            contact.feature_level = feature_level.unwrap_or(contact.feature_level);
             return true;
         }
         let Some(expected) = expected.filter(|_| self.names.is_named(node)) else { return true };
@@ -273,38 +266,6 @@ impl AddressBook {
     /// When a control message of the member last arrived.
     pub(crate) fn heard(&self, node: NodeId) -> Option<Nanos> {
         self.contacts.get(usize::from(node.0))?.heard
-    }
-
-    /// The feature level that the member last reported, or 0.
-    pub(crate) fn feature_level(&self, node: NodeId) -> Option<u64> {
-        Some(self.contacts.get(usize::from(node.0))?.feature_level)
-    }
-
-    /// A member other than `own` that has not reported support for DNS names.
-    pub(crate) fn outdated_member(&self, own: NodeId) -> Option<NodeId> {
-        self.member_below(NAMES_LEVEL, own)
-    }
-
-    /// A member other than `own` that has not reported this feature level.
-    pub(crate) fn member_below(&self, wanted: u64, own: NodeId) -> Option<NodeId> {
-        let mut others = self.located.members().map(ListedMember::node);
-        others.find(|node| *node != own && self.feature_level(*node) < Some(wanted))
-    }
-
-    /// The feature level that the log's member lists have used.
-    pub(super) const fn level_in_use(&self) -> u64 {
-        if self.feature_marked { NAMES_LEVEL } else { 0 }
-    }
-
-    /// Marks the data directory once the log has a member list with DNS names.
-    pub(crate) fn mark_feature_level(&mut self, changes: &Changes, events: &mut EventSink) {
-        if self.feature_marked || !changes.is_logged() || changes.list().hosts().next().is_none() {
-            return;
-        }
-        match write_marker(&self.data_dir, FEATURE_MARKER) {
-            Ok(()) => self.feature_marked = true,
-            Err(error) => events.host_refused(format!("cannot create {FEATURE_MARKER}: {error}")),
-        }
     }
 
     /// Whether the configuration's addresses override the logged ones.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::control::controller::Controller;
 use crate::control::controls::ControlError;
-use crate::control::election::Election;
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::link::{CoreToControl, Durability};
 use crate::runtime::admin::commands::{invalid, refused};
@@ -35,12 +35,14 @@ impl ClusterSettings {
     }
 
     /// The admin command `set NAME VALUE`. The answer confirms only the request; the status shows when it takes effect.
-    pub(super) fn set(election: &mut Election, argument: &str, who: &str) -> Value {
+    pub(super) fn set(controller: &mut Controller, argument: &str, who: &str) -> Value {
         match parse(argument) {
-            Ok((control, value)) => match election.set(control, value, Who::new(who.as_bytes())) {
-                Ok(()) => json!({"control": control.name(), "asked": control.text(value)}),
-                Err(refusal) => refused(refusal),
-            },
+            Ok((control, value)) => {
+                match controller.set(control, value, Who::new(who.as_bytes())) {
+                    Ok(()) => json!({"control": control.name(), "asked": control.text(value)}),
+                    Err(refusal) => refused(refusal),
+                }
+            }
             Err((word, error)) => invalid(format!("{}: {error}", escape::quoted(word))),
         }
     }

@@ -5,8 +5,9 @@ use std::time::SystemTime;
 
 use jiff::Timestamp;
 
-use crate::control::election::Election;
+use crate::control::controller::Controller;
 use crate::control::event::Event;
+use crate::control::monitor::view::View;
 use crate::link::{CoreToControl, SharedWords};
 use crate::runtime::admin::status::Elections;
 use crate::types::{Leadership, Nanos, NodeId};
@@ -35,9 +36,9 @@ impl Progress {
 /// The last sampled view.
 #[derive(Debug)]
 pub(crate) struct ClusterView {
-    seen: Seen,
-    /// When that began, on the monotonic clock and on the wall's.
-    since: (Nanos, Timestamp),
+    seen: View,
+    /// When that began, by the wall clock.
+    since: Timestamp,
     /// How the last hand-over by this node ended, in words.
     last_transfer: Option<String>,
     /// The target of a transfer when the election's events were last read. The status shows the
@@ -51,22 +52,14 @@ pub(crate) struct ClusterView {
     elections: Elections,
 }
 
-/// What is seen at one moment.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Seen {
-    quorum: bool,
-    leader: Option<NodeId>,
-    term: u64,
-}
-
 impl ClusterView {
     /// Before anything was seen.
     pub(crate) fn new(now: Nanos) -> Self {
-        let seen = Seen { quorum: false, leader: None, term: 0 };
+        let seen = View::new(now);
         let progress = Progress { applied: 0, at: now, is_stalled: false };
         Self {
             seen,
-            since: (now, wall()),
+            since: wall(),
             last_transfer: None,
             handing_to: None,
             divergence: None,
@@ -99,23 +92,18 @@ impl ClusterView {
         self.divergence.as_ref()
     }
 
-    /// Samples the quorum, the leader and the term.
-    pub(crate) fn look(&mut self, now: Nanos, words: &SharedWords, machine: &Election) {
-        const LEADS: u64 = 2;
-        let leads = words.role.load(Relaxed) == LEADS;
-        let quorum = if leads { words.quorum.load(Relaxed) != 0 } else { machine.hears(now) };
-        // A leader that is no longer heard is none: what follows it is waiting for another.
-        let leader = words.leader.load(Relaxed).checked_sub(1).filter(|_| quorum || leads);
-        let leader = leader.map(|leader| NodeId(leader as u16));
-        let seen = Seen { quorum, leader, term: words.term.load(Relaxed) };
+    /// Follows the controller's view, and counts elections.
+    pub(crate) fn look(&mut self, now: Nanos, words: &SharedWords, controller: &Controller) {
+        let seen = *controller.view();
         if seen != self.seen {
-            (self.seen, self.since) = (seen, (now, wall()));
+            (self.seen, self.since) = (seen, wall());
         }
-        let (promised, led) = (machine.promised(), (words.generation.load(Relaxed), seen.term));
+        let (promised, led) =
+            (controller.election().promised(), (words.generation.load(Relaxed), seen.term()));
         if self.counted.0.replace(promised).is_some_and(|before| before != promised) {
             self.elections.terms += 1;
         }
-        if leader.is_some() && core::mem::replace(&mut self.counted.1, led) != led {
+        if seen.leader().is_some() && core::mem::replace(&mut self.counted.1, led) != led {
             self.elections.leaders += 1;
         }
         self.progress.sample(now, words.applied.load(Relaxed), words.commit.load(Relaxed));
@@ -123,12 +111,12 @@ impl ClusterView {
 
     /// Whether the node has a leader and applies what that leader commits.
     pub(crate) fn is_current(&self) -> bool {
-        self.seen.quorum && self.divergence.is_none() && !self.progress.is_stalled
+        self.seen.quorum() && self.divergence.is_none() && !self.progress.is_stalled
     }
 
     /// Whether this node leads and hears a quorum, or hears such a leader.
     pub(crate) fn quorum(&self) -> bool {
-        self.seen.quorum
+        self.seen.quorum()
     }
 
     pub(crate) fn elections(&self) -> Elections {
@@ -136,12 +124,12 @@ impl ClusterView {
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.seen.leader
+        self.seen.leader()
     }
 
     /// Since when both have been so, by the wall clock.
     pub(crate) fn since(&self) -> Timestamp {
-        self.since.1
+        self.since
     }
 
     /// How the last hand-over by this node ended.
@@ -151,7 +139,7 @@ impl ClusterView {
 
     /// For how long, ms.
     pub(crate) fn lasts_ms(&self, now: Nanos) -> u64 {
-        now.since(self.since.0) / Nanos::MILLISECOND
+        self.seen.age_ns(now) / Nanos::MILLISECOND
     }
 }
 

@@ -5,12 +5,10 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 use super::cluster_settings::{self, ClusterSettings};
-use super::recovery::Facts;
-use super::service_version;
 use super::thread::ControlThread;
+use super::{membership, service_version, skip};
 use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
-use crate::frame::members::ListedMember;
 use crate::io::peer::Peer;
 use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
@@ -45,7 +43,7 @@ impl<E: Storage> ControlThread<E> {
                 let _ = reply.send(answer);
             }
             Some(Job::Sample { reply }) if !reply.is_closed() => {
-                let (status, members) = (self.status(now), self.members.status(&self.election));
+                let (status, members) = (self.status(now), self.members.status(&self.controller));
                 let records = self.locations.known.all();
                 let records =
                     records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
@@ -72,7 +70,10 @@ impl<E: Storage> ControlThread<E> {
         if let Some(role) = missing_role(self, &request) {
             return self.access.deny(now, who, request.name, role, &mut self.events);
         }
-        let answer = if for_leader.is_some() && request.is_for_leader() && !self.election.leads() {
+        let answer = if for_leader.is_some()
+            && request.is_for_leader()
+            && !self.controller.election().leads()
+        {
             self.forward_to_leader(who, request.line, now)
         } else {
             self.execute(&request, who, now)
@@ -88,7 +89,7 @@ impl<E: Storage> ControlThread<E> {
                     let (who, line) = text.split_once('\n').unwrap_or(("somebody", &text));
                     let answer = self.answer_forwarded(&format!("{who} at node {from}"), line, now);
                     let reply = TransferCommand::Say(from, number, answer.to_string());
-                    self.catch_up.order(now, from, reply);
+                    self.catch_up.order(from, reply);
                 }
                 Passed::Said { from, number, text } => {
                     self.survey.answered(from, number, &text);
@@ -113,7 +114,10 @@ impl<E: Storage> ControlThread<E> {
 
     fn needed_role(&self, request: &Request<'_>) -> Role {
         let weakens = request.command == Command::Set
-            && cluster_settings::weakens_durability(self.election.durability(), request.argument);
+            && cluster_settings::weakens_durability(
+                self.controller.election().durability(),
+                request.argument,
+            );
         if weakens { Role::Unsafe } else { request.role }
     }
 
@@ -143,21 +147,21 @@ impl<E: Storage> ControlThread<E> {
         let who = short_name(who);
         match command {
             Command::Status => answer(&self.status(now)),
-            Command::Members => answer(&self.members.status(&self.election)),
+            Command::Members => answer(&self.members.status(&self.controller)),
             Command::Group => {
                 let own = self.status(now);
                 self.survey.request(now, own, self.keys.certificates.is_used())
             }
             Command::Export => self.exports.answer(argument, &self.keys.certificates),
-            Command::Member => self.members.request(now, argument),
+            Command::Member => membership::request(now, argument, &mut self.controller),
             Command::Locations => self.locations.json(now, argument),
             Command::Location => {
                 let (link, waker) = (&self.core.channels, &*self.core.waker);
                 let core = CorePort {
                     link,
                     waker,
-                    leads: self.election.leads(),
-                    feature_level: self.feature_level.in_force(),
+                    leads: self.controller.election().leads(),
+                    feature_level: self.controller.levels().in_force(),
                 };
                 self.locations.change_location(core, argument, who, now)
             }
@@ -168,33 +172,27 @@ impl<E: Storage> ControlThread<E> {
             Command::Stop => self.request_stop(argument, who, now),
             Command::Snapshot => self.snapshots.request(),
             Command::Set => match service_version::value_in(argument) {
-                Some(value) => {
-                    let members = self.members.changes.list();
-                    self.service_version.request((value, who), &self.election, members, &self.core)
-                }
-                None => ClusterSettings::set(&mut self.election, argument, who),
+                Some(value) => service_version::request(&mut self.controller, value, who),
+                None => ClusterSettings::set(&mut self.controller, argument, who),
             },
-            Command::Skip | Command::Resume if !self.election.leads() => refused(NOT_LEADER),
             Command::Skip | Command::Resume => {
-                let members = self.members.changes.list().members();
-                let members: Vec<_> = members.map(ListedMember::node).collect();
-                let (skip, words) = (command == Command::Skip, self.shared.words());
-                self.skips.request(skip, (argument, who), &members, words, &self.core)
+                skip::request(&mut self.controller, command == Command::Skip, argument, who)
             }
             Command::Recover => self.recover(argument, who, now),
             Command::ReloadKeys => self.keys.reload(&mut self.events),
-            Command::StepDown => transfer_answer(self.election.step_down(now)),
+            Command::StepDown => transfer_answer(self.controller.step_down(now)),
             Command::Transfer => match argument.trim().parse().map(NodeId) {
-                Ok(node) if self.overwrite.never_leads(node) => refused(format!(
+                Ok(node) if self.controller.overwrite().never_leads(node) => refused(format!(
                     "node {node} runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader"
                 )),
-                Ok(node) => transfer_answer(self.election.transfer(now, node).map(|()| node)),
+                Ok(node) => transfer_answer(self.controller.transfer(now, node).map(|()| node)),
                 Err(_) => usage("transfer NODE", argument),
             },
             Command::Identities => self.identities.view(argument).unwrap_or_else(|error| error),
             Command::Credential => self.identities.derive(argument).unwrap_or_else(|error| error),
             Command::Identity => {
-                let node = (self.election.leads(), self.feature_level.in_force());
+                let node =
+                    (self.controller.election().leads(), self.controller.levels().in_force());
                 let answer = self.identities.request((argument, who), node, &self.core);
                 answer.unwrap_or_else(|error| error)
             }
@@ -209,16 +207,10 @@ impl<E: Storage> ControlThread<E> {
     fn recover(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
         let words = self.shared.words();
         let last = Glance::of(words).recency.last;
-        let facts = Facts {
-            now,
-            list: self.members.changes.list(),
-            election: &self.election,
-            words,
-            quorum: self.view.quorum(),
-            astray: self.store.state().is_some_and(|state| state.is_astray(last)),
-            has_marks: self.feature_level.is_reached(),
-        };
-        self.recovery.request(argument, who, &facts)
+        let astray = self.store.state().is_some_and(|state| state.is_astray(last));
+        let answer =
+            self.recovery.request(now, (argument, who), &mut self.controller, (words, astray));
+        answer.unwrap_or_else(|error| error)
     }
 
     fn request_stop(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
@@ -227,16 +219,13 @@ impl<E: Storage> ControlThread<E> {
                 self.stop.store(true, Ordering::Release);
                 json!({"stopping": true})
             }
-            "group" => {
-                let members = self.members.changes.list();
-                self.group_stop.request(now, who, &mut self.election, members, &self.core)
-            }
+            "group" => self.group_stop.request(now, who, &mut self.controller),
             _ => usage("stop [group]", argument),
         }
     }
 
     fn forward_to_leader(&mut self, who: &str, line: &str, now: Nanos) -> Value {
-        if self.members.is_removed() {
+        if self.controller.is_removed() {
             return refused("this node was removed from the group");
         }
         // Without certificates the leader cannot tell who forwards a command.
@@ -249,7 +238,7 @@ impl<E: Storage> ControlThread<E> {
     /// Sends a command to another node. The answer holds the number to pass to `relayed`.
     fn forward(&mut self, to: NodeId, who: &str, line: &str, now: Nanos) -> Value {
         let number = self.forwarded.begin(now, to);
-        self.catch_up.order(now, to, TransferCommand::PassOn(to, number, format!("{who}\n{line}")));
+        self.catch_up.order(to, TransferCommand::PassOn(to, number, format!("{who}\n{line}")));
         json!({"relayed": number})
     }
 
@@ -262,7 +251,7 @@ impl<E: Storage> ControlThread<E> {
         let number = self.forwarded.begin(now, node);
         let to = from.plus(FRAME_HEADER_BYTES as u64);
         let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
-        self.catch_up.order(now, node, TransferCommand::Ask(node, LaneRequest::Range(range)));
+        self.catch_up.order(node, TransferCommand::Ask(node, LaneRequest::Range(range)));
         json!({"relayed": number})
     }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde_json::json;
 use socket2::SockRef;
 
+use crate::control::controller::Controller;
 use crate::control::election::Election;
 use crate::frame::members::MemberList;
 use crate::runtime::config::Settings;
@@ -63,23 +64,23 @@ impl CrashWatch {
         }
     }
 
-    /// Passes a hint to `election` if the leader's process seems to be gone. `register` makes a new
+    /// Passes a hint to the controller if the leader's process seems to be gone. `register` makes a new
     /// connection wake the control thread.
     pub(super) fn poll(
         &mut self,
         now: Nanos,
-        election: &mut Election,
+        controller: &mut Controller,
         members: &MemberList,
         register: impl Fn(&TcpStream) -> io::Result<()>,
     ) {
-        let leader = election.watched_leader();
+        let leader = controller.watched_leader();
         let locate = |(node, leadership): (NodeId, Leadership)| {
             Some((leadership, SocketAddr::from(members.find(node)?.catch_up)))
         };
         if self.is_gone(now, leader.and_then(locate), register)
             && let Some((node, _)) = leader
         {
-            election.crash_hint(now, node);
+            controller.crash_hint(now, node);
         }
     }
 

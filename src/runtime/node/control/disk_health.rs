@@ -1,49 +1,16 @@
-//! Watches the disk for low space and stalls, and reports problems of the segment allocator.
+//! The disk's part of the status, and the events of the segment allocator.
 
 use serde_json::json;
 
-use crate::control::disk::{DiskFacts, DiskSettings, DiskWatch};
-use crate::control::election::Election;
+use crate::control::disk::{DiskFacts, DiskWatch};
 use crate::journal::keeper::{KeeperEvent, KeeperStep};
 use crate::link::SharedWords;
 use crate::runtime::admin::status;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::types::Nanos;
 
-/// The disk's state machine and its last input.
-pub(crate) struct DiskHealth {
-    watch: DiskWatch,
-    facts: DiskFacts,
-}
-
-impl DiskHealth {
-    pub(crate) fn new(settings: DiskSettings) -> Self {
-        Self { watch: DiskWatch::new(settings), facts: DiskFacts::default() }
-    }
-
-    /// Samples the counters of the sync thread and the allocator, and passes the disk's state to the election.
-    pub(super) fn look(
-        &mut self,
-        now: Nanos,
-        words: &SharedWords,
-        election: &mut Election,
-        events: &mut EventSink,
-    ) {
-        self.facts = DiskFacts::of(words);
-        self.watch.look(now, self.facts);
-        election.set_disk(now, self.watch.state());
-        while let Some(event) = self.watch.poll() {
-            events.event(&event);
-        }
-    }
-
-    pub(super) fn status(&self) -> status::Disk {
-        status::Disk {
-            state: self.watch.state().name().to_owned(),
-            free_bytes: self.facts.free_bytes,
-            segments_blocked: self.facts.blocked,
-        }
-    }
+pub(super) fn status(watch: &DiskWatch, words: &SharedWords) -> status::Disk {
+    let DiskFacts { free_bytes, blocked, .. } = DiskFacts::of(words);
+    status::Disk { state: watch.state().name().to_owned(), free_bytes, segments_blocked: blocked }
 }
 
 pub(super) fn report_allocator(event: KeeperEvent, events: &mut EventSink) {

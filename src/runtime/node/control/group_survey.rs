@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::membership::Membership;
+use crate::control::controller::Controller;
 use crate::control::message::FEATURE_LEVEL;
 use crate::io::random::random_u64;
 use crate::runtime::admin::client::decode;
@@ -82,7 +83,12 @@ impl GroupSurvey {
     }
 
     /// Sends the commands, and ends the survey once all have answered or the time is up.
-    pub(super) fn poll(&mut self, now: Nanos, members: &Membership, catch_up: &mut CatchUpHandler) {
+    pub(super) fn poll(
+        &mut self,
+        now: Nanos,
+        members: (&Controller, &Membership),
+        catch_up: &mut CatchUpHandler,
+    ) {
         let Some(running) = &mut self.running else { return };
         let silent = running.asked.iter().filter(|(_, status)| status.is_none());
         let silent: Vec<_> = silent.map(|(node, _)| *node).collect();
@@ -94,14 +100,14 @@ impl GroupSurvey {
             for node in silent {
                 let command =
                     TransferCommand::PassOn(node, self.number, "group\nstatus".to_owned());
-                catch_up.order(now, node, command);
+                catch_up.order(node, command);
             }
         }
     }
 }
 
 impl Running {
-    fn table(&self, now: Nanos, members: &Membership) -> GroupStatus {
+    fn table(&self, now: Nanos, (controller, members): (&Controller, &Membership)) -> GroupStatus {
         let observe = |member: Member| {
             let (node, is_own) = (NodeId(member.node), member.node == self.own.identity.node);
             let asked = self.asked.iter().find(|(asked, _)| *asked == node);
@@ -112,7 +118,7 @@ impl Running {
                 Some(_) => heard.is_some_and(|at| at > self.started),
                 None => self.own.present.contains(&member.node),
             };
-            let level = heard.and(members.addresses.feature_level(node));
+            let level = heard.map(|_| controller.levels().of(node).unwrap_or(0));
             Observation {
                 member,
                 status,
@@ -121,7 +127,7 @@ impl Running {
                 feature_level: if is_own { Some(FEATURE_LEVEL) } else { level },
             }
         };
-        let listed = Member::all(members.changes.list()).filter(|member| !member.is_removed());
+        let listed = Member::all(controller.members().list()).filter(|member| !member.is_removed());
         let observed: Vec<_> = listed.map(observe).collect();
         GroupStatus::new(&self.own, self.asks, &observed, Timestamp::now())
     }

@@ -1,7 +1,8 @@
-//! The control thread: elections, membership, admin commands, and everything else that may block or allocate.
+//! The control thread: drives the controller, answers admin commands, and does everything else
+//! that may block or allocate.
 //!
-//! `thread` holds the state, one handler per concern. `event_loop`, `commands` and `status` drive it. The other files are the
-//! handlers: they receive what they need as arguments, and never import those four.
+//! `thread` holds the state, one handler per concern. `event_loop`, `outputs`, `commands` and `status` drive it. The other files
+//! are the handlers: they receive what they need as arguments, and never import those five.
 
 pub(crate) mod address_book;
 pub(crate) mod certificate_reload;
@@ -11,13 +12,13 @@ pub(crate) mod cluster_view;
 mod commands;
 pub(crate) mod core_link;
 pub(crate) mod crash_watch;
-pub(crate) mod disk_health;
+mod disk_health;
 pub(crate) mod drop_stats;
 mod encryption;
 mod ended;
 mod event_loop;
 pub(crate) mod exports;
-mod feature_level;
+pub(crate) mod feature_level;
 pub(crate) mod group_survey;
 pub(crate) mod health;
 #[cfg(feature = "http")]
@@ -28,7 +29,7 @@ pub(crate) mod latency;
 mod member_request;
 pub(crate) mod membership;
 pub(crate) mod network_monitor;
-pub(crate) mod output_level;
+mod outputs;
 pub(crate) mod overwrite;
 pub(crate) mod recovery;
 pub(crate) mod restart;

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::ended::Ended;
 use crate::control::event::Event;
-use crate::control::lane::{Lane, LaneInput};
+use crate::control::output::Restart as RestartReason;
 use crate::journal::Disk;
 use crate::journal::incoming::adopt;
 use crate::journal::loss::count_log;
@@ -14,35 +14,19 @@ use crate::journal::parting::Parting;
 use crate::link::{CoreEvent, CoreToControl, SharedWords};
 use crate::runtime::node::maintenance::truncation_report::report_failure;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::types::{Nanos, Position};
+use crate::types::Position;
 
-/// Why the node must restart. If several reasons arise in one cycle, the last variant wins.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum RestartReason {
-    /// The snapshot at this position has been fetched completely.
-    Snapshot(Position),
-    /// The node has left its generation for a forced one, or the restart loop has an order.
-    NewGeneration,
-    /// The node is the designated primary and continues alone.
-    Solo,
-}
-
-/// Tracks whether a restart is needed, and prepares the data directory for it.
+/// Prepares the data directory for a restart.
 pub(crate) struct Restart<D> {
     disk: D,
     segment_bytes: u64,
-    reason: Option<RestartReason>,
     /// The data directory has a record of the divergence point.
     diverged: bool,
 }
 
 impl<D: Disk> Restart<D> {
     pub(crate) fn new(disk: D, segment_bytes: u64) -> Self {
-        Self { disk, segment_bytes, reason: None, diverged: false }
-    }
-
-    pub(super) fn request(&mut self, reason: RestartReason) {
-        self.reason = self.reason.max(Some(reason));
+        Self { disk, segment_bytes, diverged: false }
     }
 
     /// Records the divergence point for `quorate recover --discard` while this node refuses to truncate its log.
@@ -62,24 +46,6 @@ impl<D: Disk> Restart<D> {
             events
                 .host_refused(format!("cannot update the record of the divergence point: {error}"));
         }
-    }
-
-    /// The reason to stop now, if any. A snapshot that the log has reached in the meantime is declined.
-    pub(super) fn due(
-        &mut self,
-        now: Nanos,
-        words: &SharedWords,
-        catch_up: &mut Lane,
-    ) -> Option<RestartReason> {
-        let reason = self.reason.take()?;
-        if let RestartReason::Snapshot(position) = reason {
-            let ends = [&words.commit, &words.verified].map(|word| word.load(Ordering::Acquire));
-            if ends.into_iter().any(|end| end >= position.0) {
-                catch_up.handle(now, LaneInput::NotInstalled);
-                return None;
-            }
-        }
-        Some(reason)
     }
 
     /// Call this after an orderly stop of the core. The log no longer grows then, so a snapshot cannot replace an entry that

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
+use super::{disk_health, service_version};
 use crate::control::message;
 use crate::io::process::resident_bytes;
 use crate::link::{Layout, SharedWords};
@@ -32,7 +33,7 @@ impl<E: Storage> ControlThread<E> {
         };
         let mut identity = self.identity.clone();
         let member_transports = self.network.transports(now, words, &mut identity.transport);
-        let durability = self.election.durability();
+        let durability = self.controller.election().durability();
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
         let (file, stderr) = self.events.writers();
         let mut status = Status {
@@ -40,7 +41,12 @@ impl<E: Storage> ControlThread<E> {
             role,
             generation: Generation::from_u64(load(&words.generation)).to_string(),
             term: load(&words.term),
-            handing_to: self.election.handing().or(self.view.handing_to).map(|node| node.0),
+            handing_to: self
+                .controller
+                .election()
+                .handing()
+                .or(self.view.handing_to)
+                .map(|node| node.0),
             standing: self.standing(),
             durability: Durability {
                 leader: durability.leader.name().to_owned(),
@@ -54,7 +60,7 @@ impl<E: Storage> ControlThread<E> {
                 applied: load(&words.applied),
             },
             state_hash: format!("{:016x}", load(&words.state_hash)),
-            present: self.election.present().map(|node| node.0).collect(),
+            present: self.controller.election().present().map(|node| node.0).collect(),
             counters: counters::describe(&layout, &words.values()),
             control_dropped: self.dropped.status(),
             leader: self.view.leader().map(|node| node.0),
@@ -63,17 +69,17 @@ impl<E: Storage> ControlThread<E> {
             since_ms: self.view.lasts_ms(now),
             last_transfer: self.view.last_transfer().map(str::to_owned),
             diverged,
-            paused_before: self.skips.pause().map(|(entry, _)| entry.to_string()),
-            snapshot: self.snapshots.status(),
-            catch_up: self.catch_up.status(now),
+            paused_before: self.controller.skips().pause().map(|(entry, _)| entry.to_string()),
+            snapshot: self.snapshots.status(self.controller.intake().slowed_by()),
+            catch_up: self.catch_up.status(now, self.controller.catch_up()),
             retention: self.retention.status(),
             memory_bytes: resident_bytes(std::process::id()),
-            disk: self.disk.status(),
+            disk: disk_health::status(self.controller.disk(), words),
             event_outputs: EventOutputs { file: output(file), stderr: stderr.map(output) },
             clock: self.wall.status(),
             controls: self.settings.status(),
-            service_version: self.service_version.status(),
-            group_stop: self.group_stop.status(),
+            service_version: service_version::status(&self.controller),
+            group_stop: self.group_stop.status(&self.controller),
             scrub: self.catch_up.repairs.status(),
             keys: self.keys.status(words),
             subscribers: self.subscribers.as_ref().map(SubscriberHandler::status),
@@ -88,10 +94,10 @@ impl<E: Storage> ControlThread<E> {
     }
 
     fn standing(&self) -> Standing {
-        match self.election.standing() {
-            _ if self.members.is_removed() => Standing::Removed,
+        match self.controller.election().standing() {
+            _ if self.controller.is_removed() => Standing::Removed,
             _ if self.view.divergence().is_some() => Standing::Diverged,
-            _ if !self.election.is_voter() => Standing::Observer,
+            _ if !self.controller.election().is_voter() => Standing::Observer,
             message::Standing::Clean => Standing::Voter,
             message::Standing::Provisional => Standing::Provisional,
             message::Standing::Stateless => Standing::Stateless,

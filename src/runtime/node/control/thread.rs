@@ -10,9 +10,9 @@ use super::cluster_settings::ClusterSettings;
 use super::cluster_view::ClusterView;
 use super::core_link::CoreLink;
 use super::crash_watch::CrashWatch;
-use super::disk_health::DiskHealth;
 use super::drop_stats::DropStats;
 use super::exports::Exports;
+use super::feature_level::LevelHandler;
 use super::group_survey::GroupSurvey;
 use super::health::HealthHandler;
 use super::identities::IdentityHandler;
@@ -20,16 +20,13 @@ use super::key_reload::KeyHandler;
 use super::latency::LatencyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
-use super::output_level::OutputLevel;
 use super::overwrite::OverwriteHandler;
 use super::recovery::RecoveryHandler;
 use super::restart::Restart;
-use super::service_version::ServiceVersion;
 use super::shutdown::GroupStop;
 use super::skip::SkipHandler;
 use super::subscribers::SubscriberHandler;
-use crate::control::constants::Door;
-use crate::control::election::Election;
+use crate::control::controller::Controller;
 use crate::io::clock::HostClock;
 use crate::io::wake::Waker;
 use crate::journal::keeper::KeeperEvent;
@@ -55,15 +52,14 @@ use crate::types::GroupId;
 pub(crate) struct ControlThread<E: Storage> {
     pub(crate) group: GroupId,
     pub(crate) identity: Identity,
-    pub(crate) election: Election,
+    pub(crate) controller: Controller,
     pub(crate) crash_watch: CrashWatch,
     pub(crate) view: ClusterView,
     pub(crate) health: HealthHandler,
     pub(crate) latency: LatencyHandler,
     pub(crate) members: Membership,
     pub(crate) settings: ClusterSettings,
-    pub(crate) service_version: ServiceVersion,
-    pub(crate) feature_level: OutputLevel,
+    pub(crate) levels: LevelHandler,
     pub(crate) recording: RecordingHandler,
     pub(crate) output: OutputHandler,
     pub(crate) skips: SkipHandler,
@@ -76,12 +72,9 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) catch_up: CatchUpHandler,
     pub(crate) snapshots: SnapshotHandler,
     pub(crate) retention: RetentionHandler,
-    pub(crate) disk: DiskHealth,
     pub(crate) network: NetworkMonitor,
     pub(crate) wall: ClockMonitor,
     pub(crate) run_queue: RunQueueWatch,
-    /// Rejects peers whose group constants differ.
-    pub(crate) validator: Door,
     pub(crate) dropped: DropStats,
     pub(crate) keys: KeyHandler,
     /// `None` if the node serves no output streams.

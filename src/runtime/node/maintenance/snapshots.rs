@@ -28,7 +28,7 @@ use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::node::threads::Common;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
-use crate::types::{Nanos, Position};
+use crate::types::{Nanos, NodeId, Position};
 
 /// How often the worker looks whether there is something to do, ns: who asks it for a snapshot wakes it, and the end of the node.
 const LOOK_NS: u64 = 200 * Nanos::MILLISECOND;
@@ -293,13 +293,13 @@ impl SnapshotHandler {
         }
     }
 
-    pub(crate) fn status(&self) -> Snapshots {
+    pub(crate) fn status(&self, slowed_by: Option<NodeId>) -> Snapshots {
         Snapshots {
             newest: self.newest.as_ref().map(summary),
             answered: self.answered,
             failure: self.failure.clone(),
             backlog_bytes: self.backlog.bytes(),
-            slowed_by: self.backlog.slowed_by().map(|node| node.0),
+            slowed_by: slowed_by.map(|node| node.0),
         }
     }
 }

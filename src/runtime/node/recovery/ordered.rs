@@ -5,14 +5,13 @@ use serde_json::json;
 use super::discard::{NeedsAll, discard, measure};
 use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
 use crate::control::forced_recovery::online::{
-    Conflict, Refusal, Request, Survivor, overwrite_list, recovery_list,
+    Conflict, Order, Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
 use crate::frame::members::MemberList;
 use crate::runtime::admin::recovery::Progress;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Environment;
 use crate::runtime::node::control::membership::configured;
-use crate::runtime::node::forced_state::Order;
 use crate::runtime::node::open::Handles;
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
