@@ -22,8 +22,8 @@ const MIB: u64 = 1 << 20;
 const REPLAY_BYTES_PER_SECOND: u64 = MIB + MIB / 8;
 /// `snapshot.backlog_bytes`.
 const TARGET_BYTES: u64 = MIB / 4;
-/// A step of the replay can take a mebibyte, and the limit takes effect only after the first one.
-const BACKLOG_BYTES_MAX: u64 = TARGET_BYTES + 3 * MIB / 2;
+/// The limit reaches the leader late, and takes a while to bring the backlog back to its target.
+const BACKLOG_BYTES_MAX: u64 = TARGET_BYTES + MIB;
 const LOAD_NS: u64 = 3 * Nanos::SECOND;
 /// A measured speed lapses after a second, and a limit after another.
 const LAPSE_NS: u64 = 2500 * Nanos::MILLISECOND;
@@ -33,24 +33,26 @@ const LAPSE_NS: u64 = 2500 * Nanos::MILLISECOND;
 pub(super) struct SlowReplay {
     policy: BacklogPolicy,
     progress: ReplayProgress,
-    /// The step in progress: when it began and ends, and the positions before and after it.
-    step: Option<((Nanos, Nanos), Position, Position)>,
+    /// How far the snapshotter has replayed, and until when that work is paid for.
+    pub(super) goal: Position,
+    paid_at: Nanos,
     hangs: bool,
 }
 
 impl SlowReplay {
-    /// Ends the step in progress if it is due. Returns whether the next one may begin.
+    /// Works off the snapshotter's last step, which itself took no time. Returns whether the next
+    /// step may begin.
     pub(super) fn is_ready(&mut self, local: Nanos) -> bool {
-        if let Some((times, from, to)) = self.step.take_if(|((_, ends), ..)| local >= *ends) {
-            self.progress.stepped(times, from, to);
+        if self.hangs {
+            return false;
         }
-        self.step.is_none() && !self.hangs
-    }
-
-    /// Charges the time for a step that has moved the replay's position.
-    pub(super) fn stepped(&mut self, local: Nanos, from: Position, to: Position) {
-        let takes_ns = to.0.saturating_sub(from.0) * Nanos::SECOND / REPLAY_BYTES_PER_SECOND;
-        self.step = Some(((local, local.plus(takes_ns)), from, to));
+        let from = self.progress.replayed;
+        let bytes = local.since(self.paid_at) * REPLAY_BYTES_PER_SECOND / Nanos::SECOND;
+        let to = self.goal.min(from.plus(bytes));
+        let took_ns = to.0.saturating_sub(from.0) * Nanos::SECOND / REPLAY_BYTES_PER_SECOND;
+        self.progress.stepped((self.paid_at, self.paid_at.plus(took_ns)), from, to);
+        self.paid_at = local;
+        to == self.goal
     }
 }
 
@@ -84,10 +86,13 @@ impl World {
         self.paths.heal();
         let node = self.fault_random.below(self.plan.nodes as u64) as usize;
         let policy = BacklogPolicy::new(self.plan.retention_bytes, TARGET_BYTES);
-        let Some(worker) = &mut self.process(node).worker else { return Ok(()) };
-        let replayed = worker.snapshotter.replayed();
-        let progress = ReplayProgress { replayed, ..ReplayProgress::default() };
-        worker.slow = Some(SlowReplay { policy, progress, step: None, hangs: false });
+        let local = self.machines[node].clock.local(self.now);
+        // A node that waits to repeat a failed snapshot rightly sets no limit.
+        let worker = self.process(node).worker.as_mut().filter(|worker| !worker.has_failed);
+        let Some(worker) = worker else { return Ok(()) };
+        let goal = worker.snapshotter.replayed();
+        let progress = ReplayProgress { replayed: goal, ..ReplayProgress::default() };
+        worker.slow = Some(SlowReplay { policy, progress, goal, paid_at: local, hangs: false });
         (self.plan.loss, self.plan.corrupt, self.plan.detour) = (0, 0, (0, 1));
         self.plan.command_bytes_max = 8000;
         self.plan.think_ns = self.plan.clients as u64 * Nanos::MILLISECOND;
@@ -112,7 +117,7 @@ impl World {
         if passed_ns >= LOAD_NS {
             self.clients.iter_mut().for_each(|client| client.budget = 0);
             if let Some(slow) = self.process(node).worker.as_mut().and_then(|it| it.slow.as_mut()) {
-                (slow.hangs, slow.step) = (true, None);
+                slow.hangs = true;
             }
         }
         if passed_ns < LOAD_NS + LAPSE_NS {

@@ -30,6 +30,7 @@ pub(super) struct Worker {
     pub(super) holdings: Holdings,
     /// Why the replay stopped, if it did.
     pub(super) stopped: Option<ApplyStop>,
+    pub(super) has_failed: bool,
     /// Set on one node in the overload phase. Any other replay takes no time.
     pub(super) slow: Option<SlowReplay>,
 }
@@ -71,6 +72,7 @@ impl Worker {
             snapshotter,
             retainer,
             stopped: None,
+            has_failed: false,
             slow: None,
             holdings: Holdings::new(NodeId(*node as u16), nodes),
         })
@@ -90,15 +92,15 @@ impl World {
         let Some(worker) = self.process(node).worker.as_mut() else { return };
         let (mut taken, mut left, mut damaged) = (0, 0, 0);
         if worker.slow.as_mut().is_none_or(|slow| slow.is_ready(local)) {
-            let from = worker.snapshotter.replayed();
             worker.snapshotter.step(local, &mut |_| Ok(()));
             if let Some(slow) = &mut worker.slow {
-                slow.stepped(local, from, worker.snapshotter.replayed());
+                slow.goal = worker.snapshotter.replayed();
             }
         }
         while let Some(event) = worker.snapshotter.poll_event() {
             taken += u64::from(matches!(event, SnapshotEvent::Taken { .. }));
             if let SnapshotEvent::Failed { error, .. } = event {
+                worker.has_failed = true;
                 let why = error.get_ref().and_then(|why| why.downcast_ref().copied());
                 worker.stopped = worker.stopped.or(why);
             }

@@ -117,8 +117,6 @@ impl<E: Storage> ControlThread<E> {
         let limit = self.snapshots.backlog.poll(now, &mut self.events);
         self.controller.handle(now, Input::Backlog(limit));
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
-        #[cfg(feature = "http")]
-        self.serve_http(now);
         if sources.network.has_tcp_catch_up() {
             let members = self.members.addresses.located();
             self.crash_watch
@@ -132,6 +130,12 @@ impl<E: Storage> ControlThread<E> {
             CorePort { link, waker, leads: election.leads(), feature_level: levels.in_force() };
         self.locations.charge_locations(now, core, election.hears(now), &mut self.events);
         let stop = self.carry_out(&mut sources.network);
+        // After the election's outputs, which a slow command must not delay.
+        #[cfg(feature = "http")]
+        let stop = stop.or_else(|| {
+            self.serve_http(now);
+            self.carry_out(&mut sources.network)
+        });
         self.keys.look(now, self.controller.levels().in_use(), &mut self.events);
         self.survey.poll(now, (&self.controller, &self.members), &mut self.catch_up);
         if let Some(subscribers) = &mut self.subscribers {
