@@ -23,6 +23,7 @@ pub mod mapping;
 pub mod multicast;
 pub mod network_error;
 pub mod network_settings;
+pub(crate) mod open_files;
 mod option;
 pub mod ownership;
 pub mod peer;

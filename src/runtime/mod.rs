@@ -15,7 +15,7 @@ mod line_writer;
 mod names;
 pub mod node;
 mod security;
-mod subscription;
+pub(crate) mod subscription;
 mod telemetry;
 pub mod terminal;
 

@@ -10,6 +10,7 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::runtime::config::{
     ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
 };
+use quorate::runtime::subscription::capacity::Capacity;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{ClientConfig, Credentials, read_keys};
 use quorate::stream::keys::KeyKind;
@@ -86,10 +87,23 @@ fn check(args: &FileArgs) -> u8 {
         Err(errors) if unreadable(errors) => EXIT_USAGE,
         Err(_) => EXIT_FINDINGS,
     };
+    let shortage =
+        result.as_ref().ok().and_then(|settings| Capacity::expected(settings)?.shortage());
     with_stdout(|out| {
         match &result {
-            Ok(_) if args.json => writeln!(out, "{}", json!({ "good": true, "errors": [] }))?,
-            Ok(settings) => good(out, settings)?,
+            Ok(_) if args.json => {
+                let mut report = json!({ "good": true, "errors": [] });
+                if let Some(text) = &shortage {
+                    report["warnings"] = json!([text]);
+                }
+                writeln!(out, "{report}")?;
+            }
+            Ok(settings) => {
+                good(out, settings)?;
+                if let Some(text) = &shortage {
+                    writeln!(out, "warning: {text}")?;
+                }
+            }
             Err(errors) if args.json => {
                 let errors: Vec<_> = errors.0.iter().map(ToString::to_string).collect();
                 writeln!(out, "{}", json!({ "good": false, "errors": errors }))?;

@@ -218,6 +218,7 @@ objects! {
     /// The output server. All but `connected` and `stalled` are totals since the node started.
     struct Subscribers {
         connected: u64,
+        limit: u64,
         stalled: u64,
         logins: u64,
         refusals: u64,

@@ -11,6 +11,7 @@ use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::Settings;
 use crate::runtime::security::certificates::{Credentials, EXPIRY_WARNING, date};
 use crate::runtime::security::key_file::read_keys;
+use crate::runtime::subscription::capacity::Capacity;
 use crate::stream::keys::{KeyKind, Keyring};
 
 /// The host checks that can cause packet loss or stop a node. The others only affect latency.
@@ -32,6 +33,17 @@ pub(super) fn host(settings: &Settings, tuning: bool) -> Vec<Check> {
         })
     });
     checks.collect()
+}
+
+/// Checks the limit of open files against `output.subscribers_max`, if the node has an output port.
+pub(super) fn subscribers(settings: &Settings) -> Option<Check> {
+    const NAME: &str = "subscribers";
+    const FIX: &str = "raise `ulimit -Hn` (for a service: LimitNOFILE), or lower the setting";
+    let capacity = Capacity::expected(settings)?;
+    Some(match capacity.shortage() {
+        Some(detail) => Check::finding(NAME, detail, FIX),
+        None => Check::good(NAME, format!("enough open files for {}", capacity.subscribers)),
+    })
 }
 
 /// Reads the key file. `Err`: it cannot be used, so peers cannot be probed.

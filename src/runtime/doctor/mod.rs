@@ -58,6 +58,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     let (own, others) = (&members[0], &members[1..]);
 
     let mut checks = local::host(settings, options.tuning);
+    checks.extend(local::subscribers(settings));
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);
     let addresses = local::addresses(settings, own);

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod async_subscriber;
+pub(crate) mod capacity;
 mod log_source;
 mod mold;
 mod peer;

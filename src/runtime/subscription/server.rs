@@ -18,6 +18,7 @@ use rustls::{ServerConfig, ServerConnection};
 use socket2::SockRef;
 
 use super::access::Access;
+use super::capacity::Capacity;
 use super::log_source::LogSource;
 use super::mold::Publisher;
 use super::peer::{Peer, Source, Subscription, refusal, stream_history};
@@ -25,6 +26,7 @@ use super::socket;
 use super::state::{Counters, SharedState};
 use crate::frame::output::StreamName;
 use crate::io::clock::HostClock;
+use crate::io::open_files;
 use crate::io::wake::{Parker, parking};
 use crate::journal::output::{Cursor, OutputReader, ReadError};
 use crate::link::Shared;
@@ -37,10 +39,9 @@ use crate::subscription::notice::Refusal;
 use crate::subscription::server::{Connection, LAG_WAIT_NS, Phase};
 use crate::types::Nanos;
 
-/// Connections that have not logged in. One more evicts the oldest, so a flood cannot lock out
-/// subscribers or exhaust the node's file descriptors.
-const ANONYMOUS_MAX: usize = 128;
-const ACCEPTS_PER_TURN: usize = ANONYMOUS_MAX / 4;
+const ACCEPTS_PER_TURN: usize = 32;
+/// The shortest queue of connections that wait to be accepted.
+const BACKLOG_MIN: usize = 1024;
 /// Each subscriber of the log has a read buffer of up to one entry, and open files.
 const LOG_SUBSCRIBERS_MAX: usize = 8;
 /// Bounds the kernel's memory for a subscriber that does not read.
@@ -65,6 +66,7 @@ pub(crate) struct Links {
 
 pub(crate) struct Server {
     settings: SubscriptionSettings,
+    capacity: Capacity,
     data_dir: PathBuf,
     output: OutputReader,
     access: Access,
@@ -101,9 +103,10 @@ impl Server {
         let host = |action| move |error| NodeError::Host { action, error };
         let Links { output, identities, state, shared, ended } = links;
         let (poll, parker) = event_loop(&output).map_err(host("starting the output server"))?;
+        let capacity = Capacity::of(node, open_files::raise_limit());
         let listen = |address| {
             let mut listener = TcpListener::bind(address)?;
-            SockRef::from(&listener).listen(1024)?;
+            SockRef::from(&listener).listen(capacity.connections.max(BACKLOG_MIN) as i32)?;
             poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
             Ok(listener)
         };
@@ -114,15 +117,17 @@ impl Server {
         let mold = settings.mold.as_ref().map(publish).transpose();
         let mold = mold.map_err(host("opening the socket of output.mold"))?;
         let keys = state.lock().keys.clone();
+        state.lock().shortage = capacity.shortage().filter(|_| listener.is_some());
         Ok(Self {
             settings,
+            capacity,
             data_dir: node.node.data_dir.clone(),
             output,
             revision: identities.revision(),
             access: Access { keys, identities },
             tls: None,
             state,
-            counters: Counters::default(),
+            counters: Counters { limit: capacity.subscribers as u64, ..Counters::default() },
             shared,
             applied: 0,
             ended,
@@ -251,26 +256,38 @@ impl Server {
     }
 
     fn add(&mut self, tcp: TcpStream, address: SocketAddr, now: Nanos) -> io::Result<()> {
-        if self.anonymous.len() >= ANONYMOUS_MAX
+        // The oldest gives way, so that idle connections cannot lock out subscribers.
+        if self.peers.len() >= self.capacity.connections
             && let Some(oldest) = self.anonymous.first().copied()
-            && let Some(mut peer) = self.peers.remove(&oldest)
+            && let Some(peer) = self.peers.remove(&oldest)
         {
-            let text = format!("more than {ANONYMOUS_MAX} connections are waiting to log in");
-            peer.connection.refuse(Refusal::unavailable(text), now);
-            peer.send(now);
-            self.forget(oldest, &peer);
+            let text = "too many connections are waiting to log in";
+            self.turn_away(oldest, peer, text, now);
         }
+        let has_room = self.capacity.allows_descriptor(tcp.as_raw_fd() as usize);
         SockRef::from(&tcp).set_send_buffer_size(SEND_BUFFER_BYTES)?;
         let tls = self.tls.clone().map(ServerConnection::new).transpose();
         let tls = tls.map_err(io::Error::other)?.map(Into::into);
         let token = Token(self.last_token.0 + 1);
         let socket = socket::register(tcp, tls, self.poll.registry(), token)?;
         let connection = Connection::new(self.settings.timeouts, now);
-        self.peers.insert(token, Peer::new(address, socket, connection));
-        self.anonymous.insert(token);
-        self.runnable.insert(token);
+        let peer = Peer::new(address, socket, connection);
         self.last_token = token;
+        if has_room {
+            self.peers.insert(token, peer);
+            self.anonymous.insert(token);
+            self.runnable.insert(token);
+        } else {
+            self.turn_away(token, peer, "the node is near its limit of open files", now);
+        }
         Ok(())
+    }
+
+    /// Closes a connection at once, with a reason if the socket takes it.
+    fn turn_away(&mut self, token: Token, mut peer: Peer, reason: &str, now: Nanos) {
+        peer.connection.refuse(Refusal::unavailable(reason), now);
+        peer.send(now);
+        self.forget(token, &peer);
     }
 
     /// Gives one peer a turn: at most one read and one batch of messages.
@@ -318,9 +335,11 @@ impl Server {
     ) -> Result<Subscription, NoStart> {
         let request = connection.request().expect("the connection is in the phase Requested");
         let (user, stream) = self.access.admit(request)?;
-        let limit = self.settings.subscribers_max;
+        let limit = self.capacity.subscribers;
         if self.subscribers.len() >= limit {
-            let text = format!("the node has {limit} subscribers (output.subscribers_max)");
+            let cause = self.capacity.shortage();
+            let cause = cause.as_deref().unwrap_or("output.subscribers_max");
+            let text = format!("the node has {limit} subscribers ({cause})");
             return Err(Refusal::unavailable(text).into());
         }
         let (history, log) = if stream == StreamName::LOG {

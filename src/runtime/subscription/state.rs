@@ -10,6 +10,8 @@ use super::access::KeyPasswords;
 #[derive(Clone, Default)]
 pub(crate) struct Counters {
     pub(crate) subscribers: u64,
+    /// The most subscribers that the node accepts.
+    pub(crate) limit: u64,
     /// Subscribers whose socket is full.
     pub(crate) stalled: u64,
     pub(crate) logins: u64,
@@ -24,13 +26,15 @@ pub(crate) struct Counters {
     pub(crate) last_mold_failure: String,
 }
 
-/// The control thread writes all but the counters.
+/// The control thread writes all but the counters and the shortage.
 pub(crate) struct ServerState {
     pub(crate) keys: KeyPasswords,
     /// The node's current certificate, if it has one.
     pub(crate) tls: Option<Arc<ServerConfig>>,
     pub(crate) has_leader: bool,
     pub(crate) counters: Counters,
+    /// A lack of open files that has not been reported yet.
+    pub(crate) shortage: Option<String>,
 }
 
 /// Both threads hold the lock only to copy values.
@@ -39,7 +43,13 @@ pub(crate) struct SharedState(Arc<Mutex<ServerState>>);
 
 impl SharedState {
     pub(crate) fn new(keys: KeyPasswords, tls: Option<Arc<ServerConfig>>) -> Self {
-        let state = ServerState { keys, tls, has_leader: false, counters: Counters::default() };
+        let state = ServerState {
+            keys,
+            tls,
+            has_leader: false,
+            counters: Counters::default(),
+            shortage: None,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 

@@ -42,11 +42,14 @@ impl SubscriberHandler {
         }
         self.update_at = now.plus(UPDATE_NS);
         let (passwords, tls) = (KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
-        let counters = {
+        let (counters, shortage) = {
             let mut state = self.state.lock();
             (state.keys, state.tls, state.has_leader) = (passwords, tls, has_leader);
-            state.counters.clone()
+            (state.counters.clone(), state.shortage.take())
         };
+        if let Some(text) = shortage {
+            events.host_refused(text);
+        }
         let problems = [
             (
                 EventCode::SUBSCRIBER_REFUSED,
@@ -74,6 +77,7 @@ impl SubscriberHandler {
         let counters = self.state.lock().counters.clone();
         Subscribers {
             connected: counters.subscribers,
+            limit: counters.limit,
             stalled: counters.stalled,
             logins: counters.logins,
             refusals: counters.refusals,

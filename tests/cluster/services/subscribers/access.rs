@@ -42,7 +42,7 @@ fn bad_connections_are_refused_with_a_reason() {
     assert!(rest(feed.connect(0, &valid("commands", 1))).contains("output.subscribers_max"));
     assert!(rest(silent).ends_with("no heartbeat within 1500 ms"));
     let answers: Vec<_> = flood.into_iter().map(rest).collect();
-    assert!(answers[0].contains("more than 128 connections"), "{}", answers[0]);
+    assert!(answers[0].contains("too many connections"), "{}", answers[0]);
     assert!(answers[199].contains("no login request within 2000 ms"), "{}", answers[199]);
     feed.group.wait_for_event(0, "Q-1330");
 }
