@@ -6,6 +6,8 @@ pub mod client;
 pub mod history;
 pub mod mold;
 pub mod notice;
+#[cfg(feature = "io")]
+pub(crate) mod pacing;
 pub mod server;
 pub mod soup;
 #[cfg(test)]

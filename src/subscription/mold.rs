@@ -188,12 +188,20 @@ impl RequestFilter {
     }
 
     pub fn admit(&mut self, from: IpAddr, now: Nanos) -> bool {
-        let listed = self.networks.iter().any(|network| network.contains(from));
-        let admitted = listed && self.due.since(now) < Self::BURST_NS;
+        let admitted = self.is_listed(from) && now >= self.admits_at();
         if admitted {
             self.due = self.due.max(now).plus(self.interval_ns);
         }
         admitted
+    }
+
+    pub(super) fn is_listed(&self, from: IpAddr) -> bool {
+        self.networks.iter().any(|network| network.contains(from))
+    }
+
+    /// When the rate allows the next request.
+    pub(super) fn admits_at(&self) -> Nanos {
+        Nanos((self.due.0 + 1).saturating_sub(Self::BURST_NS))
     }
 
     /// Counts an answer that exceeds one datagram as `extra` more requests.

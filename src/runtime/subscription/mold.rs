@@ -17,6 +17,7 @@ use crate::runtime::config::TransportSettings;
 use crate::runtime::config::subscription::MoldSettings;
 use crate::subscription::history::{NOT_STARTED, session_name};
 use crate::subscription::mold::{self, Answer, Datagram, HEADER_BYTES, Header, RequestFilter};
+use crate::subscription::pacing::{RequestQueue, SessionEnd};
 use crate::subscription::server::HEARTBEAT_NS;
 use crate::types::{Generation, Nanos};
 
@@ -28,12 +29,14 @@ pub(super) struct Publisher {
     socket: UdpSocket,
     destination: SocketAddr,
     datagram_bytes: usize,
-    filter: RequestFilter,
+    requests: RequestQueue,
     cursor: Cursor,
     generation: Generation,
     /// At most one batch that the socket has not taken yet.
     queue: VecDeque<Datagram>,
     heartbeat_at: Nanos,
+    /// The previous session, if it ended while this node ran.
+    ended: Option<SessionEnd>,
     readable: bool,
 }
 
@@ -70,17 +73,26 @@ impl Publisher {
             socket,
             destination,
             datagram_bytes: transport.datagram_bytes,
-            filter: RequestFilter::new(settings.networks.clone(), settings.requests_per_second),
+            requests: RequestQueue::new(RequestFilter::new(
+                settings.networks.clone(),
+                settings.requests_per_second,
+            )),
             cursor: Cursor::new(settings.stream, output.next(settings.stream)),
             generation: output.generation(),
             queue: VecDeque::new(),
             heartbeat_at: Nanos(0),
+            ended: None,
             readable: true,
         })
     }
 
     pub(super) fn wake(&mut self) {
         self.readable = true;
+    }
+
+    /// When a waiting request can be answered.
+    pub(super) fn deadline(&self) -> Option<Nanos> {
+        self.requests.deadline()
     }
 
     /// Does a bounded amount of work. Returns whether more is waiting.
@@ -97,6 +109,12 @@ impl Publisher {
                 Err(error) => fail(counters, error),
             }
         }
+        if let Some(end) = self.ended.as_mut().and_then(|ended| ended.poll(now)) {
+            match self.socket.send_to(&end.to_bytes(), self.destination) {
+                Ok(_) => counters.mold_datagrams += 1,
+                Err(error) => fail(counters, error),
+            }
+        }
         while let Some(datagram) = self.queue.front() {
             match self.socket.send_to(datagram.bytes(), self.destination) {
                 Ok(_) => counters.mold_datagrams += 1,
@@ -108,8 +126,9 @@ impl Publisher {
         }
         for _ in 0..REQUESTS_PER_TURN {
             if self.readable {
-                self.read_request(output, counters, now);
+                self.read_request(counters);
             }
+            self.answer_request(output, counters, now);
         }
         let behind = self.cursor.next_number() < output.next(self.cursor.stream());
         self.readable || progressed && behind && self.queue.is_empty()
@@ -137,8 +156,8 @@ impl Publisher {
             self.cursor = Cursor::new(stream, first);
             let history = stream_history(output, stream)?;
             let old = core::mem::replace(&mut self.generation, history.generation);
-            let end = mold::end_of_session(old, &history);
-            return self.socket.send_to(&end.to_bytes(), self.destination).map(drop);
+            self.ended = Some(SessionEnd::new(mold::end_of_session(old, &history)));
+            return Ok(());
         }
         match read {
             // Receivers see the gap, and can request it from another node.
@@ -152,18 +171,21 @@ impl Publisher {
         Ok(())
     }
 
-    fn read_request(&mut self, output: &mut OutputReader, counters: &mut Counters, now: Nanos) {
+    fn read_request(&mut self, counters: &mut Counters) {
         // One more byte shows that a datagram is too long for a request.
         let mut request = [0; HEADER_BYTES + 1];
         let Ok((length, from)) = self.socket.recv_from(&mut request) else {
             self.readable = false;
             return;
         };
-        let admitted = self.filter.admit(from.ip(), now);
-        let answer = admitted.then(|| self.answer(&request[..length], output)).flatten();
-        match answer.map(|answer| self.socket.send_to(&answer, from)) {
+        counters.mold_requests_ignored += u64::from(!self.requests.push(from, &request[..length]));
+    }
+
+    fn answer_request(&mut self, output: &mut OutputReader, counters: &mut Counters, now: Nanos) {
+        let Some((from, request)) = self.requests.pop(now) else { return };
+        match self.answer(&request, output).map(|answer| self.socket.send_to(&answer, from)) {
             Some(Ok(bytes)) => {
-                self.filter.charge(((bytes - 1) / self.datagram_bytes) as u64);
+                self.requests.filter.charge(((bytes - 1) / self.datagram_bytes) as u64);
                 counters.mold_requests += 1;
             }
             _ => counters.mold_requests_ignored += 1,

@@ -170,7 +170,8 @@ impl Server {
             }
             self.accept(now);
             let busy = mold_busy || self.can_accept || !self.runnable.is_empty();
-            self.wait(&mut events, if busy { 0 } else { tick_at.since(now) });
+            let due = self.mold.as_ref().and_then(Publisher::deadline).unwrap_or(tick_at);
+            self.wait(&mut events, if busy { 0 } else { due.min(tick_at).since(now) });
         }
     }
 

@@ -174,15 +174,23 @@ fn login(
         }
     };
     config.credential_file = Some(file);
+    let stream = StreamName::private(credential.name());
+    let subscribe = |start| -> Result<Subscriber> {
+        let subscriber = Subscriber::new(&config, stream, start)?;
+        Ok(match args.node {
+            Some(node) => subscriber.prefer(NodeId(node)),
+            None => subscriber,
+        })
+    };
+    if !wanted.is_empty() {
+        // The number of another session may be past the end, where no node would accept it.
+        check_session(&wanted, current_generation(subscribe(Start::New)?)?)?;
+    }
     let mut orders = Orders::connect(&config)?;
     orders.send(&Command::Login)?;
     orders.wait(|| false)?;
 
-    let stream = StreamName::private(credential.name());
-    let mut subscriber = Subscriber::new(&config, stream, Start::At(next))?;
-    if let Some(node) = args.node {
-        subscriber = subscriber.prefer(NodeId(node));
-    }
+    let mut subscriber = subscribe(Start::At(next))?;
     if !wanted.is_empty() {
         subscriber = subscriber.in_current_generation();
     }
@@ -198,16 +206,32 @@ fn login(
         }
         orders.poll(0)?;
     };
-    // A forced recovery may reuse sequence numbers, so each generation is a session of its own.
-    let session = format!("{:02}{:08X}", generation.counter % 100, generation.random);
-    if !wanted.is_empty() && !wanted.eq_ignore_ascii_case(session.as_bytes()) {
-        return Err(Refused::Session(session).into());
-    }
+    let session = check_session(&wanted, generation)?;
     let mut pending = Vec::new();
     Packet::Accepted { session: session.as_bytes(), next }.append(&mut pending);
     pending.extend(first);
     connection.socket.write_all(&pending)?;
     Ok((orders, Reports { subscriber, generation }))
+}
+
+fn current_generation(mut subscriber: Subscriber) -> Result<Generation> {
+    loop {
+        subscriber.recv(Duration::from_millis(1))?;
+        if let Some((_, generation)) = subscriber.position() {
+            return Ok(generation);
+        }
+    }
+}
+
+/// Returns the name of the current session, unless the trader wants another. A forced recovery may
+/// reuse sequence numbers, so each generation is a session of its own.
+fn check_session(wanted: &[u8], generation: Generation) -> Result<String> {
+    let session = format!("{:02}{:08X}", generation.counter % 100, generation.random);
+    if wanted.is_empty() || wanted.eq_ignore_ascii_case(session.as_bytes()) {
+        Ok(session)
+    } else {
+        Err(Refused::Session(session).into())
+    }
 }
 
 fn credential_files(directory: &Path) -> Result<impl Iterator<Item = PathBuf>> {

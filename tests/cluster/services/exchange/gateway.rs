@@ -248,7 +248,9 @@ fn malformed_input_gets_a_rejection_or_a_disconnection() {
         trader.write(&bytes);
         assert_eq!(trader.rest(), expected);
     }
-    assert!(venue.request_login(0, "alice", "YESTERDAY", 1).rest().ends_with("|JS"));
+    for next in [1, 500] {
+        assert!(venue.request_login(0, "alice", "YESTERDAY", next).rest().ends_with("|JS"));
+    }
 
     // None of that has used the token. An order may arrive in pieces.
     let (mut trader, _, next) = venue.log_in(0, "alice", "", 0);
