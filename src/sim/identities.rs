@@ -110,7 +110,8 @@ pub(super) fn link_identities(plan: &Plan, core: &mut SimCore) -> Option<Sender<
     keys.0.try_send(Issuers::new(&key_file, keyed_hash)).expect("the channel is empty");
     // No subscription server needs a copy of the registry.
     let (spare, copies) = (crossbeam_channel::never(), bounded(1).0);
-    core.link_identities(IdentityLink { changes: changes.1, keys: keys.1, spare, copies });
+    let applied = std::sync::Arc::default();
+    core.link_identities(IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied });
     Some(changes.0)
 }
 

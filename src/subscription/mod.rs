@@ -9,6 +9,8 @@ pub mod notice;
 #[cfg(feature = "io")]
 pub(crate) mod pacing;
 pub mod server;
+#[cfg(feature = "io")]
+pub(crate) mod sessions;
 pub mod soup;
 #[cfg(test)]
 mod tests;

@@ -64,6 +64,8 @@ pub struct Connection {
     /// The subscriber's [`Notice::Subscribe`], if it sent one.
     notice: Option<Notice>,
     request: Option<Request>,
+    /// The login's session field, unless a notice has replaced it.
+    session: Option<Vec<u8>>,
     refusal: Option<Refusal>,
     input: Vec<u8>,
     output: Vec<u8>,
@@ -81,6 +83,7 @@ impl Connection {
             packets: (now, 0),
             notice: None,
             request: None,
+            session: None,
             refusal: None,
             input: Vec::new(),
             output: Vec::new(),
@@ -96,6 +99,12 @@ impl Connection {
     #[must_use]
     pub fn request(&self) -> Option<&Request> {
         self.request.as_ref()
+    }
+
+    /// The session field of a standard client's login. The libraries send a notice instead.
+    #[must_use]
+    pub(crate) fn session_field(&self) -> Option<&[u8]> {
+        self.session.as_deref()
     }
 
     /// Why the server ended the connection, if it did.
@@ -153,6 +162,7 @@ impl Connection {
                     }
                     _ => (split_session(session), false),
                 };
+                self.session = self.notice.is_none().then(|| session.to_vec());
                 let start = if oldest { Start::Oldest } else { Start::At(next) };
                 let (user, password) = (user.to_vec(), password.to_vec());
                 self.request =
@@ -174,11 +184,15 @@ impl Connection {
 
     /// Accepts the login. The first message pushed must have the number `next`.
     pub fn accept(&mut self, history: &History, next: u64, now: Nanos) {
-        if self.notice.is_some() {
+        self.accept_as(&session_name(history.stream, history.generation), history, next, now);
+    }
+
+    /// As [`Connection::accept`], with this session name.
+    pub(crate) fn accept_as(&mut self, session: &[u8], history: &History, next: u64, now: Nanos) {
+        if self.session_field().is_none() {
             self.send(&Notice::Accepted { generation: history.generation, last: history.next - 1 });
         }
-        let session = session_name(history.stream, history.generation);
-        Packet::Accepted { session: &session, next }.append(&mut self.output);
+        Packet::Accepted { session, next }.append(&mut self.output);
         (self.phase, self.deadline) = (Phase::Streaming, now.plus(self.timeouts.silence_ns));
     }
 

@@ -144,6 +144,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.state.service_version() != version {
             self.version_changed(version);
         }
+        if set {
+            self.announce_identities();
+        }
         self.applier.output.commit();
         self.applied = Applied(at);
         self.serving.locals.applied_term = term;

@@ -2,6 +2,8 @@
 //! revoked credentials, and copying the registry for the control thread.
 
 use core::net::SocketAddr;
+use core::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender};
 use zerocopy::IntoBytes;
@@ -34,6 +36,8 @@ pub(crate) struct IdentityLink {
     /// One registry travels back and forth, so that the core neither allocates nor locks.
     pub(crate) spare: Receiver<Registry>,
     pub(crate) copies: Sender<Registry>,
+    /// The entry of the last applied change.
+    pub(crate) applied: Arc<AtomicU64>,
 }
 
 /// What the core keeps besides the replicated table.
@@ -145,6 +149,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn may_append(&self, now: Now) -> bool {
         matches!(&self.work, Work::Leader(leading)
             if leading.opened && !leading.pauses() && leading.accepts(now.at))
+    }
+
+    /// Tells the output server of applied changes. It must precede the output of later entries.
+    pub(in crate::replica) fn announce_identities(&self) {
+        if let Some(link) = &self.serving.identities.link {
+            link.applied.store(self.state.identities().registry().changed().0, Ordering::Release);
+        }
     }
 
     /// Acts on applied changes. A leader must call it before it takes another command.

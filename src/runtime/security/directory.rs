@@ -8,7 +8,7 @@ use super::credential::{PASSWORD_BYTES, USER_BYTES, soup_password, soup_user};
 use crate::frame::output::{IdentityName, StreamName};
 use crate::service::identities::Registry;
 use crate::stream::proof::{Issuers, equal_tags};
-use crate::types::GroupId;
+use crate::types::{GroupId, Sequence};
 
 /// A handle to the copy. The control thread updates it.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,7 @@ pub(crate) struct Directory(Arc<Shared>);
 struct Shared {
     contents: RwLock<Contents>,
     revision: AtomicU64,
+    applied: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +75,16 @@ impl Directory {
         self.0.revision.load(Ordering::Acquire)
     }
 
+    /// The entry of the last change that the core has applied, which this copy may still lack.
+    pub(crate) fn last_applied(&self) -> Sequence {
+        Sequence(self.0.applied.load(Ordering::Acquire))
+    }
+
+    /// The word in which the core announces [`Directory::last_applied`].
+    pub(crate) fn applied_word(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.0.applied)
+    }
+
     /// Checks the fields of a SoupBinTCP login, ignoring case and padding.
     pub(crate) fn login(&self, user: &[u8], password: &[u8]) -> Option<Login> {
         let (user, password) = (field::<USER_BYTES>(user)?, field::<PASSWORD_BYTES>(password)?);
@@ -128,7 +139,7 @@ mod tests {
     use crate::frame::identities::{Action, Change};
     use crate::service::identities::Identities;
     use crate::stream::identity_keys::IdentityKeys;
-    use crate::types::{Sequence, Timestamp};
+    use crate::types::Timestamp;
 
     #[test]
     fn logins_and_rights_follow_the_registry() {

@@ -2,14 +2,16 @@
 
 use core::hint::black_box;
 
-use crate::frame::output::StreamName;
+use crate::frame::output::{IdentityName, StreamName};
+use crate::journal::output::OutputReader;
 use crate::runtime::security::directory::{Directory, Login};
 use crate::stream::keys::{Key, KeyKind, Keyring};
-use crate::subscription::history::OWN_STREAM;
+use crate::subscription::history::{Claim, History};
 use crate::subscription::notice::{Reason, Refusal};
-use crate::subscription::server::Request;
+use crate::subscription::server::{Connection, Request};
+use crate::subscription::sessions::{self, Reader};
 use crate::subscription::soup::PASSWORD_BYTES;
-use crate::text::escape;
+use crate::types::Sequence;
 
 type Password = [u8; PASSWORD_BYTES];
 
@@ -58,14 +60,32 @@ pub(super) enum User {
     Identity(Login),
 }
 
+impl User {
+    pub(super) fn identity(self) -> Option<IdentityName> {
+        if let Self::Identity(login) = self { Some(login.name()) } else { None }
+    }
+}
+
 pub(super) struct Access {
     pub(super) keys: KeyPasswords,
     pub(super) identities: Directory,
+    /// The last change of the identities against which all subscribers were checked.
+    pub(super) checked: Sequence,
 }
 
 impl Access {
-    /// Authenticates a login request, and returns the stream that it names.
-    pub(super) fn admit(&self, request: &Request) -> Result<(User, StreamName), Refusal> {
+    /// Whether the rights that were checked hold for every message that is readable now. The
+    /// messages after a revocation become readable before the revocation reaches this thread.
+    pub(super) fn is_settled(&self, user: User) -> bool {
+        user.identity().is_none() || self.checked >= self.identities.last_applied()
+    }
+
+    /// Authenticates a login request, and returns the stream and the claim that it names.
+    pub(super) fn admit(
+        &self,
+        (connection, request): (&Connection, &Request),
+        output: &OutputReader,
+    ) -> Result<(User, StreamName, Claim), Refusal> {
         let name = if request.user.is_empty() { key_user(KeyKind::Client) } else { &request.user };
         let kind = KeyKind::ALL.into_iter().find(|&kind| name.eq_ignore_ascii_case(key_user(kind)));
         let user = match kind {
@@ -74,14 +94,12 @@ impl Access {
         };
         let text = "wrong user or password, or the credential was revoked";
         let user = user.ok_or_else(|| Refusal::new(Reason::Denied, text))?;
-        let stream = match (user, &request.stream[..]) {
-            (User::Identity(login), b"" | OWN_STREAM) => StreamName::private(login.name()),
-            (_, name) => StreamName::parse(name).map_err(|error| {
-                let name = escape::quoted(name);
-                Refusal::unavailable(format!("the session {name} names no stream: {error}"))
-            })?,
+        let reader = Applicant { access: self, output, user, request };
+        let (stream, claim) = match connection.session_field() {
+            Some(field) => sessions::resolve(field, &reader)?,
+            None => (sessions::named_stream(&request.stream, &reader)?, request.claim),
         };
-        self.check(user, request, stream).map(|()| (user, stream))
+        self.check(user, request, stream).map(|()| (user, stream, claim))
     }
 
     /// Checks that `user`, who logged in with `request`, may read `stream` now.
@@ -110,5 +128,34 @@ impl Access {
             _ => format!("{stream} needs its owner's credential, or one that was granted access"),
         };
         Err(Refusal::new(Reason::Denied, text))
+    }
+}
+
+/// An authenticated login whose stream is not known yet.
+struct Applicant<'a> {
+    access: &'a Access,
+    output: &'a OutputReader,
+    user: User,
+    request: &'a Request,
+}
+
+impl Reader for Applicant<'_> {
+    fn identity(&self) -> Option<IdentityName> {
+        self.user.identity()
+    }
+
+    fn may_read(&self, stream: StreamName) -> bool {
+        self.access.check(self.user, self.request, stream).is_ok()
+    }
+
+    fn is_in_use(&self, stream: StreamName) -> bool {
+        let (contents, prefix) = (self.access.identities.read(), &stream.as_str()[1..]);
+        let mut issued = contents.registry.credentials().iter();
+        issued.any(|it| it.name.as_str().starts_with(prefix)) || self.output.next(stream) > 1
+    }
+
+    fn had_session(&self, stream: StreamName, claim: Claim) -> bool {
+        let (generation, cuts) = self.output.history(stream);
+        History { stream, generation, oldest: 1, next: 1, cuts }.last_valid(claim).is_some()
     }
 }

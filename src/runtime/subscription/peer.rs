@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-use super::access::User;
+use super::access::{Access, User};
 use super::log_source::LogSource;
 use super::socket::Socket;
 use crate::frame::output::StreamName;
@@ -106,6 +106,11 @@ impl Peer {
         self.readable || self.can_fill(output, applied)
     }
 
+    /// Whether messages are held back until a change of the identities has been checked.
+    pub(super) fn awaits_rights(&self, access: &Access) -> bool {
+        self.subscription.as_ref().is_some_and(|subscription| !access.is_settled(subscription.user))
+    }
+
     fn can_fill(&self, output: &OutputReader, applied: u64) -> bool {
         let has_more = |subscription: &Subscription| match &subscription.source {
             Source::Stream(cursor) => cursor.next_number() < output.next(subscription.stream),
@@ -118,14 +123,27 @@ impl Peer {
     }
 
     /// Queues the next batch of messages, and returns their number.
-    pub(super) fn fill(&mut self, output: &mut OutputReader, applied: u64, now: Nanos) -> usize {
-        let ready = self.can_fill(output, applied);
+    pub(super) fn fill(
+        &mut self,
+        (output, applied): (&mut OutputReader, u64),
+        access: &Access,
+        now: Nanos,
+    ) -> usize {
+        let ready = self.can_fill(output, applied) && !self.awaits_rights(access);
         let Some(subscription) = self.subscription.as_mut().filter(|_| ready) else { return 0 };
         let connection = &mut self.connection;
         let read = match &mut subscription.source {
-            Source::Stream(cursor) => output
-                .read(cursor, BATCH_BYTES, |_, message| connection.push(message))
-                .map_err(refusal),
+            Source::Stream(cursor) => {
+                let before = cursor.clone();
+                let read = output.read(cursor, BATCH_BYTES, |_, message| connection.push(message));
+                // Unlike the log, a stream has no bound that was fixed before the first check.
+                if !access.is_settled(subscription.user) {
+                    *cursor = before;
+                    connection.discard();
+                    return 0;
+                }
+                read.map_err(refusal)
+            }
             Source::Log(log) => log.read(applied, BATCH_BYTES, |message| connection.push(message)),
         };
         // Checked after reading, because the generation changes before its first message appears.

@@ -37,6 +37,7 @@ use crate::runtime::security::directory::Directory;
 use crate::subscription::history::{History, NoStart};
 use crate::subscription::notice::Refusal;
 use crate::subscription::server::{Connection, LAG_WAIT_NS, Phase};
+use crate::subscription::sessions::{UNNAMED, resumable_name};
 use crate::types::Nanos;
 
 const ACCEPTS_PER_TURN: usize = 32;
@@ -48,8 +49,8 @@ const LOG_SUBSCRIBERS_MAX: usize = 8;
 const SEND_BUFFER_BYTES: usize = 512 * 1024;
 /// How often deadlines, keys and the end of the node are checked.
 const TICK_NS: u64 = 50 * Nanos::MILLISECOND;
-/// How often the log is checked for new entries while it has subscribers.
-const LOG_POLL_NS: u64 = Nanos::MILLISECOND;
+/// How often the log and the identities are checked while a subscriber waits for them.
+const POLL_NS: u64 = Nanos::MILLISECOND;
 
 const LISTENER: Token = Token(0);
 const MOLD: Token = Token(1);
@@ -91,6 +92,8 @@ pub(crate) struct Server {
     subscribers: BTreeSet<(StreamName, Token)>,
     /// The peers to serve in this turn.
     runnable: BTreeSet<Token>,
+    /// The peers to serve once their rights have been checked again.
+    held: BTreeSet<Token>,
 }
 
 impl Server {
@@ -116,7 +119,7 @@ impl Server {
             |mold| Publisher::open(mold, &node.transport, &output, (poll.registry(), MOLD));
         let mold = settings.mold.as_ref().map(publish).transpose();
         let mold = mold.map_err(host("opening the socket of output.mold"))?;
-        let keys = state.lock().keys.clone();
+        let (keys, checked) = (state.lock().keys.clone(), identities.read().registry.changed());
         state.lock().shortage = capacity.shortage().filter(|_| listener.is_some());
         Ok(Self {
             settings,
@@ -124,7 +127,7 @@ impl Server {
             data_dir: node.node.data_dir.clone(),
             output,
             revision: identities.revision(),
-            access: Access { keys, identities },
+            access: Access { keys, identities, checked },
             tls: None,
             state,
             counters: Counters { limit: capacity.subscribers as u64, ..Counters::default() },
@@ -141,6 +144,7 @@ impl Server {
             anonymous: BTreeSet::new(),
             subscribers: BTreeSet::new(),
             runnable: BTreeSet::new(),
+            held: BTreeSet::new(),
         })
     }
 
@@ -177,8 +181,8 @@ impl Server {
 
     fn wait(&mut self, events: &mut Events, mut timeout_ns: u64) {
         let log_subscribers = subscribers_of(&self.subscribers, StreamName::LOG).count();
-        if log_subscribers > 0 {
-            timeout_ns = timeout_ns.min(LOG_POLL_NS);
+        if log_subscribers > 0 || !self.held.is_empty() {
+            timeout_ns = timeout_ns.min(POLL_NS);
         }
         self.output.set_live(self.mold.is_some() || self.subscribers.len() > log_subscribers);
         if timeout_ns > 0 {
@@ -230,6 +234,8 @@ impl Server {
     /// Disconnects the subscribers that have lost their right to read.
     fn check_access(&mut self, now: Nanos) {
         self.revision = self.access.identities.revision();
+        self.access.checked = self.access.identities.read().registry.changed();
+        self.runnable.append(&mut self.held);
         for (&token, peer) in &mut self.peers {
             if let Some((subscription, request)) =
                 peer.subscription.as_ref().zip(peer.connection.request())
@@ -300,10 +306,13 @@ impl Server {
         }
         let Some(peer) = self.peers.get_mut(&token) else { return };
         peer.send(now);
-        self.counters.messages += peer.fill(&mut self.output, self.applied, now) as u64;
+        self.counters.messages +=
+            peer.fill((&mut self.output, self.applied), &self.access, now) as u64;
         peer.send(now);
         if peer.connection.phase() != Phase::Closed {
-            if peer.has_work(&self.output, self.applied) {
+            if peer.awaits_rights(&self.access) {
+                self.held.insert(token);
+            } else if peer.has_work(&self.output, self.applied) {
                 self.runnable.insert(token);
             }
         } else if let Some(peer) = self.peers.remove(&token) {
@@ -335,7 +344,7 @@ impl Server {
         now: Nanos,
     ) -> Result<Subscription, NoStart> {
         let request = connection.request().expect("the connection is in the phase Requested");
-        let (user, stream) = self.access.admit(request)?;
+        let (user, stream, claim) = self.access.admit((connection, request), &self.output)?;
         let limit = self.capacity.subscribers;
         if self.subscribers.len() >= limit {
             let cause = self.capacity.shortage();
@@ -350,7 +359,12 @@ impl Server {
             let history = stream_history(&mut self.output, stream);
             (history.map_err(|error| refusal(ReadError::Io(error)))?, None)
         };
-        let next = history.resolve(request.start, request.claim)?;
+        let session = resumable_name(stream, history.generation, user.identity());
+        if session.is_none() && connection.session_field().is_some() {
+            let text = format!("{stream} is too long for a session; use the `subscribe` notice");
+            return Err(Refusal::unavailable(text).into());
+        }
+        let next = history.resolve(request.start, claim)?;
         let source = match log {
             Some(mut log) => {
                 log.seek(next);
@@ -358,7 +372,7 @@ impl Server {
             }
             None => Source::Stream(Cursor::new(stream, next)),
         };
-        connection.accept(&history, next, now);
+        connection.accept_as(&session.unwrap_or(UNNAMED), &history, next, now);
         Ok(Subscription { user, stream, generation: history.generation, source })
     }
 
@@ -375,6 +389,7 @@ impl Server {
 
     fn forget(&mut self, token: Token, peer: &Peer) {
         self.anonymous.remove(&token);
+        self.held.remove(&token);
         if let Some(subscription) = &peer.subscription {
             self.subscribers.remove(&(subscription.stream, token));
         }

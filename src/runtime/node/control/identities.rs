@@ -59,8 +59,13 @@ impl IdentityHandler {
         });
         // Both channels are empty.
         let _ = (new_keys.0.try_send(issuers), spare.0.try_send(Registry::default()));
-        let link =
-            IdentityLink { changes: changes.1, keys: new_keys.1, spare: spare.1, copies: copies.0 };
+        let link = IdentityLink {
+            changes: changes.1,
+            keys: new_keys.1,
+            spare: spare.1,
+            copies: copies.0,
+            applied: directory.applied_word(),
+        };
         let handler = Self {
             directory,
             keys,

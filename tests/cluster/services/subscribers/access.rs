@@ -50,7 +50,7 @@ fn bad_connections_are_refused_with_a_reason() {
 #[test]
 fn private_streams_need_a_grant_and_revocation_ends_subscriptions() {
     let mut feed = Feed::start(1, &[]);
-    let [carol, ..] = feed.issue("carol");
+    let [carol, user, password] = feed.issue("carol");
     feed.issue("alice");
     let read = |stream| format!("subscribe --stream {stream} --no-follow --credential {carol}");
     assert!(feed.refusal(0, "subscribe --stream @alice").contains("access denied"));
@@ -59,6 +59,10 @@ fn private_streams_need_a_grant_and_revocation_ends_subscriptions() {
     feed.stdout(0, &read("@alice"));
     assert!(feed.refusal(0, &read("log")).contains("access denied"));
     feed.stdout(0, "identity grant carol --all");
+    for long in ["@trader01", "@trader0_2"] {
+        let answer = rest(feed.connect(0, &login(&user, &password, long, 1)));
+        assert!(answer.contains(&format!("{long} is too long")), "{answer}");
+    }
     assert!(feed.stdout(0, &read("log")).starts_with("1 term-start\n"));
 
     let mut config = ClientConfig::of(&feed.group.nodes[0].settings);
@@ -68,6 +72,24 @@ fn private_streams_need_a_grant_and_revocation_ends_subscriptions() {
     expect(&mut subscriber, [1], 8);
     feed.stdout(0, "identity revoke carol");
     assert!(matches!(subscriber.recv(PATIENCE), Err(SubscribeError::Denied(_))));
+}
+
+#[test]
+fn lagging_node_sends_nothing_that_follows_a_revocation() {
+    let mut feed = Feed::start(3, &[]);
+    let leader = feed.group.settle().iter().position(|it| it["role"] == "leader").unwrap();
+    let (slow, mut caller) = ((leader + 1) % 3, feed.group.client("publisher"));
+    for name in ["anna", "ben", "carol", "dan", "eve"] {
+        let [_, user, password] = feed.issue(name);
+        let mut socket = feed.connect(slow, &login(&user, &password, "commands", 0));
+        socket.read_exact(&mut [0; 33]).unwrap();
+        feed.group.signal(slow, "STOP");
+        feed.stdout(leader, &format!("identity revoke {name}"));
+        caller.call(b"secret");
+        feed.group.signal(slow, "CONT");
+        let answer = rest(socket);
+        assert!(answer.contains("denied") && !answer.contains("secret"), "{answer}");
+    }
 }
 
 #[test]
