@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod codec;
+mod dead_commands;
 pub(crate) mod events;
 pub(crate) mod input;
 mod output;

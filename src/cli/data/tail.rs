@@ -1,6 +1,5 @@
 //! `quorate tail`: prints the committed log as it grows.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use serde_json::json;
 
 use quorate::client::ClientConfig;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
-use quorate::frame::payload::{CommandPrefix, SessionClose};
+use quorate::frame::payload::CommandPrefix;
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::log::Found;
@@ -21,6 +20,7 @@ use quorate::types::{Position, Sequence};
 use zerocopy::FromBytes;
 
 use super::codec::Codec;
+use super::dead_commands::{Dead, DeadCommands};
 use super::remote::{Extent, RemoteFlags};
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
@@ -78,9 +78,9 @@ pub(super) fn remote(
     codec: Codec,
     as_json: bool,
 ) -> Outcome {
-    let mut newest = BTreeMap::new();
+    let mut dead = DeadCommands::default();
     flags.follow(client, StreamName::LOG, extent, |out, message| {
-        match message.log_entry().filter(|found| !is_repeat(&mut newest, found)) {
+        match message.log_entry().filter(|found| dead.judge(found).is_none()) {
             Some(Found { position, header, payload }) => {
                 print(out, codec, as_json, position, &header, payload).map(|()| true)
             }
@@ -89,35 +89,11 @@ pub(super) fn remote(
     })
 }
 
-/// Whether an entry repeats a command that was already read, as logs of version 0.1.0 can.
-/// `newest` holds the highest client sequence of each open session.
-fn is_repeat(newest: &mut BTreeMap<u64, u64>, found: &Found<'_>) -> bool {
-    match found.header.kind() {
-        Some(Kind::Command | Kind::CommandBatch) => {
-            let Ok((prefix, _)) = CommandPrefix::read_from_prefix(found.payload) else {
-                return false;
-            };
-            let (highest, number) =
-                (newest.entry(prefix.session.get()).or_default(), prefix.client_sequence.get());
-            let repeated = number <= *highest;
-            *highest = number.max(*highest);
-            repeated
-        }
-        Some(Kind::SessionClose) => {
-            if let Ok((close, _)) = SessionClose::read_from_prefix(found.payload) {
-                newest.remove(&close.session.get());
-            }
-            false
-        }
-        _ => false,
-    }
-}
-
 fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
     let directory = &settings.node.data_dir;
     let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
     let kind = program.codec(&settings.group);
-    let mut repeats = reader.repeats();
+    let (mut repeats, mut dead) = (reader.repeats(), DeadCommands::default());
     Ok(with_stdout(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
         let mut sought = args.from.is_none();
@@ -130,7 +106,9 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
             let next = if sought { reader.next_frame() } else { Ok(None) };
             match next {
                 Ok(Some(found)) => {
-                    if found.header.kind() == Some(Kind::Padding) {
+                    if found.header.kind() == Some(Kind::Padding)
+                        || dead.judge(&found) == Some(Dead::AfterClose)
+                    {
                         continue;
                     }
                     match repeats.original(&found) {

@@ -122,6 +122,8 @@ pub(super) struct Ingress {
     /// channel's first command shows where replies must start. Replying before that could put the
     /// replies to resent commands after those to later commands.
     pub(super) answered: Option<ClientSequence>,
+    /// The session's close is in the log, so a further command would have no effect.
+    pub(super) closing: bool,
     /// The channel is in `Clients::owing`.
     owes: bool,
     /// The message at the front of the channel is a pending query.
@@ -471,8 +473,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Answers a hello for an open session. Returns false, with nothing sent, while too many entries
-    /// are unapplied to tell which commands of the session are in the log.
+    /// Answers a hello for an open session. Returns false, with nothing sent, while its close is
+    /// unapplied, or too many entries are unapplied to tell which of its commands are in the log.
     fn welcome(&mut self, now: Now, session: SessionId, hello: PendingHello) -> bool {
         let Some(SessionInfo { last, .. }) = self.state.sessions().info(session) else {
             return false;
@@ -483,7 +485,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return true;
         }
         let appended = if let Some(old) = self.clients.lanes.find(session) {
-            Some(self.clients.ingress[old.0 as usize].appended.max(last))
+            let ingress = &self.clients.ingress[old.0 as usize];
+            (!ingress.closing).then_some(ingress.appended.max(last))
         } else {
             let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
             unapplied::last_command(frames, session, last)

@@ -8,6 +8,7 @@
 //!
 //! * A session's commands are appended in the order of their numbers, without gaps.
 //! * A resent command that is already in the log is not appended again (Raft §8).
+//! * No command follows its session's close.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
@@ -103,6 +104,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match appended {
             Ok(commands) => return Some(commands),
             Err(NotAppended::Duplicate) => self.counters.duplicates += 1,
+            Err(NotAppended::Closing) => {}
             Err(NotAppended::Refused(why)) => {
                 self.notify_client(lane, why, first.client_sequence()).then_some(())?;
             }
@@ -134,6 +136,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.clients.settle(lane, &self.state);
             }
             return Err(NotAppended::Duplicate);
+        }
+        if ingress.closing {
+            return Err(NotAppended::Closing);
         }
         if command.0 != appended.0 + 1 && !again {
             self.counters.gaps_refused += 1;
@@ -222,6 +227,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 enum NotAppended {
     /// It is in the log already.
     Duplicate,
+    /// Its session is about to close. A refusal would overtake the replies to earlier commands.
+    Closing,
     /// The answer for the client.
     Refused(AnswerKind),
 }

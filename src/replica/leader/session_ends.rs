@@ -15,7 +15,8 @@ use crate::types::SessionId;
 const GRACE_TIMEOUTS: u64 = 10;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Appends a session-close entry. Returns whether the log had room.
+    /// Appends a session-close entry. No command of the session follows it. Returns whether the
+    /// log had room.
     pub(in crate::replica) fn append_close(
         &mut self,
         now: Now,
@@ -24,7 +25,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> bool {
         let close =
             SessionClose { session: U64::new(session.0), reason: why as u8, reserved: [0; 7] };
-        self.append_entry(now, Kind::SessionClose, &[close.as_bytes()])
+        if !self.append_entry(now, Kind::SessionClose, &[close.as_bytes()]) {
+            return false;
+        }
+        match self.clients.lanes.find(session) {
+            Some(lane) => self.clients.ingress[lane.0 as usize].closing = true,
+            None => self.clients.untracked_end = self.log.tail().position,
+        }
+        true
     }
 
     /// Closes one session whose client has been silent for too long.

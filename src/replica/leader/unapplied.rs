@@ -5,7 +5,7 @@
 
 use zerocopy::FromBytes;
 
-use crate::frame::payload::CommandPrefix;
+use crate::frame::payload::{CommandPrefix, SessionClose};
 use crate::frame::{FrameHeader, Kind};
 use crate::types::{ClientSequence, Position, SessionId};
 
@@ -13,13 +13,19 @@ use crate::types::{ClientSequence, Position, SessionId};
 pub(in crate::replica) const FRAMES_MAX: usize = 1024;
 
 /// The last command of `session` once `frames` are applied, given that it is `last` before them.
-/// Returns `None` if there are more than [`FRAMES_MAX`] frames.
+/// Returns `None` if they close the session, or there are more than [`FRAMES_MAX`] of them.
 pub(in crate::replica) fn last_command<'a>(
     mut frames: impl Iterator<Item = (Position, FrameHeader, &'a [u8])>,
     session: SessionId,
     mut last: ClientSequence,
 ) -> Option<ClientSequence> {
     for (_, header, payload) in frames.by_ref().take(FRAMES_MAX) {
+        if header.kind() == Some(Kind::SessionClose)
+            && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
+            && close.session.get() == session.0
+        {
+            return None;
+        }
         // As in the session table, only the next command in order takes effect.
         if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
             && let Ok((prefix, _)) = CommandPrefix::ref_from_prefix(payload)

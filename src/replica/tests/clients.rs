@@ -9,13 +9,15 @@ use super::{Faults, GROUP, TestNetwork, World, address};
 use crate::client::{Client, ClientSettings, ClientState, CloseCause, Refusal};
 use crate::frame::Kind;
 use crate::frame::payload::CommandPrefix;
+use crate::replica::core::Now;
 use crate::replica::leader::unapplied::FRAMES_MAX;
+use crate::service::CloseReason;
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, WelcomeBody, parse,
 };
 use crate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use crate::stream::network::{Destination, Network};
-use crate::types::{ClientSequence, Leadership, Nanos, NodeId};
+use crate::types::{ClientSequence, Leadership, Nanos, NodeId, SessionId, Timestamp};
 
 /// A client on the simulated network, with its own address.
 struct User {
@@ -562,4 +564,18 @@ fn session_expiry_does_not_depend_on_cluster_time() {
     world.nodes[0].wall_ahead_ns = 0;
     assert!(world.run(150_000, |world| sessions(world) == 0));
     assert!(world.nodes[0].core.state.time().0 > YEAR_NS);
+}
+
+#[test]
+fn no_command_is_appended_after_its_sessions_close() {
+    let (mut world, mut raw) = after_one_command(9);
+    stall(&mut world, true);
+    let now = Now { at: world.now, time: Timestamp(0) };
+    let reason = CloseReason::Operator;
+    assert!(world.nodes[0].core.append_close(now, SessionId(raw.lane.session.get()), reason));
+    raw.command(2, b"too late");
+    world.run(100, |_| false);
+    stall(&mut world, false);
+    assert!(world.run(5000, |world| world.nodes[0].core.state.sessions().count() == 0));
+    assert_eq!(logged(&world), [1]);
 }
