@@ -85,6 +85,8 @@ pub struct Follower {
     heartbeat_at: Nanos,
     /// From the current connection's [`Notice::Accepted`].
     offered: Option<(Generation, u64)>,
+    /// The node was not current at the login, so the stream may have more than it offered.
+    offer_is_stale: bool,
     last_at_login: Option<u64>,
     input: Box<[u8]>,
     unread: Range<usize>,
@@ -113,6 +115,7 @@ impl Follower {
             heard_at: Nanos(0),
             heartbeat_at: Nanos(0),
             offered: None,
+            offer_is_stale: false,
             last_at_login: None,
             input: vec![0; BUFFER_BYTES].into(),
             unread: 0..0,
@@ -151,7 +154,7 @@ impl Follower {
         if let Start::At(number) = self.start { number } else { 0 }
     }
 
-    /// Whether every message that existed at the first login has been delivered.
+    /// Whether every message that existed at the first login to a current node has been delivered.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         self.last_at_login.is_some_and(|last| self.next_number() > last)
@@ -268,6 +271,9 @@ impl Follower {
                         self.offered = Some((generation, last));
                     }
                     Some(Notice::Refused(refusal)) => break refusal,
+                    Some(Notice::NoLeader) if self.phase == Phase::LoggingIn => {
+                        self.offer_is_stale = true
+                    }
                     Some(Notice::NoLeader) if self.nodes.len() > 1 => {
                         break Refusal::unavailable("the node has no leader");
                     }
@@ -291,7 +297,9 @@ impl Follower {
         let expected = next > 0 && [0, next].contains(&self.next_number());
         let Some((generation, last)) = self.offered.filter(|_| expected) else { return false };
         (self.start, self.claim) = (Start::At(next), Claim::Generation(generation));
-        self.last_at_login.get_or_insert(last);
+        if !self.offer_is_stale {
+            self.last_at_login.get_or_insert(last);
+        }
         (self.phase, self.heartbeat_at) = (Phase::Streaming, self.heard_at);
         true
     }
@@ -331,7 +339,7 @@ impl Follower {
         };
         let pause = if round_ended || error.is_some() { RETRY_NS } else { 0 };
         self.phase = Phase::Disconnected { retry_at: now.plus(pause) };
-        (self.unread, self.offered) = (0..0, None);
+        (self.unread, self.offered, self.offer_is_stale) = (0..0, None, false);
         self.parts.clear();
         self.output.clear();
         let Some(error) = error else { return Ok(()) };

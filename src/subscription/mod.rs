@@ -3,6 +3,8 @@
 //! This module holds the codecs and the state machines. `runtime::subscription` owns the sockets.
 
 pub mod client;
+#[cfg(feature = "io")]
+pub(crate) mod currency;
 pub mod history;
 pub mod mold;
 pub mod notice;

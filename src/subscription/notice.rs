@@ -16,7 +16,8 @@ pub enum Notice {
     Subscribe { stream: StreamName, claim: Claim, from_oldest: bool },
     /// From the server, before it accepts a login. `last` is the stream's newest number.
     Accepted { generation: Generation, last: u64 },
-    /// From an idle server whose node has no leader, so that other nodes may have newer messages.
+    /// From a server whose node is not current, before it accepts a login. Other nodes may have newer
+    /// messages. Version 0.1.1 sends it while idle instead.
     NoLeader,
     /// From the server, before it rejects a login or closes a connection.
     Refused(Refusal),

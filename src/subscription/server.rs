@@ -196,6 +196,14 @@ impl Connection {
         (self.phase, self.deadline) = (Phase::Streaming, now.plus(self.timeouts.silence_ns));
     }
 
+    /// Tells a library, before the acceptance, that the node's newest message may not be the stream's.
+    #[cfg(any(test, feature = "io"))]
+    pub(crate) fn warn_of_staleness(&mut self) {
+        if self.notice.is_some() {
+            self.send(&Notice::NoLeader);
+        }
+    }
+
     /// Explains the refusal, rejects the login if none was accepted, and closes the connection.
     pub fn refuse(&mut self, refusal: Refusal, now: Nanos) {
         if !self.is_open() {
@@ -233,8 +241,9 @@ impl Connection {
         self.written = 0;
     }
 
-    /// Checks the deadlines, and queues a heartbeat if one is due.
-    pub fn tick(&mut self, now: Nanos, has_leader: bool) {
+    /// Checks the deadlines, and queues a heartbeat if one is due. A heartbeat says that there is no
+    /// newer message, so only a current node sends it.
+    pub fn tick(&mut self, now: Nanos, is_current: bool) {
         if now >= self.deadline {
             let (what, ns) = match self.phase {
                 Phase::Connected => ("no login request", self.timeouts.login_ns),
@@ -248,10 +257,9 @@ impl Connection {
             && now >= self.heartbeat_at
         {
             self.output.shrink_to(IDLE_BUFFER_BYTES);
-            if !has_leader && self.notice.is_some() {
-                self.send(&Notice::NoLeader);
+            if is_current {
+                Packet::ServerHeartbeat.append(&mut self.output);
             }
-            Packet::ServerHeartbeat.append(&mut self.output);
         }
     }
 

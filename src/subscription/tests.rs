@@ -217,9 +217,28 @@ fn follower_leaves_a_node_without_a_leader() {
     deliver(&mut follower, server.pending(), second(0)).unwrap();
     server.wrote(server.pending().len(), second(0));
     server.tick(second(1), false);
-    deliver(&mut follower, server.pending(), second(1)).unwrap();
+    assert_eq!(server.pending(), b"", "a node that is not current sends no heartbeat");
+    deliver(&mut follower, b"\0\x0a+no-leader", second(1)).unwrap();
     assert_eq!(follower.connect(b"-", b"", second(1)), Some(NodeId(1)));
     assert_eq!(follower.next_number(), 100);
+}
+
+#[test]
+fn follower_is_not_caught_up_at_the_end_of_a_stale_node() {
+    let mut follower = follower(Start::At(99));
+    follower.set_claim(Claim::Current);
+    follower.connect(b"-", b"", second(0)).unwrap();
+    let mut stale = Connection::new(TIMEOUTS, second(0));
+    stale.receive(follower.pending(second(0)), second(0));
+    stale.warn_of_staleness();
+    stale.accept(&history(), 99, second(0));
+    stale.push(b"old");
+    stale.refuse(Refusal::unavailable("no quorum"), second(0));
+    assert_eq!(deliver(&mut follower, stale.pending(), second(0)).unwrap().len(), 1);
+    assert!(!follower.is_caught_up());
+    let current = log_in(&mut follower, &history(), second(0));
+    deliver(&mut follower, current.pending(), second(0)).unwrap();
+    assert!(follower.is_caught_up());
 }
 
 #[test]

@@ -5,6 +5,7 @@ pub(crate) mod codec;
 mod dead_commands;
 pub(crate) mod events;
 pub(crate) mod input;
+mod local_node;
 mod output;
 pub(crate) mod query;
 mod remote;

@@ -1,7 +1,7 @@
 //! `quorate tail`: prints the committed log as it grows.
 
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -21,6 +21,7 @@ use zerocopy::FromBytes;
 
 use super::codec::Codec;
 use super::dead_commands::{Dead, DeadCommands};
+use super::local_node::{Stale, staleness};
 use super::remote::{Extent, RemoteFlags};
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
@@ -28,6 +29,8 @@ use crate::cli::program::Program;
 
 /// How often an idle log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How often the node of an idle log is asked whether it is current.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Print the committed log and follow it as it grows
 ///
@@ -91,12 +94,17 @@ pub(super) fn remote(
 
 fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
     let directory = &settings.node.data_dir;
+    // Asked first, so that the end of the log is at least as new as the answer.
+    let (mut stale, mut asked_at) = (staleness(settings), Instant::now());
+    if let Some(stale) = stale.as_ref().filter(|stale| stale.has_diverged) {
+        return Err(Failure::failed(warning(stale)));
+    }
     let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
     let kind = program.codec(&settings.group);
     let (mut repeats, mut dead) = (reader.repeats(), DeadCommands::default());
     Ok(with_stdout(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
-        let mut sought = args.from.is_none();
+        let (mut sought, mut warned) = (args.from.is_none(), false);
         while left > 0 {
             if let Some(from) = args.from
                 && !sought
@@ -123,9 +131,21 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
                     print(out, kind, args.json, found.position, &found.header, found.payload)?;
                     left -= 1;
                 }
-                Ok(None) if args.no_follow => break,
                 Ok(None) => {
                     out.flush()?;
+                    if !args.no_follow && asked_at.elapsed() >= ASK_INTERVAL {
+                        (stale, asked_at) = (staleness(settings), Instant::now());
+                    }
+                    match &stale {
+                        Some(stale) if args.no_follow || stale.has_diverged => {
+                            complain(&warning(stale));
+                            return Ok(EXIT_FAILURE);
+                        }
+                        Some(stale) if !warned => complain(&warning(stale)),
+                        None if args.no_follow => break,
+                        _ => {}
+                    }
+                    warned = stale.is_some();
                     std::thread::sleep(POLL_INTERVAL);
                     if let Err(error) = reader.refresh() {
                         complain(&error);
@@ -141,6 +161,13 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
         }
         Ok(EXIT_DONE)
     }))
+}
+
+fn warning(stale: &Stale) -> String {
+    format!(
+        "this log may lack committed entries: {}; read another node, or use --remote",
+        stale.reason
+    )
 }
 
 fn print(

@@ -226,7 +226,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         controller,
         crash_watch: CrashWatch::new(settings),
         view: ClusterView::new(HostClock.now()),
-        health: HealthHandler::default(),
+        health: HealthHandler::new(settings.timing.heartbeat_ns),
         latency: LatencyHandler::new(Arc::clone(&sync_thread.durations)),
         members,
         settings: cluster_settings,

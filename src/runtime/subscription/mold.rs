@@ -15,6 +15,7 @@ use crate::io::interface;
 use crate::journal::output::{Cursor, OutputReader, ReadError};
 use crate::runtime::config::TransportSettings;
 use crate::runtime::config::subscription::MoldSettings;
+use crate::subscription::currency::Currency;
 use crate::subscription::history::{NOT_STARTED, session_name};
 use crate::subscription::mold::{self, Answer, Datagram, HEADER_BYTES, Header, RequestFilter};
 use crate::subscription::pacing::{RequestQueue, SessionEnd};
@@ -100,11 +101,15 @@ impl Publisher {
         &mut self,
         output: &mut OutputReader,
         counters: &mut Counters,
+        currency: &Currency,
         now: Nanos,
     ) -> bool {
+        if currency.has_diverged() {
+            return false;
+        }
         let mut progressed = false;
         if self.queue.is_empty() {
-            match self.fill(output, now) {
+            match self.fill(output, currency.stale().is_none(), now) {
                 Ok(()) => progressed = true,
                 Err(error) => fail(counters, error),
             }
@@ -134,7 +139,7 @@ impl Publisher {
         self.readable || progressed && behind && self.queue.is_empty()
     }
 
-    fn fill(&mut self, output: &mut OutputReader, now: Nanos) -> io::Result<()> {
+    fn fill(&mut self, output: &mut OutputReader, is_current: bool, now: Nanos) -> io::Result<()> {
         if self.generation == NOT_STARTED {
             self.generation = output.generation();
             if self.generation == NOT_STARTED {
@@ -163,7 +168,7 @@ impl Publisher {
             // Receivers see the gap, and can request it from another node.
             Err(ReadError::TooOld { oldest }) => self.cursor = Cursor::new(stream, oldest),
             Err(ReadError::Io(error)) => return Err(error),
-            Ok(0) if now >= self.heartbeat_at => {
+            Ok(0) if is_current && now >= self.heartbeat_at => {
                 self.queue.push_back(Datagram::new(session, first));
             }
             Ok(_) => {}

@@ -8,6 +8,7 @@ use super::log_source::LogSource;
 use super::socket::Socket;
 use crate::frame::output::StreamName;
 use crate::journal::output::{Cursor, OutputReader, ReadError};
+use crate::subscription::currency::{Currency, Stale};
 use crate::subscription::history::History;
 use crate::subscription::notice::Refusal;
 use crate::subscription::server::{Connection, Phase};
@@ -28,6 +29,17 @@ pub(super) struct Subscription {
     /// The generation in the session's name.
     pub(super) generation: Generation,
     pub(super) source: Source,
+    /// Set if the node was not current at the login, which then covers only the stored messages.
+    pub(super) stale: Option<Stale>,
+}
+
+impl Subscription {
+    fn has_more(&self, output: &OutputReader, applied: u64) -> bool {
+        match &self.source {
+            Source::Stream(cursor) => cursor.next_number() < output.next(self.stream),
+            Source::Log(log) => log.has_more(applied),
+        }
+    }
 }
 
 pub(super) struct Peer {
@@ -106,20 +118,34 @@ impl Peer {
         self.readable || self.can_fill(output, applied)
     }
 
+    /// Sends the subscriber to another node if this one may not serve it any further.
+    pub(super) fn check_currency(
+        &mut self,
+        (output, applied): (&OutputReader, u64),
+        currency: &Currency,
+        now: Nanos,
+    ) {
+        let doubtful = |it: &&Subscription| it.stale.or(currency.stale()).is_some();
+        let Some(subscription) = self.subscription.as_ref().filter(doubtful) else { return };
+        // A refusal has a short deadline, so it must not queue behind messages.
+        let at_end =
+            self.connection.pending().is_empty() && !subscription.has_more(output, applied);
+        let stale = currency.dismissal(at_end, now).or(subscription.stale.filter(|_| at_end));
+        if let Some(stale) = stale {
+            self.connection.refuse(Refusal::unavailable(stale.to_string()), now);
+        }
+    }
+
     /// Whether messages are held back until a change of the identities has been checked.
     pub(super) fn awaits_rights(&self, access: &Access) -> bool {
         self.subscription.as_ref().is_some_and(|subscription| !access.is_settled(subscription.user))
     }
 
     fn can_fill(&self, output: &OutputReader, applied: u64) -> bool {
-        let has_more = |subscription: &Subscription| match &subscription.source {
-            Source::Stream(cursor) => cursor.next_number() < output.next(subscription.stream),
-            Source::Log(log) => log.has_more(applied),
-        };
         self.writable
             && self.connection.phase() == Phase::Streaming
             && self.connection.pending().is_empty()
-            && self.subscription.as_ref().is_some_and(has_more)
+            && self.subscription.as_ref().is_some_and(|it| it.has_more(output, applied))
     }
 
     /// Queues the next batch of messages, and returns their number.

@@ -34,6 +34,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::config::subscription::SubscriptionSettings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::directory::Directory;
+use crate::subscription::currency::Currency;
 use crate::subscription::history::{History, NoStart};
 use crate::subscription::notice::Refusal;
 use crate::subscription::server::{Connection, LAG_WAIT_NS, Phase};
@@ -75,6 +76,7 @@ pub(crate) struct Server {
     revision: u64,
     tls: Option<Arc<ServerConfig>>,
     state: SharedState,
+    currency: Currency,
     counters: Counters,
     shared: Shared,
     /// The last entry applied before this turn's look at the output.
@@ -130,6 +132,7 @@ impl Server {
             access: Access { keys, identities, checked },
             tls: None,
             state,
+            currency: Currency::default(),
             counters: Counters { limit: capacity.subscribers as u64, ..Counters::default() },
             shared,
             applied: 0,
@@ -167,14 +170,20 @@ impl Server {
             for stream in changed.drain(..).chain([StreamName::LOG]) {
                 self.runnable.extend(subscribers_of(&self.subscribers, stream));
             }
-            let mold_busy = (self.mold.as_mut())
-                .is_some_and(|mold| mold.turn(&mut self.output, &mut self.counters, now));
+            let mold_busy = (self.mold.as_mut()).is_some_and(|mold| {
+                mold.turn(&mut self.output, &mut self.counters, &self.currency, now)
+            });
             for token in core::mem::take(&mut self.runnable) {
                 self.serve(token, now);
             }
             self.accept(now);
             let busy = mold_busy || self.can_accept || !self.runnable.is_empty();
-            let due = self.mold.as_ref().and_then(Publisher::deadline).unwrap_or(tick_at);
+            let due = self
+                .mold
+                .as_ref()
+                .filter(|_| !self.currency.has_diverged())
+                .and_then(Publisher::deadline)
+                .unwrap_or(tick_at);
             self.wait(&mut events, if busy { 0 } else { due.min(tick_at).since(now) });
         }
     }
@@ -210,18 +219,20 @@ impl Server {
     fn tick(&mut self, now: Nanos) {
         self.counters.subscribers = self.subscribers.len() as u64;
         self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;
-        let (keys, has_leader) = {
+        let keys = {
             let mut state = self.state.lock();
             state.counters.clone_from(&self.counters);
             self.tls = state.tls.clone().filter(|_| self.settings.tls);
-            (state.keys.clone(), state.has_leader)
+            self.currency.update(state.verdict, now);
+            state.keys.clone()
         };
         if keys != self.access.keys {
             self.access.keys = keys;
             self.check_access(now);
         }
         for (&token, peer) in &mut self.peers {
-            peer.connection.tick(now, has_leader);
+            peer.check_currency((&self.output, self.applied), &self.currency, now);
+            peer.connection.tick(now, self.currency.stale().is_none());
             if peer.connection.phase() != Phase::Streaming || !peer.connection.pending().is_empty()
             {
                 self.runnable.insert(token);
@@ -322,6 +333,7 @@ impl Server {
 
     fn answer_login(&mut self, token: Token, now: Nanos) {
         let Some(mut peer) = self.peers.remove(&token) else { return };
+        self.currency.update(self.state.lock().verdict, now);
         let asked_at = peer.connection.request().map_or(now, |request| request.received_at);
         match self.subscribe(&mut peer.connection, now) {
             Ok(subscription) => {
@@ -345,6 +357,16 @@ impl Server {
     ) -> Result<Subscription, NoStart> {
         let request = connection.request().expect("the connection is in the phase Requested");
         let (user, stream, claim) = self.access.admit((connection, request), &self.output)?;
+        let stale = self.currency.stale();
+        let objection = stale.map(|stale| Refusal::unavailable(stale.to_string()));
+        match objection.clone() {
+            Some(refusal) if self.currency.has_diverged() => return Err(refusal.into()),
+            // An election or the node's start may be about to end.
+            Some(refusal) if now.since(request.received_at) < LAG_WAIT_NS => {
+                return Err(NoStart::NotYet(refusal));
+            }
+            _ => {}
+        }
         let limit = self.capacity.subscribers;
         if self.subscribers.len() >= limit {
             let cause = self.capacity.shortage();
@@ -365,6 +387,12 @@ impl Server {
             return Err(Refusal::unavailable(text).into());
         }
         let next = history.resolve(request.start, claim)?;
+        if let Some(refusal) = objection {
+            if next == history.next {
+                return Err(refusal.into());
+            }
+            connection.warn_of_staleness();
+        }
         let source = match log {
             Some(mut log) => {
                 log.seek(next);
@@ -373,7 +401,7 @@ impl Server {
             None => Source::Stream(Cursor::new(stream, next)),
         };
         connection.accept_as(&session.unwrap_or(UNNAMED), &history, next, now);
-        Ok(Subscription { user, stream, generation: history.generation, source })
+        Ok(Subscription { user, stream, generation: history.generation, source, stale })
     }
 
     fn open_log(&self) -> Result<(History, LogSource), Refusal> {

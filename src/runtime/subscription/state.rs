@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustls::ServerConfig;
 
 use super::access::KeyPasswords;
+use crate::subscription::currency::Verdict;
 
 /// Totals since the node started, and the current number of subscribers.
 #[derive(Clone, Default)]
@@ -31,7 +32,7 @@ pub(crate) struct ServerState {
     pub(crate) keys: KeyPasswords,
     /// The node's current certificate, if it has one.
     pub(crate) tls: Option<Arc<ServerConfig>>,
-    pub(crate) has_leader: bool,
+    pub(crate) verdict: Verdict,
     pub(crate) counters: Counters,
     /// A lack of open files that has not been reported yet.
     pub(crate) shortage: Option<String>,
@@ -46,7 +47,7 @@ impl SharedState {
         let state = ServerState {
             keys,
             tls,
-            has_leader: false,
+            verdict: Verdict::default(),
             counters: Counters::default(),
             shortage: None,
         };

@@ -51,7 +51,7 @@ impl<'a> Message<'a> {
 
 /// Reads one output stream in order, without gaps or repeats.
 ///
-/// When its node fails, lacks the requested history or has no leader, the subscriber continues at
+/// When its node fails, lacks the requested history or is not current, the subscriber continues at
 /// another node. It has no thread: [`poll`](Self::poll) and [`recv`](Self::recv) do all the work.
 /// If a program calls neither for longer than `output.silence_timeout_ms`, the node disconnects
 /// it, and the next call reconnects.
@@ -166,7 +166,7 @@ impl Subscriber {
         Some((self.follower.next_number(), generation))
     }
 
-    /// Whether every message that its node had at the first login has been returned.
+    /// Whether every message that existed at the first login to a current node has been returned.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         self.follower.is_caught_up()

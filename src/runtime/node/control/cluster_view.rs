@@ -12,27 +12,6 @@ use crate::link::{CoreToControl, SharedWords};
 use crate::runtime::admin::status::Elections;
 use crate::types::{Leadership, Nanos, NodeId};
 
-/// A node that applies none of its committed entries for this long has stalled.
-const STALL_NS: u64 = 3 * Nanos::SECOND;
-
-/// Whether the core keeps applying committed entries.
-#[derive(Debug)]
-struct Progress {
-    applied: u64,
-    /// When `applied` last moved, or had reached the commit position.
-    at: Nanos,
-    is_stalled: bool,
-}
-
-impl Progress {
-    fn sample(&mut self, now: Nanos, applied: u64, commit: u64) {
-        if applied != self.applied || applied >= commit {
-            (self.applied, self.at) = (applied, now);
-        }
-        self.is_stalled = now.since(self.at) >= STALL_NS;
-    }
-}
-
 /// The last sampled view.
 #[derive(Debug)]
 pub(crate) struct ClusterView {
@@ -46,7 +25,6 @@ pub(crate) struct ClusterView {
     pub(super) handing_to: Option<NodeId>,
     /// Why the node does not follow, while its log contradicts the group's.
     divergence: Option<Event>,
-    progress: Progress,
     /// The newest term that the node has promised, and the generation and term in which it last saw a leader.
     counted: (Option<Leadership>, (u64, u64)),
     elections: Elections,
@@ -56,14 +34,12 @@ impl ClusterView {
     /// Before anything was seen.
     pub(crate) fn new(now: Nanos) -> Self {
         let seen = View::new(now);
-        let progress = Progress { applied: 0, at: now, is_stalled: false };
         Self {
             seen,
             since: wall(),
             last_transfer: None,
             handing_to: None,
             divergence: None,
-            progress,
             counted: (None, (0, 0)),
             elections: Elections::default(),
         }
@@ -93,7 +69,7 @@ impl ClusterView {
     }
 
     /// Follows the controller's view, and counts elections.
-    pub(crate) fn look(&mut self, now: Nanos, words: &SharedWords, controller: &Controller) {
+    pub(crate) fn look(&mut self, words: &SharedWords, controller: &Controller) {
         let seen = *controller.view();
         if seen != self.seen {
             (self.seen, self.since) = (seen, wall());
@@ -106,12 +82,6 @@ impl ClusterView {
         if seen.leader().is_some() && core::mem::replace(&mut self.counted.1, led) != led {
             self.elections.leaders += 1;
         }
-        self.progress.sample(now, words.applied.load(Relaxed), words.commit.load(Relaxed));
-    }
-
-    /// Whether the node has a leader and applies what that leader commits.
-    pub(crate) fn is_current(&self) -> bool {
-        self.seen.quorum() && self.divergence.is_none() && !self.progress.is_stalled
     }
 
     /// Whether this node leads and hears a quorum, or hears such a leader.
@@ -145,24 +115,4 @@ impl ClusterView {
 
 fn wall() -> Timestamp {
     Timestamp::try_from(SystemTime::now()).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_stalls_only_while_committed_entries_wait() {
-        let mut progress = Progress { applied: 0, at: Nanos(0), is_stalled: false };
-        for (now, applied, commit, is_stalled) in [
-            (0, 64, 64, false),
-            (STALL_NS, 64, 64, false),
-            (2 * STALL_NS - 1, 64, 256, false),
-            (2 * STALL_NS, 64, 256, true),
-            (3 * STALL_NS, 128, 256, false),
-        ] {
-            progress.sample(Nanos(now), applied, commit);
-            assert_eq!(progress.is_stalled, is_stalled, "at {now}");
-        }
-    }
 }

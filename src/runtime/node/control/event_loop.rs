@@ -138,8 +138,9 @@ impl<E: Storage> ControlThread<E> {
         });
         self.keys.look(now, self.controller.levels().in_use(), &mut self.events);
         self.survey.poll(now, (&self.controller, &self.members), &mut self.catch_up);
+        let verdict = self.currency(now);
         if let Some(subscribers) = &mut self.subscribers {
-            subscribers.look(now, &self.keys, self.view.is_current(), &mut self.events);
+            subscribers.look(now, &self.keys, verdict, &mut self.events);
         }
         self.keys.certificates.look(now, &self.catch_up, &self.locations, &mut self.events);
         self.end(now, stop)
@@ -191,8 +192,8 @@ impl<E: Storage> ControlThread<E> {
     fn monitor(&mut self, now: Nanos) {
         let (words, election) = (self.shared.words(), self.controller.election());
         self.run_queue.look(now);
-        self.view.look(now, words, &self.controller);
-        self.health.look(now, election.leads(), self.view.quorum(), words);
+        self.view.look(words, &self.controller);
+        self.health.look(election.leads(), self.view.quorum(), words);
         self.latency.look(now, election.leads(), words);
         self.network.look(now, words, &self.members.addresses, &mut self.events);
         NetworkMonitor::share_absent_voters(words, election, self.controller.members());

@@ -14,6 +14,7 @@ use crate::runtime::admin::status::{
 use crate::runtime::environment::Storage;
 use crate::runtime::line_writer::LineWriter;
 use crate::runtime::telemetry::counters;
+use crate::subscription::currency::{Stale, Verdict};
 use crate::types::{Generation, Nanos};
 
 impl<E: Storage> ControlThread<E> {
@@ -36,7 +37,7 @@ impl<E: Storage> ControlThread<E> {
         let durability = self.controller.election().durability();
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
         let (file, stderr) = self.events.writers();
-        let mut status = Status {
+        Status {
             identity,
             role,
             generation: Generation::from_u64(load(&words.generation)).to_string(),
@@ -87,10 +88,19 @@ impl<E: Storage> ControlThread<E> {
             send_error: send_error(load(&words.send_errno)),
             elections: self.view.elections(),
             latency: self.latency.status(),
-            health: None,
+            health: Some(self.health.describe(now, words, self.currency(now))),
+        }
+    }
+
+    /// Whether the node is current.
+    pub(super) fn currency(&self, now: Nanos) -> Verdict {
+        let known = match self.standing() {
+            Standing::Removed => Some(Stale::Removed),
+            Standing::Diverged => Some(Stale::Diverged),
+            _ if !self.view.quorum() => Some(Stale::NoQuorum),
+            _ => self.controller.catch_up().is_behind().then_some(Stale::Behind),
         };
-        status.health = Some(self.health.judge(now, words, &status));
-        status
+        self.health.lag.judge(now, known)
     }
 
     fn standing(&self) -> Standing {

@@ -7,6 +7,7 @@ use crate::runtime::admin::status::{Mold, Subscribers};
 use crate::runtime::subscription::access::KeyPasswords;
 use crate::runtime::subscription::state::SharedState;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::subscription::currency::{Stale, Verdict};
 use crate::types::Nanos;
 
 const UPDATE_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -16,6 +17,8 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 pub(crate) struct SubscriberHandler {
     state: SharedState,
     update_at: Nanos,
+    /// From the verdict that the server has.
+    stale: Option<Stale>,
     /// For refusals and for MoldUDP64 failures: the count at the last event, and when the next may follow.
     reported: [(u64, Nanos); 2],
 }
@@ -23,7 +26,7 @@ pub(crate) struct SubscriberHandler {
 impl SubscriberHandler {
     pub(crate) fn new(keys: &KeyHandler) -> Self {
         let state = SharedState::new(KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
-        Self { state, update_at: Nanos(0), reported: Default::default() }
+        Self { state, update_at: Nanos(0), stale: None, reported: Default::default() }
     }
 
     pub(crate) fn state(&self) -> SharedState {
@@ -34,17 +37,18 @@ impl SubscriberHandler {
         &mut self,
         now: Nanos,
         keys: &KeyHandler,
-        has_leader: bool,
+        verdict: Verdict,
         events: &mut EventSink,
     ) {
-        if now < self.update_at {
+        if now < self.update_at && verdict.stale == self.stale {
             return;
         }
+        self.stale = verdict.stale;
         self.update_at = now.plus(UPDATE_NS);
         let (passwords, tls) = (KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
         let (counters, shortage) = {
             let mut state = self.state.lock();
-            (state.keys, state.tls, state.has_leader) = (passwords, tls, has_leader);
+            (state.keys, state.tls, state.verdict) = (passwords, tls, verdict);
             (state.counters.clone(), state.shortage.take())
         };
         if let Some(text) = shortage {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::types::NodeId;
 use serde_json::Value;
 
-use super::{Feed, expect, login, publish};
+use super::{Feed, expect, login, publish, rest};
 use crate::group::{PATIENCE, STEADY, err, numbered, out, quorate};
 
 #[test]
@@ -48,6 +48,24 @@ fn subscribers_follow_through_leader_crashes_and_their_own_restarts() {
     let mut idle = feed.subscriber(3, 401);
     assert_eq!(idle.recv(Duration::from_millis(1500)), Ok(None));
     assert_eq!(idle.node(), Some(NodeId(3)));
+}
+
+#[test]
+fn node_without_a_quorum_serves_its_history_but_no_end_of_it() {
+    let mut feed = Feed::start(2, STEADY);
+    let [_, user, password] = feed.issue("alice");
+    feed.group.client("publisher").call(b"stored");
+    feed.group.settle();
+    let plain = feed.connect(0, &login(&user, &password, "commands", 1));
+    feed.group.kill(1);
+    let answer = rest(plain);
+    assert!(answer.contains("stored") && answer.ends_with("has no quorum"), "{answer}");
+    for line in ["subscribe --stream commands --no-follow --timeout 0", "tail --no-follow"] {
+        let export = feed.run(0, line);
+        assert!(out(&export).contains("stored"), "{line}: {}", err(&export));
+        assert!(err(&export).contains("has no quorum"), "{line}: {}", err(&export));
+        assert_eq!(export.status.code(), Some(3), "{line}");
+    }
 }
 
 #[test]

@@ -66,4 +66,9 @@ fn resuming_past_a_forced_recovery_is_refused() {
     assert!(error.contains("a forced recovery cut"), "{error}");
     let answer = rest(feed.connect(2, &login(&user, &password, "commands", 12)));
     assert!(answer.contains("cut last=10") && answer.ends_with("JS"), "{answer}");
+
+    feed.group.start_node(0);
+    feed.group.wait_for_event(0, "Q-1182");
+    let answer = rest(feed.connect(0, &login(&user, &password, "commands", 1)));
+    assert!(answer.contains("has diverged") && answer.ends_with("JS"), "{answer}");
 }

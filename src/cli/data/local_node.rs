@@ -1,0 +1,32 @@
+//! Asks the node on this host whether the log in its data directory is the group's newest.
+
+use std::time::{Duration, Instant};
+
+use quorate::runtime::config::Settings;
+use quorate::runtime::status::Standing;
+
+use crate::cli::admin::Admin;
+
+/// How long a node gets to end an election or its start.
+const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_millis(50);
+
+/// A running node that is not current.
+pub(super) struct Stale {
+    pub(super) has_diverged: bool,
+    pub(super) reason: String,
+}
+
+/// Returns `None` if the node is current or does not answer: a stopped node's log is read as it is.
+pub(super) fn staleness(settings: &Settings) -> Option<Stale> {
+    let (socket, end) = (&settings.node.admin_socket, Instant::now() + PATIENCE);
+    loop {
+        let status = Admin(socket).status().ok()?;
+        let health = status.health.filter(|health| !health.ready)?;
+        let has_diverged = status.standing == Standing::Diverged;
+        if has_diverged || Instant::now() >= end {
+            return Some(Stale { has_diverged, reason: health.problems.join("; ") });
+        }
+        std::thread::sleep(RETRY);
+    }
+}
