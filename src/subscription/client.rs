@@ -272,7 +272,7 @@ impl Follower {
                     }
                     Some(Notice::Refused(refusal)) => break refusal,
                     Some(Notice::NoLeader) if self.phase == Phase::LoggingIn => {
-                        self.offer_is_stale = true
+                        self.offer_is_stale = true;
                     }
                     Some(Notice::NoLeader) if self.nodes.len() > 1 => {
                         break Refusal::unavailable("the node has no leader");

@@ -109,9 +109,10 @@ impl Server {
         let Links { output, identities, state, shared, ended } = links;
         let (poll, parker) = event_loop(&output).map_err(host("starting the output server"))?;
         let capacity = Capacity::of(node, open_files::raise_limit());
+        let backlog = capacity.connections.max(BACKLOG_MIN).try_into().unwrap_or(i32::MAX);
         let listen = |address| {
             let mut listener = TcpListener::bind(address)?;
-            SockRef::from(&listener).listen(capacity.connections.max(BACKLOG_MIN) as i32)?;
+            SockRef::from(&listener).listen(backlog)?;
             poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
             Ok(listener)
         };
@@ -282,7 +283,7 @@ impl Server {
             let text = "too many connections are waiting to log in";
             self.turn_away(oldest, peer, text, now);
         }
-        let has_room = self.capacity.allows_descriptor(tcp.as_raw_fd() as usize);
+        let has_room = self.capacity.allows_descriptor(tcp.as_raw_fd().unsigned_abs() as usize);
         SockRef::from(&tcp).set_send_buffer_size(SEND_BUFFER_BYTES)?;
         let tls = self.tls.clone().map(ServerConnection::new).transpose();
         let tls = tls.map_err(io::Error::other)?.map(Into::into);
