@@ -9,6 +9,7 @@ use super::files::{DiskError, HostDisk, LOCK_NAME};
 use super::ownership::create_directory_like;
 use crate::journal::Disk;
 use crate::journal::backup::MANIFEST_NAME;
+use crate::journal::output::copy::is_output_file;
 use crate::journal::parse_segment_name;
 use crate::journal::snapshot::parse_snapshot_name;
 
@@ -117,6 +118,7 @@ fn is_of_a_backup(name: &str) -> bool {
     bare == MANIFEST_NAME
         || parse_segment_name(bare).is_some()
         || parse_snapshot_name(bare).is_some()
+        || is_output_file(bare)
 }
 
 fn host(path: &Path) -> impl FnOnce(io::Error) -> BackupFolderError + use<> {

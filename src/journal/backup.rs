@@ -1,10 +1,11 @@
 //! Backups of a log: the two newest valid snapshots, the committed and synced log from the older of
-//! them onwards, and a manifest with a checksum of every file.
+//! them onwards, the output files, and a manifest with a checksum of every file.
 //!
 //! ```text
 //! backup.manifest              describes the backup; written last
 //! <base>.qlog                  segments without the node's seals; the last is sealed at the backup's end
 //! snapshots/<position>.qsnap   unchanged copies
+//! output/                      the messages of the entries up to the backup's end
 //! ```
 //!
 //! A backup needs no cooperation from a running node, because the durable log and the snapshots do not

@@ -68,11 +68,16 @@ impl<Who: PartialEq> Pace<Who> {
         if at_once { now } else { Nanos(self.paid_at.0 - ahead).plus(1) }
     }
 
-    /// So many were sent to that one.
-    pub(crate) fn spend(&mut self, now: Nanos, to: Who, bytes: u64) {
+    /// Counts bytes whose receiver does not follow the log, and so gets no share of its growth.
+    pub(crate) fn charge(&mut self, now: Nanos, bytes: u64) {
         let free = bytes.min(self.saved);
         self.saved -= free;
         self.paid_at = self.paid_at.max(now).plus(self.cost_ns(bytes - free));
+    }
+
+    /// So many were sent to that one.
+    pub(crate) fn spend(&mut self, now: Nanos, to: Who, bytes: u64) {
+        self.charge(now, bytes);
         self.served.retain(|(who, _)| *who != to);
         self.served.push((to, now));
     }

@@ -228,6 +228,11 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     if let Some(all) = &status.subscribers {
         line(out, "subscribers", &format!("{} ({} not reading)", all.connected, all.stalled))?;
     }
+    if let Some(history) = &status.output_history {
+        let detail = format!(" ({} messages missing, {} lost)", history.missing, history.lost);
+        let detail = if history.missing > 0 { detail.as_str() } else { "" };
+        line(out, "output_history", &format!("{}{detail}", history.state))?;
+    }
     print_retention(out, &status.retention)?;
     print_network(out, status)?;
     let data = ["garbage", "version", "group", "truncated", "kernel"];

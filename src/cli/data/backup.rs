@@ -22,7 +22,7 @@ use crate::cli::flags::ConfigFlags;
 /// The default copy rate, which leaves most of a disk's bandwidth to the log.
 const BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// Back up a node's log and snapshots to a new directory
+/// Back up a node's log, snapshots and output streams to a new directory
 ///
 /// Copies the entries that are committed and on disk. The node may be running. Exits with 1 if
 /// there is nothing to back up.
@@ -112,7 +112,7 @@ fn committed(settings: &Settings) -> Result<Taking, Failure> {
 fn report(args: &Args, taken: &Taken) -> u8 {
     let manifest = &taken.manifest;
     let (end, snapshots) = (manifest.end, manifest.snapshots().count());
-    let segments = manifest.files.len() - snapshots;
+    let segments = manifest.segments().count();
     if args.json {
         return print_line(json!({
             "directory": args.to.display().to_string(),

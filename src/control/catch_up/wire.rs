@@ -31,6 +31,8 @@ const KIND_SNAPSHOT: u8 = 6;
 const KIND_PART: u8 = 7;
 const KIND_ORDER: u8 = 8;
 const KIND_SAID: u8 = 9;
+const KIND_OUTPUT_REQUEST: u8 = 10;
+const KIND_OUTPUT_ANSWER: u8 = 11;
 
 /// The highest accepted snapshot position. No log reaches it, and adding a segment's length cannot overflow.
 const PART_POSITION_MAX: Position = Position(1 << 63);
@@ -55,7 +57,7 @@ pub struct CatchUpHeader {
     /// [`LANE_VERSION`].
     pub version: u8,
     /// 1 match question, 2 range request, 3 match answer, 4 bytes, 5 gone, 6 snapshot request, 7 part of a snapshot,
-    /// 8 forwarded admin command, 9 its result.
+    /// 8 forwarded admin command, 9 its result, 10 output request, 11 its answer.
     pub kind: u8,
     /// The size of the body in bytes.
     pub length: U32,
@@ -227,6 +229,20 @@ pub enum LaneMessage {
         /// One JSON object.
         text: String,
     },
+    /// A request for output messages. Only a source that has announced support accepts it.
+    OutputRequest {
+        /// An id chosen by the requester.
+        number: u64,
+        /// The request, which the output store encodes.
+        body: Vec<u8>,
+    },
+    /// The answer to [`LaneMessage::OutputRequest`].
+    OutputAnswer {
+        /// The request's id.
+        number: u64,
+        /// The answer, which the output store encodes.
+        body: Vec<u8>,
+    },
 }
 
 /// The end of a connection that is reading. It decides which kinds of frame are valid.
@@ -350,7 +366,8 @@ const fn bounds(kind: u8, end: LaneEnd) -> Option<(usize, usize)> {
         (LaneEnd::Asker, KIND_GONE) => Some((size_of::<LaneGoneBody>(), size_of::<LaneGoneBody>())),
         (LaneEnd::Asker, KIND_PART) => Some((size_of::<LanePartBody>(), LANE_BODY_BYTES_MAX)),
         (LaneEnd::Source, KIND_ORDER) => Some((1, LANE_ORDER_BYTES_MAX)),
-        (LaneEnd::Asker, KIND_SAID) => Some((1, LANE_BODY_BYTES_MAX)),
+        (LaneEnd::Source, KIND_OUTPUT_REQUEST) => Some((1, LANE_REQUEST_BYTES_MAX)),
+        (LaneEnd::Asker, KIND_SAID | KIND_OUTPUT_ANSWER) => Some((1, LANE_BODY_BYTES_MAX)),
         _ => None,
     }
 }
@@ -373,6 +390,8 @@ fn passed_on(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
 fn message(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
     let number = header.number.get();
     Some(match header.kind {
+        KIND_OUTPUT_REQUEST => LaneMessage::OutputRequest { number, body: body.to_vec() },
+        KIND_OUTPUT_ANSWER => LaneMessage::OutputAnswer { number, body: body.to_vec() },
         KIND_MATCH => {
             let body = LaneMatchBody::read_from_bytes(body).ok()?;
             LaneMessage::Request(LaneRequest::Match(MatchQuestion {
@@ -515,6 +534,12 @@ pub fn encode(out: &mut Vec<u8>, message: &LaneMessage, to: NodeId, nodes: &Lane
         LaneMessage::Order { number, text } => {
             frame(out, KIND_ORDER, *number, to, nodes, &[text.as_bytes()]);
         }
+        LaneMessage::OutputRequest { number, body } => {
+            frame(out, KIND_OUTPUT_REQUEST, *number, to, nodes, &[body]);
+        }
+        LaneMessage::OutputAnswer { number, body } => {
+            frame(out, KIND_OUTPUT_ANSWER, *number, to, nodes, &[body]);
+        }
         LaneMessage::Said { number, text } => {
             frame(out, KIND_SAID, *number, to, nodes, &[text.as_bytes()]);
         }
@@ -654,6 +679,8 @@ mod tests {
         let persons = [
             (LaneEnd::Source, LaneMessage::Order { number, text }),
             (LaneEnd::Asker, LaneMessage::Said { number, text: "{}".to_owned() }),
+            (LaneEnd::Source, LaneMessage::OutputRequest { number, body: vec![1; 44] }),
+            (LaneEnd::Asker, LaneMessage::OutputAnswer { number, body: vec![2; 90] }),
         ];
         requests.into_iter().chain(answers).chain(persons).collect()
     }

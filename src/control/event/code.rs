@@ -398,16 +398,16 @@ catalogue! {
         "An output file cannot be written, synced or deleted. The node tries again every second, and keeps the log that would rebuild the file."
         "Free disk space, or check the disk.",
     1321 OUTPUT_DROPPED Error
-        "Output messages could not be written and no longer fit in memory. This node drops them so that commands continue."
+        "Output messages could not be written and no longer fit in memory. This node drops them, and keeps the log to rebuild them."
         "Free disk space, or check the disk. Other nodes still serve the messages.",
     1322 OUTPUT_CORRUPT Error
-        "A subscriber's read found a corrupt output file. An index is rebuilt; corrupt messages are not served."
-        "Check the disk, and run `quorate-log streams --verify`. Other nodes still serve the messages.",
+        "An output file is corrupt or was deleted. Its messages are restored from the log or another member."
+        "Check the disk.",
     1323 OUTPUT_REPAIRED Info
-        "At start: output that was torn, corrupt or of a discarded history was removed, or lost output was rebuilt from the log."
+        "Output that was torn, corrupt or of a discarded history was removed, or missing output was restored."
         "",
     1324 OUTPUT_MISSING Warning
-        "At start: the log cannot rebuild some output messages, as after a snapshot install or a restore. Subscribers must read them from another node."
+        "The log cannot rebuild some output messages, as after a snapshot install. The node fetches them, and reports again if no member has them."
         "",
     1325 OUTPUT_PURGED Info "Retention deleted output segments." "",
     1326 OUTPUT_STALLED Warning

@@ -8,13 +8,15 @@ use std::io::{self, ErrorKind};
 use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
 use crate::journal::memory::{Disk, DurableFile, parse_segment_name};
+use crate::journal::output::copy::is_output_file;
 use crate::journal::snapshot::parse_snapshot_name;
 use crate::types::{Chain, Generation, GroupId, NodeId, Position, Sequence, Term, Timestamp};
 
 /// Name of the file.
 pub const MANIFEST_NAME: &str = "backup.manifest";
-/// Version of the format that this program writes.
-pub const MANIFEST_VERSION: u32 = 1;
+/// The newest version of the format. A backup without output files has version 1, which earlier
+/// releases restore.
+pub const MANIFEST_VERSION: u32 = 2;
 /// What the first line begins with.
 const FIRST_LINE_PREFIX: &str = "quorate backup ";
 /// What the last line begins with.
@@ -50,7 +52,7 @@ pub struct Manifest {
     pub end: Predecessor,
     /// Generation of that entry.
     pub generation: Generation,
-    /// Its files: segments by position, then snapshots by position.
+    /// Its files: segments by position, then snapshots by position, then output files.
     pub files: Vec<FileSum>,
 }
 
@@ -66,7 +68,7 @@ pub enum ManifestError {
     Foreign,
     /// Another version of the format.
     #[error(
-        "{MANIFEST_NAME}: backup format {}, this program reads {MANIFEST_VERSION}",
+        "{MANIFEST_NAME}: backup format {}, this program reads 1 to {MANIFEST_VERSION}",
         found.escape_debug()
     )]
     Version {
@@ -104,7 +106,9 @@ impl Manifest {
     /// The text of the manifest file.
     #[must_use]
     pub fn encode(&self) -> String {
-        let mut text = format!("{FIRST_LINE_PREFIX}{MANIFEST_VERSION}\n");
+        let has_output = self.files.iter().any(|file| is_output_file(&file.name));
+        let version = if has_output { MANIFEST_VERSION } else { 1 };
+        let mut text = format!("{FIRST_LINE_PREFIX}{version}\n");
         let mut line = |name: &str, value: &dyn fmt::Display| {
             // Writing to a string never fails.
             let _ = writeln!(text, "{name} {value}");
@@ -136,7 +140,7 @@ impl Manifest {
             text.strip_prefix(FIRST_LINE_PREFIX.as_bytes()).ok_or(ManifestError::Foreign)?;
         // Check the version first, because another version may have a different checksum line.
         let version = words.split(|&byte| byte == b'\n').next().unwrap_or_default();
-        if version != MANIFEST_VERSION.to_string().as_bytes() {
+        if !(1..=MANIFEST_VERSION).any(|known| version == known.to_string().as_bytes()) {
             let found = String::from_utf8_lossy(&version[..version.len().min(16)]).into_owned();
             return Err(ManifestError::Version { found });
         }
@@ -218,7 +222,9 @@ impl<'a, I: Iterator<Item = &'a str>> Lines<'a, I> {
         let file = |line: &str| {
             let mut words = line.strip_prefix("file ")?.split(' ');
             let (name, bytes, crc) = (words.next()?, words.next()?, words.next()?);
-            let ours = parse_segment_name(name).is_some() || parse_snapshot_name(name).is_some();
+            let ours = parse_segment_name(name).is_some()
+                || parse_snapshot_name(name).is_some()
+                || is_output_file(name);
             let crc = u32::from_str_radix(crc, 16).ok()?;
             let bytes = bytes.parse().ok()?;
             (ours && words.next().is_none()).then(|| FileSum { name: name.to_owned(), bytes, crc })

@@ -22,8 +22,11 @@ use super::{
 use crate::frame::crc::{self, crc32c};
 use crate::frame::members::{LIST_IMAGE, ListImage};
 use crate::frame::{Kind, Predecessor};
+use crate::journal::files::LogFiles;
 use crate::journal::memory::{Disk, DurableFile, segment_name};
 use crate::journal::node_state::NODE_STATE_NAME;
+use crate::journal::output::copy::{adopt, is_output_file};
+use crate::journal::reader::Walker;
 use crate::journal::segment_file::{file_bytes, file_offset, write_seal, write_zeroes};
 use crate::journal::segment_header::SegmentHeader;
 use crate::journal::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_name};
@@ -125,21 +128,42 @@ struct Work<'a, 'p, S, T> {
 impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
     /// Copies every file unchanged, and verifies the copies.
     fn copy_all(&mut self) -> Result<Predecessor, BackupError> {
-        for FileSum { name, bytes, crc } in &self.manifest.files {
-            let source = self.from.open(name).map_err(failed("opening", name))?;
-            let mut target = self.to.create(name).map_err(failed("creating", name))?;
-            let summed = copy(&source, &mut target, 0, *bytes, self.pace)
-                .and_then(|()| target.sync())
-                .and_then(|()| sum(&target, &mut |_| Ok(())));
-            if summed.map_err(failed("copying", name))? != (*bytes, *crc) {
-                let flaw = Flaw::new(name, "the file changed after it was verified");
-                return Err(BackupError::Damaged(vec![flaw]));
-            }
-        }
+        self.manifest.files.iter().try_for_each(|file| self.copy_file(file))?;
         Ok(self.manifest.end)
     }
 
-    /// Rewrites the log and the snapshots for a new group.
+    fn copy_file(&mut self, FileSum { name, bytes, crc }: &FileSum) -> Result<(), BackupError> {
+        let source = self.from.open(name).map_err(failed("opening", name))?;
+        let mut target = self.to.create(name).map_err(failed("creating", name))?;
+        let summed = copy(&source, &mut target, 0, *bytes, self.pace)
+            .and_then(|()| target.sync())
+            .and_then(|()| sum(&target, &mut |_| Ok(())));
+        if summed.map_err(failed("copying", name))? != (*bytes, *crc) {
+            let flaw = Flaw::new(name, "the file changed after it was verified");
+            return Err(BackupError::Damaged(vec![flaw]));
+        }
+        Ok(())
+    }
+
+    /// Copies an output file, with the checksums that its entries have in the new log. An entry that
+    /// the old log lacks keeps its checksum, so the first start judges it as it would have before.
+    fn output_file(&mut self, file: &FileSum) -> Result<(), BackupError> {
+        self.copy_file(file)?;
+        let bytes = self.manifest.segment_bytes;
+        let (old, new) = (LogFiles::new(self.from, bytes), LogFiles::new(self.to, bytes));
+        let (mut in_old, mut in_new) = (None, None);
+        let adopted = adopt(self.to, &file.name, self.group, |mark| {
+            if mark.position < self.manifest.first {
+                return Ok(mark.chain);
+            }
+            let old = chain_at(&old, self.manifest.group, &mut in_old, mark.position)?;
+            let new = chain_at(&new, self.group, &mut in_new, mark.position)?;
+            Ok(new.filter(|_| old == Some(mark.chain)).unwrap_or(mark.chain))
+        });
+        adopted.map_err(failed("rewriting", &file.name))
+    }
+
+    /// Rewrites the log, the snapshots and the output files for a new group.
     fn chain_anew(&mut self) -> Result<Predecessor, BackupError> {
         let mut ends: BTreeMap<_, _> = self.manifest.snapshots().map(|at| (at, None)).collect();
         let mut end = None;
@@ -164,6 +188,9 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             .map_err(failed("sealing", &last))?;
         for (position, before) in ends {
             self.snapshot(position, before)?;
+        }
+        for file in self.manifest.files.iter().filter(|file| is_output_file(&file.name)) {
+            self.output_file(file)?;
         }
         Ok(end)
     }
@@ -249,6 +276,22 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             .map_err(failed("writing", &name))?;
         Ok(())
     }
+}
+
+/// The checksum of the entry that ends at `position`. `walker` continues from the previous call.
+fn chain_at<'a, 'd, D: Disk>(
+    log: &'a LogFiles<'d, D>,
+    group: GroupId,
+    walker: &mut Option<Walker<&'a LogFiles<'d, D>>>,
+    position: Position,
+) -> io::Result<Option<Chain>> {
+    if walker.is_none() {
+        let before = log.predecessor_at(group, position)?;
+        *walker = before.map(|before| Walker::new(log, log.segment_bytes, before));
+    }
+    let Some(walker) = walker else { return Ok(None) };
+    walker.seek(position, |_, _| false).map_err(io::Error::other)?;
+    Ok(Some(walker.before()).filter(|at| at.position == position).map(|at| at.chain))
 }
 
 /// Copies a state image with an empty member list. The new group's configuration supplies the members.

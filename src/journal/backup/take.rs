@@ -8,6 +8,7 @@ use super::manifest::{FileSum, MANIFEST_NAME, Manifest};
 use super::{BackupError, FollowError, Pace, Place, copy, failed, follow, seal_at, sum};
 use crate::frame::Predecessor;
 use crate::journal::memory::{Disk, DurableFile, parse_segment_name, segment_name};
+use crate::journal::output::copy::back_up;
 use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal};
 use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::journal::snapshot::{parse_snapshot_name, snapshot_name, snapshots, verify};
@@ -41,7 +42,7 @@ pub struct Taking {
 pub struct Taken {
     /// The backup's manifest.
     pub manifest: Manifest,
-    /// Snapshots that are not in it, because they are damaged.
+    /// Snapshots and output messages that are not in it, because they are damaged.
     pub left_out: Vec<Flaw>,
 }
 
@@ -129,6 +130,12 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             }
             let name = snapshot_name(position);
             manifest.files.push(self.summed(&name)?);
+        }
+        let output = back_up((self.from, self.to), (group, manifest.end.position), self.pace);
+        let output = output.map_err(failed("copying", "the output files"))?;
+        self.left_out.extend(output.damaged.iter().map(|(name, what)| Flaw::new(name, what)));
+        for name in &output.files {
+            manifest.files.push(self.summed(name)?);
         }
         self.write_manifest(&manifest)?;
         Ok(Some(manifest))

@@ -1,14 +1,19 @@
 //! What a store holds in memory: stream counters, unwritten messages and the list of segments.
 
+use core::ops::Range;
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::Sender;
 
 use super::format::{LENGTH_BYTES, Span};
+use super::holes::{Holes, total};
 use super::queue::{Consumer, Queue};
-use super::{GenerationEnd, Mark, OutputEvent, OutputSettings};
+use super::scan::Scan;
+use super::{FIRST_FILL, GenerationEnd, Mark, OutputEvent, OutputSettings};
 use crate::frame::output::StreamName;
+use crate::journal::Disk;
 use crate::limits::GENERATIONS_KEPT;
 use crate::types::{Generation, Position, Sequence, Timestamp};
 
@@ -34,6 +39,15 @@ impl Store {
             self.queue.drain(&mut *catalog);
         }
         catalog
+    }
+
+    /// The reserve is for the node state and snapshots, without which the log cannot be trimmed.
+    pub(super) fn check_space(&self, disk: &impl Disk, bytes: u64) -> io::Result<()> {
+        let reserve = self.settings.reserve_bytes;
+        if reserve > 0 && disk.space_left()?.is_some_and(|left| left < reserve + bytes) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
     }
 
     pub(super) fn report(&self, event: OutputEvent) {
@@ -71,13 +85,27 @@ pub(super) struct Segment {
     pub(super) spans: Option<Arc<Vec<Span>>>,
     /// The index file is missing or corrupt, and the keeper must rebuild it.
     pub(super) reindex: bool,
-    /// Corruption in it has been reported.
-    pub(super) reported: bool,
+    /// It is corrupt, so its messages count as a hole.
+    pub(super) damaged: bool,
+    /// The messages that it holds.
+    pub(super) totals: Range<u64>,
+    /// The end of its last entry, or 0 if that has not been read.
+    pub(super) position: Position,
 }
 
 impl Segment {
-    pub(super) fn new(number: u64, bytes: u64, time: Timestamp, spans: Option<Vec<Span>>) -> Self {
-        Self { number, bytes, time, spans: spans.map(Arc::new), reindex: false, reported: false }
+    /// An indexed segment with these spans.
+    pub(super) fn new(number: u64, bytes: u64, time: Timestamp, spans: &[Span]) -> Self {
+        let first = |span: &Span| span.runs.first().map_or(span.next, |run| run.first);
+        let totals = total(spans.iter().map(first))..total(spans.iter().map(|span| span.next));
+        let position = Position(0);
+        Self { number, bytes, time, spans: None, reindex: false, damaged: false, totals, position }
+    }
+
+    /// An indexed segment with the blocks of `scan`.
+    pub(super) fn scanned(number: u64, scan: &Scan) -> Self {
+        let Mark { position, time, .. } = scan.mark();
+        Self { position, ..Self::new(number, scan.bytes(), time, &scan.spans) }
     }
 }
 
@@ -97,6 +125,15 @@ pub(super) struct Catalog {
     pub(super) written: Position,
     /// Oldest first. The writer appends to the last.
     pub(super) segments: VecDeque<Segment>,
+    /// The number of the writer's next segment.
+    pub(super) next_segment: u64,
+    /// All have an index file.
+    pub(super) fills: Vec<Segment>,
+    /// How many numbers fills have used.
+    pub(super) fills_numbered: u64,
+    pub(super) holes: Holes,
+    /// Increases whenever the holes are worked out again.
+    pub(super) changes: u64,
     pub(super) generation: Generation,
     pub(super) ends: VecDeque<GenerationEnd>,
     pub(super) maintenance_fails: bool,
@@ -113,8 +150,38 @@ impl Catalog {
     }
 
     pub(super) fn segment_mut(&mut self, number: u64) -> Option<&mut Segment> {
+        if number >= FIRST_FILL {
+            return self.fills.iter_mut().find(|fill| fill.number == number);
+        }
         let at = self.segments.binary_search_by_key(&number, |segment| segment.number).ok()?;
         self.segments.get_mut(at)
+    }
+
+    pub(super) fn all_segments(&self) -> impl Iterator<Item = &Segment> {
+        self.fills.iter().chain(&self.segments)
+    }
+
+    pub(super) fn next_fill_number(&mut self) -> u64 {
+        self.fills_numbered += 1;
+        FIRST_FILL + self.fills_numbered - 1
+    }
+
+    pub(super) fn list(&mut self, segment: Segment) {
+        if segment.number >= FIRST_FILL {
+            self.fills.push(segment);
+        } else {
+            let at = self.segments.partition_point(|other| other.number < segment.number);
+            self.next_segment = self.next_segment.max(segment.number + 1);
+            self.segments.insert(at, segment);
+        }
+    }
+
+    pub(super) fn unlist(&mut self, number: u64) -> Option<Segment> {
+        let is_it = |segment: &Segment| segment.number == number;
+        match self.fills.iter().position(is_it) {
+            Some(at) => Some(self.fills.remove(at)),
+            None => self.segments.remove(self.segments.iter().position(is_it)?),
+        }
     }
 
     /// The number of segments, at the end of the list, whose index is in memory.

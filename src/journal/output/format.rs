@@ -207,6 +207,11 @@ impl<'a> Run<'a> {
         RUN_HEADER_BYTES + self.body.len()
     }
 
+    /// The length-prefixed messages.
+    pub(super) fn body(&self) -> &'a [u8] {
+        self.body
+    }
+
     /// Each message with its number.
     pub fn messages(&self) -> impl Iterator<Item = (u64, &'a [u8])> + use<'a> {
         messages(self.body).zip(self.first..=u64::MAX).map(|(bytes, number)| (number, bytes))
@@ -245,6 +250,15 @@ fn check_crc(record: &[u8]) -> Result<(), FormatError> {
 fn set_crc(record: &mut [u8]) {
     let (stored, covered) = record.split_at_mut(CRC_BYTES);
     stored.copy_from_slice(&crc32c(0, covered).to_le_bytes());
+}
+
+/// Changes the group and the entry's checksum in a valid block. Returns the bytes that have changed.
+pub(super) fn relabel(block: &mut [u8], group: GroupId, chain: Chain) -> &[u8] {
+    let (header, _) = BlockHeader::mut_from_prefix(block).expect("the block is valid");
+    (header.group, header.chain) = (group.0.into(), chain.0.into());
+    let runs_at = BLOCK_HEADER_BYTES + header.streams.get() as usize * size_of::<StreamEntry>();
+    set_crc(&mut block[..runs_at]);
+    &block[..BLOCK_HEADER_BYTES]
 }
 
 /// Where a run is in its segment.
@@ -389,6 +403,21 @@ impl IndexFields {
         let Self([count, offset, length], first) = self;
         RunAt { first, count, offset, length }
     }
+}
+
+/// The inverse of [`encode_index`].
+pub(super) fn decode_index(bytes: &[u8]) -> Result<(Vec<Span>, Timestamp), FormatError> {
+    let mut records = bytes.chunks(INDEX_RECORD_BYTES).map(IndexFields::decode);
+    let mut next = || records.next().unwrap_or(Err(FormatError::Truncated));
+    let (count, time) = next()?.header()?;
+    let streams = (0..count).map(|_| Ok(next()?.stream()));
+    let streams = streams.collect::<Result<Vec<_>, FormatError>>()?;
+    let mut spans = Vec::new();
+    for (after, runs) in streams {
+        let runs = runs.map(|_| Ok(next()?.run())).collect::<Result<_, FormatError>>()?;
+        spans.push(Span { next: after, runs });
+    }
+    Ok((spans, time))
 }
 
 /// The index file of a segment whose last block has `time`.

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::format::encode_index;
+use super::holes::total;
 use super::scan::Scan;
-use super::{index_name, output_segment_name, segments_among};
+use super::{FIRST_FILL, fills_among, index_name, output_segment_name, segments_among};
 use crate::frame::output::StreamName;
 use crate::journal::{Disk, DurableFile};
 use crate::types::Position;
@@ -59,22 +60,27 @@ pub fn inspect(
     disk: &impl Disk,
     mut visit: impl FnMut(StreamName, u64, &[u8]) -> bool,
 ) -> io::Result<Inspection> {
-    let segments = segments_among(&disk.list()?);
+    let names = disk.list()?;
+    let segments = segments_among(&names);
     let (mut found, mut stopped) = (Inspection::default(), false);
     let mut previous: Option<(u64, Scan)> = None;
-    for &number in &segments {
-        let group = previous.as_ref().and_then(|(_, scan)| Some(scan.blocks.first()?.0.group));
+    // The group of the first block, and the total that the fills so far reach.
+    let (mut group, mut filled) = (None, None);
+    for (start, number) in by_first_message(disk, &segments, &fills_among(&names)) {
         let scan = Scan::visiting(disk, group, number, u64::MAX, |name, run| {
             let stream = found.streams.entry(name).or_default();
             let last = run.first + u64::from(run.count - 1);
+            // A fill may overlap other segments.
+            let seen = stream.ranges.last().map_or(0, |(_, end)| *end);
             match stream.ranges.last_mut() {
-                Some((_, end)) if *end + 1 == run.first => *end = last,
+                Some((_, end)) if *end + 1 >= run.first => *end = last.max(seen),
                 _ => stream.ranges.push((run.first, last)),
             }
-            stopped = !run.messages().all(|(number, bytes)| {
-                stream.bytes += bytes.len() as u64;
-                visit(name, number, bytes)
-            });
+            stopped =
+                !run.messages().filter(|(number, _)| *number > seen).all(|(number, bytes)| {
+                    stream.bytes += bytes.len() as u64;
+                    visit(name, number, bytes)
+                });
             !stopped
         });
         let scan = match scan {
@@ -85,7 +91,11 @@ pub fn inspect(
         if stopped {
             break;
         }
-        if let Some((earlier, before)) = &previous {
+        group = group.or(scan.blocks.first().map(|(info, _)| info.group));
+        if let Some((earlier, before)) = &previous
+            && number < FIRST_FILL
+            && filled < Some(start)
+        {
             found.damage.extend(check_sequence((*earlier, before), (number, &scan)));
         }
         if let Some((offset, error)) = &scan.damage {
@@ -98,13 +108,35 @@ pub fn inspect(
             found.damage.extend(check_index(disk, number, &scan)?);
         }
         for (name, span) in scan.names.iter().zip(&scan.spans) {
-            found.streams.entry(*name).or_default().next = span.next;
+            let stream = found.streams.entry(*name).or_default();
+            stream.next = stream.next.max(span.next);
         }
         found.segments += 1;
         found.position = found.position.max(scan.mark().position);
-        previous = Some((number, scan));
+        if number < FIRST_FILL {
+            previous = Some((number, scan));
+        } else {
+            filled = filled.max(Some(total(scan.spans.iter().map(|span| span.next))));
+        }
     }
     Ok(found)
+}
+
+/// The segments and fills, each after the total at which it starts, in that order.
+fn by_first_message(disk: &impl Disk, segments: &[u64], fills: &[u64]) -> Vec<(u64, u64)> {
+    let start = |number| {
+        let scan = Scan::visiting(disk, None, number, 1, |_, _| true).unwrap_or_default();
+        total(scan.spans.iter().map(|span| span.next))
+    };
+    let mut all: Vec<_> = fills.iter().map(|&number| (start(number), number)).collect();
+    let mut reached = 0;
+    for &number in segments {
+        // One whose first block is unreadable keeps its place.
+        reached = start(number).max(reached);
+        all.push((reached, number));
+    }
+    all.sort_unstable();
+    all
 }
 
 /// Checks that a segment continues the one before.

@@ -1,18 +1,18 @@
-//! The maintenance worker: syncs output segments, writes their index files, and deletes the oldest.
+//! The maintenance worker: syncs output segments, writes their index files, audits them, and deletes
+//! those that are old or replaced.
 
 use core::sync::atomic::Ordering;
 use std::io;
 use std::sync::Arc;
 
-use super::catalog::Store;
+use super::audit::{AUDIT_NS, Audit};
+use super::catalog::{Catalog, Segment, Store};
 use super::format::{Span, encode_index};
+use super::purged::record_purged;
 use super::scan::Scan;
 use super::{OutputEvent, RETRY_NS, index_name, output_segment_name, remove_if_present};
 use crate::journal::{Disk, DurableFile};
 use crate::types::{Nanos, Timestamp};
-
-/// An index file has this name until it is durable.
-pub(super) const NEW_INDEX_NAME: &str = "output/index.new";
 
 /// A failed operation and its cause.
 type Failure = (&'static str, io::Error);
@@ -26,11 +26,22 @@ pub struct OutputKeeper<D> {
     /// The current segment is not synced again before this.
     sync_at: Nanos,
     retry_at: Option<Nanos>,
+    audit: Audit,
+    /// The total that the record of purged messages has.
+    pub(super) recorded: u64,
 }
 
 impl<D: Disk> OutputKeeper<D> {
     pub(super) fn new(disk: D, store: Arc<Store>) -> Self {
-        Self { disk, store, named: None, sync_at: Nanos(0), retry_at: None }
+        Self {
+            disk,
+            store,
+            named: None,
+            sync_at: Nanos(0),
+            retry_at: None,
+            audit: Audit::default(),
+            recorded: 0,
+        }
     }
 
     /// Does all the work that is due. `time` is the wall clock.
@@ -38,6 +49,7 @@ impl<D: Disk> OutputKeeper<D> {
         if self.retry_at.is_some_and(|at| now < at) {
             return;
         }
+        self.audit.step(&self.disk, &self.store, now);
         let closed = self.sync(now).and_then(|()| self.rebuild_index());
         // Purging frees space, so it must not depend on writing.
         let result = closed.and(self.purge(time).map_err(|error| ("delete", error)));
@@ -60,8 +72,7 @@ impl<D: Disk> OutputKeeper<D> {
         } else if catalog.written.0 > self.store.queue.synced.load(Ordering::Acquire) {
             Some(self.sync_at)
         } else {
-            // Closed segments age, and readers may find a corrupt index.
-            (catalog.segments.len() > 1).then(|| now.plus(Nanos::SECOND))
+            (!catalog.streams.is_empty()).then(|| now.plus(AUDIT_NS))
         };
         self.retry_at.or(deadline)
     }
@@ -74,13 +85,23 @@ impl<D: Disk> OutputKeeper<D> {
         drop(catalog);
         let synced = &self.store.queue.synced;
         let due = now >= self.sync_at && written.0 > synced.load(Ordering::Acquire);
-        let Some((&current, closed)) = open.split_last().filter(|_| due || open.len() > 1) else {
+        if !due && open.len() <= 1 {
+            return Ok(());
+        }
+        for &number in &open {
+            match self.disk.open(&output_segment_name(number)).and_then(|mut file| file.sync()) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.store.mark_deleted(number);
+                    return Ok(());
+                }
+                synced => synced.map_err(|error| ("sync", error))?,
+            }
+        }
+        let Some((&current, closed)) = open.split_last() else {
+            // The unsynced messages were deleted, and their hole keeps the log.
+            synced.fetch_max(written.0, Ordering::Release);
             return Ok(());
         };
-        for &number in &open {
-            let file = self.disk.open(&output_segment_name(number));
-            file.and_then(|mut file| file.sync()).map_err(|error| ("sync", error))?;
-        }
         if self.named != Some(current) {
             self.disk.sync_directory().map_err(|error| ("sync", error))?;
             self.named = Some(current);
@@ -107,39 +128,49 @@ impl<D: Disk> OutputKeeper<D> {
 
     fn rebuild_index(&self) -> Result<(), Failure> {
         let catalog = self.store.lock();
-        let wanted = catalog.segments.iter().find(|segment| segment.reindex);
+        let wanted = catalog.all_segments().find(|segment| segment.reindex);
         let Some(number) = wanted.map(|segment| segment.number) else { return Ok(()) };
         drop(catalog);
         let scan = Scan::of(&self.disk, self.store.settings.group, number, u64::MAX);
-        let scan = scan.map_err(|error| ("index", error))?;
-        self.index(number, &scan.spans, scan.mark().time)
+        let scan = match scan {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.store.mark_deleted(number);
+                return Ok(());
+            }
+            scan => scan.map_err(|error| ("index", error))?,
+        };
+        let listed = self.store.lock().segment_mut(number).map_or(0, |segment| segment.bytes);
+        if scan.bytes() < listed {
+            self.store.mark_damaged(number, scan.bytes());
+        }
+        if scan.blocks.is_empty() {
+            // An index without the streams' counters would mislead every search.
+            return self.delete(number).map_err(|error| ("delete", error));
+        }
+        self.index(number, &scan.spans, scan.mark().time)?;
+        let mut catalog = self.store.lock();
+        if let Some(segment) = catalog.segment_mut(number) {
+            *segment = Segment::scanned(number, &scan);
+        }
+        self.store.find_holes(&mut catalog);
+        Ok(())
     }
 
-    fn purge(&self, time: Timestamp) -> io::Result<()> {
-        let retention = self.store.settings.retention;
+    fn purge(&mut self, time: Timestamp) -> io::Result<()> {
+        loop {
+            let Some(number) = replaced(&self.store.lock()) else { break };
+            self.delete(number)?;
+        }
         let mut segments = 0;
         loop {
-            let catalog = self.store.lock();
-            let bytes: u64 = catalog.segments.iter().map(|segment| segment.bytes).sum();
-            // An index file proves that the next segment, with the counters, is durable.
-            let Some(oldest) = catalog.segments.front().filter(|oldest| oldest.spans.is_none())
-            else {
-                break;
-            };
-            let (number, age_ns) = (oldest.number, time.0.saturating_sub(oldest.time.0));
-            drop(catalog);
-            let too_large = retention.size_bytes > 0 && bytes > retention.size_bytes;
-            if !(too_large || (retention.age_ns > 0 && age_ns > retention.age_ns)) {
-                break;
+            let expired = self.expire(time);
+            let purged = self.store.lock().holes.purged;
+            // On a full disk, deleting must not depend on the record.
+            if purged != self.recorded && record_purged(&self.disk, self.recorded, purged).is_ok() {
+                self.recorded = purged;
             }
-            // Unlisted first, so that no reader takes the missing file for corruption.
-            let oldest = self.store.lock().segments.pop_front().expect("it was the oldest");
-            if let Err(error) = remove_if_present(&self.disk, &output_segment_name(number)) {
-                self.store.lock().segments.push_front(oldest);
-                return Err(error);
-            }
-            remove_if_present(&self.disk, &index_name(number))?;
-            self.disk.sync_directory()?;
+            let Some(number) = expired else { break };
+            self.delete(number)?;
             segments += 1;
         }
         if segments > 0 {
@@ -147,6 +178,46 @@ impl<D: Disk> OutputKeeper<D> {
         }
         Ok(())
     }
+
+    /// The oldest segment, if it is beyond retention. Its messages are then no longer wanted.
+    fn expire(&self, time: Timestamp) -> Option<u64> {
+        let (retention, mut catalog) = (self.store.settings.retention, self.store.lock());
+        let bytes: u64 = catalog.all_segments().map(|segment| segment.bytes).sum();
+        let oldest = catalog.fills.iter().chain(catalog.segments.front());
+        let oldest = oldest.min_by_key(|segment| segment.totals.start)?;
+        let too_large = retention.size_bytes > 0 && bytes > retention.size_bytes;
+        let too_old =
+            retention.age_ns > 0 && time.0.saturating_sub(oldest.time.0) > retention.age_ns;
+        // An index file proves that the next segment, with the counters, is durable.
+        if oldest.spans.is_some() || !(too_large || too_old) {
+            return None;
+        }
+        let (number, end) = (oldest.number, oldest.totals.end);
+        catalog.holes.purged = catalog.holes.purged.max(end);
+        Some(number)
+    }
+
+    fn delete(&self, number: u64) -> io::Result<()> {
+        // Unlisted first, so that no reader takes the missing file for corruption.
+        let mut catalog = self.store.lock();
+        let segment = catalog.unlist(number).expect("only this thread removes segments");
+        self.store.find_holes(&mut catalog);
+        drop(catalog);
+        if let Err(error) = remove_if_present(&self.disk, &output_segment_name(number)) {
+            let mut catalog = self.store.lock();
+            catalog.list(segment);
+            self.store.find_holes(&mut catalog);
+            return Err(error);
+        }
+        remove_if_present(&self.disk, &index_name(number))?;
+        self.disk.sync_directory()
+    }
+}
+
+/// A damaged segment whose messages are all in intact ones.
+fn replaced(catalog: &Catalog) -> Option<u64> {
+    let mut damaged = catalog.all_segments().filter(|of| of.damaged && of.spans.is_none());
+    damaged.find(|of| catalog.uncovered(of.totals.clone()).is_empty()).map(|of| of.number)
 }
 
 /// Writes the index file of a durable segment.
@@ -156,9 +227,10 @@ pub(super) fn write_index(
     spans: &[Span],
     time: Timestamp,
 ) -> io::Result<()> {
-    remove_if_present(disk, NEW_INDEX_NAME)?;
-    let mut file = disk.create(NEW_INDEX_NAME)?;
+    let temporary = format!("{}.new", index_name(segment));
+    remove_if_present(disk, &temporary)?;
+    let mut file = disk.create(&temporary)?;
     file.write_at(&encode_index(spans, time), 0)?;
     file.sync()?;
-    disk.rename(NEW_INDEX_NAME, &index_name(segment))
+    disk.rename(&temporary, &index_name(segment))
 }

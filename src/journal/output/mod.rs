@@ -10,25 +10,38 @@
 //! and replays the rest, so nothing waits for their sync except retention of the log. Raft has no
 //! counterpart: this is output of the state machine.
 //!
+//! Messages that the segments lack are holes. They are filled from the log or from a peer, into
+//! further segments called fills, which may overlap the others.
+//!
 //! # Invariants
 //!
 //! * An entry's messages become visible together, and a block holds only whole entries.
 //! * A message stays in the catalog until it is written, or dropped because the disk is failing.
+//! * The log that produced the messages of a hole stays until a rebuild from it has been tried.
 //! * A segment gets its index file only after it and its successor are synced.
 //! * Retention deletes only indexed segments, so the stream counters in the newest one survive.
 
+mod audit;
 mod catalog;
+pub(crate) mod copy;
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+pub(crate) mod fetch;
+mod fill;
 #[doc(hidden)]
 pub mod format;
+mod holes;
 #[doc(hidden)]
 pub mod inspect;
 mod maintenance;
+mod purged;
 mod queue;
 mod reader;
 mod recovery;
 #[cfg(test)]
 pub(crate) mod rig;
 mod scan;
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+pub(crate) mod source;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -36,6 +49,8 @@ mod writer;
 
 use std::io;
 
+pub(crate) use self::fill::Fill;
+pub(crate) use self::holes::History;
 pub use self::maintenance::OutputKeeper;
 pub use self::queue::{OutputFloor, Producer, QueueWakers};
 pub use self::reader::{Cursor, OutputReader, ReadError};
@@ -53,6 +68,8 @@ pub const OUTPUT_FOLDER: &str = "output/";
 const UNINDEXED_SEGMENTS_MAX: usize = 3;
 /// The delay before a failed disk operation is tried again, ns.
 const RETRY_NS: u64 = Nanos::SECOND;
+/// Fills are numbered from here. They have no order.
+const FIRST_FILL: u64 = 1 << 63;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
@@ -90,6 +107,10 @@ pub struct OutputSettings {
     pub entry_bytes: usize,
     /// The disk space that writing must leave free.
     pub reserve_bytes: u64,
+    /// The interval between checks of every block, ns; 0 disables them.
+    pub(crate) scrub_interval_ns: u64,
+    /// The rate limit of those checks.
+    pub(crate) scrub_bytes_per_second: u64,
     /// Planted bugs.
     pub mutants: Mutants,
 }
@@ -111,6 +132,8 @@ impl OutputSettings {
             queue_bytes: 8 * MIB,
             entry_bytes: ENTRY_OUTPUT_BYTES_MAX + STREAMS_MAX * queue::NAME_RECORD_BYTES,
             reserve_bytes: 0,
+            scrub_interval_ns: 0,
+            scrub_bytes_per_second: 0,
             mutants: Mutants::NONE,
         }
     }
@@ -163,6 +186,23 @@ pub enum OutputEvent {
         /// The byte offset of the damage.
         offset: u64,
     },
+    /// Another program deleted a segment.
+    Deleted {
+        /// The file's name in the data directory.
+        file: String,
+    },
+    /// Missing messages were stored again.
+    Filled {
+        /// The number of messages.
+        messages: u64,
+        /// Where they came from, such as "node 2".
+        source: String,
+    },
+    /// Neither the log nor any member has some missing messages.
+    Lost {
+        /// The number of such messages.
+        messages: u64,
+    },
     /// Retention deleted segments.
     Purged {
         /// The number of segments deleted.
@@ -173,22 +213,39 @@ pub enum OutputEvent {
 /// The file name of a segment. Segments are numbered consecutively.
 #[must_use]
 pub fn output_segment_name(segment: u64) -> String {
-    format!("{OUTPUT_FOLDER}{segment:016x}.qout")
+    file_name(segment, ".qout")
 }
 
 fn index_name(segment: u64) -> String {
-    format!("{OUTPUT_FOLDER}{segment:016x}.qidx")
+    file_name(segment, ".qidx")
 }
 
-/// The numbers of the segments among `names`, in ascending order.
+fn file_name(segment: u64, suffix: &str) -> String {
+    match segment.checked_sub(FIRST_FILL) {
+        Some(fill) => format!("{OUTPUT_FOLDER}fill-{fill:016x}{suffix}"),
+        None => format!("{OUTPUT_FOLDER}{segment:016x}{suffix}"),
+    }
+}
+
+/// The inverse of [`file_name`].
+fn segment_number(name: &str, suffix: &str) -> Option<u64> {
+    let stem = name.strip_prefix(OUTPUT_FOLDER)?.strip_suffix(suffix)?;
+    let (first, digits) = stem.strip_prefix("fill-").map_or((0, stem), |rest| (FIRST_FILL, rest));
+    Some(first + parse_position(digits)?.0)
+}
+
+/// The numbers of the writer's segments among `names`, in ascending order.
 fn segments_among(names: &[String]) -> Vec<u64> {
-    let number = |name: &String| {
-        let digits = name.strip_prefix(OUTPUT_FOLDER)?.strip_suffix(".qout")?;
-        Some(parse_position(digits)?.0)
-    };
-    let mut segments: Vec<_> = names.iter().filter_map(number).collect();
+    let numbers = names.iter().filter_map(|name| segment_number(name, ".qout"));
+    let mut segments: Vec<_> = numbers.filter(|&number| number < FIRST_FILL).collect();
     segments.sort_unstable();
     segments
+}
+
+/// The numbers of the fills among `names`.
+fn fills_among(names: &[String]) -> Vec<u64> {
+    let numbers = names.iter().filter_map(|name| segment_number(name, ".qout"));
+    numbers.filter(|&number| number >= FIRST_FILL).collect()
 }
 
 fn remove_if_present(disk: &impl super::Disk, name: &str) -> io::Result<()> {

@@ -7,6 +7,7 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::{Arc, OnceLock};
 
+use super::holes::History;
 use super::{Mark, OutputSettings};
 use crate::frame::output::{NAME_BYTES, StreamName};
 use crate::link::Wake;
@@ -49,6 +50,10 @@ pub(super) struct Queue {
     pub(super) published: AtomicU64,
     /// Outputs up to this position are durable, or were dropped.
     pub(super) synced: AtomicU64,
+    /// The log after this position is needed to fill a hole.
+    pub(super) needed: AtomicU64,
+    /// A segment has been lost since the writer's last step.
+    pub(super) writer_alerted: AtomicBool,
     core_waits: AtomicBool,
     pub(super) watcher: OnceLock<Arc<dyn Wake>>,
     /// Whether the watcher wants to be woken for each message.
@@ -87,6 +92,8 @@ impl Queue {
             wake_writer_at: Padded::default(),
             published: AtomicU64::new(0),
             synced: AtomicU64::new(0),
+            needed: AtomicU64::new(u64::MAX),
+            writer_alerted: AtomicBool::new(false),
             core_waits: AtomicBool::new(false),
             watcher: OnceLock::new(),
             live: AtomicBool::new(false),
@@ -124,6 +131,11 @@ impl Queue {
         {
             watcher.wake();
         }
+    }
+
+    pub(super) fn alert_writer(&self) {
+        self.writer_alerted.store(true, SeqCst);
+        self.wakers.writer.wake();
     }
 
     pub(super) fn writer_is_due(&self) -> bool {
@@ -283,17 +295,23 @@ impl Producer {
     }
 }
 
-/// Tells retention which part of the log a restart would need to rebuild unsynced outputs.
+/// Tells retention which part of the log is needed to rebuild outputs that are not stored.
 #[derive(Clone, Debug, Default)]
-pub struct OutputFloor(pub(super) Option<Arc<Queue>>);
+pub struct OutputFloor(pub(super) Option<History>);
 
 impl OutputFloor {
-    /// Whether the outputs of all applied entries up to `position` are durable.
+    /// Whether the outputs of all applied entries up to `position` are durable, or cannot be rebuilt
+    /// from the log anyway.
     #[must_use]
     pub fn covers(&self, position: Position) -> bool {
-        self.0.as_ref().is_none_or(|queue| {
-            let needed = queue.published.load(Acquire).min(position.0);
-            queue.synced.load(Acquire) >= needed
+        self.0.as_ref().is_none_or(|history| {
+            let queue = &history.0.queue;
+            let published = queue.published.load(Acquire).min(position.0);
+            queue.synced.load(Acquire) >= published && queue.needed.load(Acquire) >= position.0
         })
+    }
+
+    pub(crate) fn history(&self) -> Option<&History> {
+        self.0.as_ref()
     }
 }

@@ -84,6 +84,24 @@ enum Found {
     Unwritten(u64),
 }
 
+/// An indexed segment, as a search sees it.
+struct Listed {
+    number: u64,
+    totals: Range<u64>,
+    damaged: bool,
+}
+
+/// A run that a search has found. Segments may overlap, so there can be several.
+struct Candidate {
+    located: Located,
+    damaged: bool,
+}
+
+/// The candidate with the first message from `number` on. Among equals, an intact one.
+fn best(number: u64, candidates: impl IntoIterator<Item = Candidate>) -> Option<Candidate> {
+    candidates.into_iter().min_by_key(|found| (found.located.run.first.max(number), found.damaged))
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileKind {
     Segment,
@@ -107,6 +125,8 @@ pub struct OutputReader {
     version: u64,
     /// The queue's head at the last poll. It is ahead while the backlog is full.
     head: u64,
+    /// The catalog's count of changes at the last poll.
+    changes: u64,
 }
 
 impl core::fmt::Debug for OutputReader {
@@ -129,6 +149,7 @@ impl OutputReader {
             loaded: None,
             version: 0,
             head: 0,
+            changes: 0,
         }
     }
 
@@ -146,12 +167,15 @@ impl OutputReader {
     /// there are new messages.
     pub fn poll(&mut self) -> u64 {
         self.head = self.store.queue.head();
-        let catalog = self.store.lock_and_drain();
+        let mut catalog = self.store.lock_and_drain();
         self.version = self.store.queue.tail();
         // An open file would keep the space of a purged segment in use.
-        let oldest = catalog.segments.front().map_or(0, |segment| segment.number);
+        let changed = core::mem::replace(&mut self.changes, catalog.changes) != catalog.changes;
+        let is_unlisted = |open: &mut (u64, FileKind, File)| catalog.segment_mut(open.0).is_none();
+        let unlisted: Vec<_> =
+            if changed { self.files.extract_if(.., is_unlisted).collect() } else { Vec::new() };
         drop(catalog);
-        self.files.retain(|(segment, ..)| *segment >= oldest);
+        drop(unlisted);
         self.version
     }
 
@@ -259,6 +283,7 @@ impl OutputReader {
             }
             return Ok(None);
         }
+        let changes = catalog.changes;
         drop(catalog);
         let located = match self.locate_for(cursor, index)? {
             Found::Run(located) if located.run.first <= cursor.next => located,
@@ -267,8 +292,9 @@ impl OutputReader {
         };
         let skips = self.store.settings.mutants.has(Mutant::SkipOutput) && located.run.count > 1;
         if !self.load(&located, index)? {
-            if cursor.last.take().is_some() {
-                // The cursor's shortcut may have led to another stream's run, so search once.
+            if cursor.last.take().is_some() || self.store.lock().changes != changes {
+                // The cursor's shortcut may have led to another stream's run, or another segment
+                // may have the messages, so search again.
                 return self.read_some(cursor, budget, deliver);
             }
             return Err(ReadError::TooOld { oldest: self.oldest_from(index, located.run.end())? });
@@ -309,11 +335,8 @@ impl OutputReader {
         if let Some(run) = run {
             self.buffer.truncate(run.length());
             self.loaded = wanted;
-        } else if let Some(segment) = self.store.lock().segment_mut(at.segment)
-            && !core::mem::replace(&mut segment.reported, true)
-        {
-            let file = output_segment_name(at.segment);
-            self.store.report(OutputEvent::Corrupt { file, offset: offset.into() });
+        } else {
+            self.store.mark_damaged(at.segment, offset.into());
         }
         Ok(self.loaded.is_some())
     }
@@ -347,54 +370,87 @@ impl OutputReader {
     fn locate(&mut self, stream: u32, number: u64) -> io::Result<Found> {
         loop {
             let catalog = self.store.lock();
-            let indexed = catalog.segments.len() - catalog.unindexed();
+            let (indexed, changes) =
+                (catalog.segments.len() - catalog.unindexed(), catalog.changes);
             let unwritten = catalog.streams[stream as usize].unwritten_first.max(number);
             let recent = catalog.segments.range(indexed..).find_map(|segment| {
                 let runs = &segment.spans.as_ref()?.get(stream as usize)?.runs;
                 let run = *runs.get(runs.partition_point(|run| run.end() <= number))?;
-                Some(Located { segment: segment.number, run, later: 0..0 })
+                let located = Located { segment: segment.number, run, later: 0..0 };
+                Some(Candidate { located, damaged: segment.damaged })
             });
-            let older = if recent.as_ref().is_some_and(|at| at.run.first <= number) {
-                Vec::new()
-            } else {
-                catalog.segments.range(..indexed).map(|segment| segment.number).collect()
-            };
+            let mut older = Vec::new();
+            if recent.as_ref().is_none_or(|at| at.damaged || at.located.run.first > number) {
+                let all = catalog.fills.iter().chain(catalog.segments.range(..indexed));
+                older.extend(all.map(|segment| Listed {
+                    number: segment.number,
+                    totals: segment.totals.clone(),
+                    damaged: segment.damaged,
+                }));
+            }
             drop(catalog);
+            older.sort_by_key(|segment| segment.totals.end);
             match self.search(&older, stream, number) {
                 Ok(found) => {
-                    return Ok(found.or(recent).map_or(Found::Unwritten(unwritten), Found::Run));
+                    let found = best(number, found.into_iter().chain(recent));
+                    let found = found.filter(|found| found.located.run.first < unwritten);
+                    return Ok(
+                        found.map_or(Found::Unwritten(unwritten), |at| Found::Run(at.located))
+                    );
                 }
                 // Retention overtook the search.
-                Err(_) if self.store.lock().segment_mut(older[0]).is_none() => {}
+                Err(_) if self.store.lock().changes != changes => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Searches the index files: first for the segment, then for the run.
+    /// Searches the index files of segments that are ordered by their ends.
     fn search(
         &mut self,
-        segments: &[u64],
+        segments: &[Listed],
         stream: u32,
         number: u64,
-    ) -> io::Result<Option<Located>> {
+    ) -> io::Result<Option<Candidate>> {
         let (mut candidates, mut wanted) = (0..segments.len() as u64, number);
         loop {
             let at = first_where(candidates.clone(), |at| {
-                Ok(self.span(segments[at as usize], stream)?.0 > wanted)
+                Ok(self.span(segments[at as usize].number, stream)?.0 > wanted)
             })?;
-            let Some(&segment) = segments.get(at as usize) else { return Ok(None) };
-            let (next, records) = self.span(segment, stream)?;
-            let record = first_where(records.clone(), |record| {
-                Ok(self.index_record(segment, record)?.run().end() > wanted)
-            })?;
-            if record < records.end {
-                let run = self.index_record(segment, record)?.run();
-                return Ok(Some(Located { segment, run, later: record + 1..records.end }));
+            let Some((first, later)) = segments[at as usize..].split_first() else {
+                return Ok(None);
+            };
+            let (next, _) = self.span(first.number, stream)?;
+            let mut found = self.first_run(first, stream, wanted)?;
+            for other in later.iter().filter(|other| other.totals.start < first.totals.end) {
+                found =
+                    best(wanted, found.into_iter().chain(self.first_run(other, stream, wanted)?));
+            }
+            if found.as_ref().is_some_and(|found| found.located.run.first < next) {
+                return Ok(found);
             }
             // The messages up to `next` were purged or never stored.
             (candidates.start, wanted) = (at + 1, next);
         }
+    }
+
+    /// The segment's first run that has `number` or a later one.
+    fn first_run(
+        &mut self,
+        of: &Listed,
+        stream: u32,
+        number: u64,
+    ) -> io::Result<Option<Candidate>> {
+        let (segment, damaged) = (of.number, of.damaged);
+        let (_, records) = self.span(segment, stream)?;
+        let record = first_where(records.clone(), |record| {
+            Ok(self.index_record(segment, record)?.run().end() > number)
+        })?;
+        if record == records.end {
+            return Ok(None);
+        }
+        let (run, later) = (self.index_record(segment, record)?.run(), record + 1..records.end);
+        Ok(Some(Candidate { located: Located { segment, run, later }, damaged }))
     }
 
     /// The stream's next number at the end of a segment, and the index records of its runs.

@@ -8,16 +8,19 @@ use std::sync::{Arc, Mutex};
 use crossbeam_channel::{Receiver, bounded};
 
 use super::catalog::{Catalog, Segment, Store};
-use super::format::{INDEX_RECORD_BYTES, IndexFields};
+use super::format::{Span, decode_index};
+use super::holes::{History, total};
 use super::maintenance::{OutputKeeper, write_index};
+use super::purged::{parse_purged_name, record_purged};
 use super::queue::{OutputFloor, Producer, Queue, QueueWakers};
 use super::reader::OutputReader;
 use super::scan::{Scan, invalid};
 use super::stall::StallWatch;
 use super::writer::{Current, OutputWriter};
 use super::{
-    GenerationEnd, Mark, OUTPUT_FOLDER, OutputEvent, OutputSettings, UNINDEXED_SEGMENTS_MAX,
-    index_name, output_segment_name, remove_if_present, segments_among,
+    FIRST_FILL, GenerationEnd, Mark, OUTPUT_FOLDER, OutputEvent, OutputSettings,
+    UNINDEXED_SEGMENTS_MAX, fills_among, index_name, output_segment_name, remove_if_present,
+    segments_among,
 };
 use crate::frame::output::StreamName;
 use crate::journal::files::{LogFiles, Standing, first_segment};
@@ -26,6 +29,8 @@ use crate::types::{Generation, GroupId, Nanos, Position, Timestamp};
 
 /// Events that wait for the control thread, at most.
 const EVENTS_MAX: usize = 16;
+/// Larger index files are corrupt.
+const INDEX_BYTES_MAX: u64 = 64 * super::MIB as u64;
 
 /// The parts of an open store, other than the core's end of the queue.
 pub struct OutputStore<D: Disk> {
@@ -133,7 +138,7 @@ impl<D: Disk + Clone> OutputStore<D> {
             return Ok(Reopened::default());
         }
         let mut segments = segments_among(&names);
-        let total = size(disk, &segments)?;
+        let all_bytes = size(disk, &segments)?;
         segments.truncate(self.intact_segments(&segments)?);
         let mut last = None;
         let mut intact = None;
@@ -159,15 +164,32 @@ impl<D: Disk + Clone> OutputStore<D> {
             (last, confirmation.contradicted) = (None, true);
             segments.clear();
         }
-        remove_others(disk, &names, &segments)?;
-        if let (Some(scan), Some((&number, closed))) = (last, segments.split_last()) {
-            self.list_closed(closed)?;
+        let end = last.as_ref().map_or(0, |scan| total(scan.spans.iter().map(|span| span.next)));
+        let mut kept = Vec::new();
+        let closed = &segments[..segments.len().saturating_sub(1)];
+        for &number in fills_among(&names).iter().chain(closed) {
+            // Later messages may be of a history that the log has discarded.
+            if let Some(segment) = self.closed_segment(number)?.filter(|of| of.totals.end <= end) {
+                kept.push(number);
+                self.store.lock().list(segment);
+            }
+        }
+        let current = segments.last().copied();
+        remove_others(disk, &names, &kept, current)?;
+        if let (Some(scan), Some(number)) = (last, current) {
             self.continue_segment(number, scan)?;
         }
+        self.load_purged(&names, end)?;
+        let numbered = fills_among(&names).iter().max().map_or(0, |last| last + 1 - FIRST_FILL);
+        let mut catalog = self.store.lock();
+        catalog.fills_numbered = numbered;
+        self.store.find_holes(&mut catalog);
+        drop(catalog);
+        segments.retain(|number| kept.contains(number) || Some(*number) == current);
         let intact = intact.unwrap_or(0);
         let cut = intact.saturating_sub(size(disk, &segments)?);
         let foreign_bytes = if confirmation.contradicted { cut } else { 0 };
-        Ok(Reopened { damaged_bytes: total - intact, foreign_bytes })
+        Ok(Reopened { damaged_bytes: all_bytes - intact, foreign_bytes })
     }
 
     /// How many segments precede the first sign of a power loss: a missing or short segment among
@@ -177,7 +199,7 @@ impl<D: Disk + Clone> OutputStore<D> {
         let recent = segments.len().saturating_sub(UNINDEXED_SEGMENTS_MAX + 1);
         for (at, pair) in segments.windows(2).enumerate().skip(recent) {
             let (number, next) = (pair[0], pair[1]);
-            if segments[at..].iter().any(|&indexed| index_time(disk, indexed).is_ok()) {
+            if segments[at..].iter().any(|&indexed| read_index(disk, indexed).is_ok()) {
                 continue;
             }
             let start = Scan::of(disk, group, next, 1)?;
@@ -190,23 +212,30 @@ impl<D: Disk + Clone> OutputStore<D> {
         Ok(segments.len())
     }
 
-    fn list_closed(&self, closed: &[u64]) -> io::Result<()> {
-        let (disk, group) = (&self.disk, self.store.settings.group);
-        for &number in closed {
-            let mut file = disk.open(&output_segment_name(number))?;
-            let mut segment = Segment::new(number, file.length()?, Timestamp(0), None);
-            if let Ok(time) = index_time(disk, number) {
-                segment.time = time;
-            } else {
-                let scan = Scan::of(disk, group, number, u64::MAX)?;
-                file.sync()?;
-                segment.time = scan.mark().time;
-                // On a full disk the keeper tries again.
-                segment.reindex = write_index(disk, number, &scan.spans, segment.time).is_err();
+    /// Reads or rebuilds the index of a segment. `None` if no block of it is readable.
+    fn closed_segment(&self, number: u64) -> io::Result<Option<Segment>> {
+        let (disk, name) = (&self.disk, output_segment_name(number));
+        let mut file = disk.open(&name)?;
+        let bytes = file.length()?;
+        if let Ok((spans, time)) = read_index(disk, number) {
+            let runs = spans.iter().flat_map(|span| &span.runs);
+            let end = runs.map(|run| u64::from(run.offset) + u64::from(run.length)).max();
+            // An index of an earlier release can lack the counters of a damaged segment.
+            if !spans.is_empty() && end.is_none_or(|end| end <= bytes) {
+                return Ok(Some(Segment::new(number, bytes, time, &spans)));
             }
-            self.store.lock().segments.push_back(segment);
         }
-        Ok(())
+        let scan = Scan::of(disk, self.store.settings.group, number, u64::MAX)?;
+        if scan.damage.is_some() || scan.blocks.is_empty() {
+            self.store.report(OutputEvent::Corrupt { file: name, offset: scan.bytes() });
+        }
+        if scan.blocks.is_empty() {
+            return Ok(None);
+        }
+        file.sync()?;
+        // On a full disk the keeper tries again.
+        let reindex = write_index(disk, number, &scan.spans, scan.mark().time).is_err();
+        Ok(Some(Segment { reindex, ..Segment::scanned(number, &scan) }))
     }
 
     fn continue_segment(&mut self, number: u64, scan: Scan) -> io::Result<()> {
@@ -216,7 +245,7 @@ impl<D: Disk + Clone> OutputStore<D> {
             file.set_length(bytes)?;
         }
         file.sync()?;
-        let runs = scan.spans.iter().map(|span| span.runs.len()).sum();
+        let runs = scan.runs();
         let (start_bytes, since) = (scan.blocks[0].1, scan.blocks.get(1));
         let since = since.map(|(info, _)| info.mark.time);
         self.writer.current = Some(Current { file, number, bytes, start_bytes, runs, since });
@@ -226,7 +255,8 @@ impl<D: Disk + Clone> OutputStore<D> {
             catalog.add_stream(name, span.next);
         }
         (catalog.mark, catalog.written) = (mark, mark.position);
-        catalog.segments.push_back(Segment::new(number, bytes, mark.time, Some(scan.spans)));
+        let segment = Segment::scanned(number, &scan);
+        catalog.list(Segment { spans: Some(Arc::new(scan.spans)), ..segment });
         self.store.queue.synced.store(mark.position.0, Ordering::Release);
         Ok(())
     }
@@ -267,12 +297,15 @@ impl<D: Disk> OutputStore<D> {
     /// queue must be empty.
     pub fn skip_to(&mut self, streams: impl Iterator<Item = (StreamName, u64)>, mark: Mark) {
         let mut catalog = self.store.lock();
-        let segments = core::mem::take(&mut catalog.segments);
-        *catalog = Catalog { segments, mark, written: catalog.written, ..Catalog::default() };
+        let Catalog { segments, next_segment, fills, fills_numbered, holes, written, .. } =
+            core::mem::take(&mut *catalog);
+        let empty = Catalog { mark, ..Catalog::default() };
+        *catalog =
+            Catalog { written, segments, next_segment, fills, fills_numbered, holes, ..empty };
         for (name, last) in streams {
             catalog.add_stream(name, last + 1);
         }
-        self.writer.leave_hole(&catalog);
+        self.writer.leave_hole(&mut catalog);
     }
 
     /// Deletes every file, for a store that contradicts the replicated state. [`OutputStore::skip_to`]
@@ -285,7 +318,30 @@ impl<D: Disk> OutputStore<D> {
         self.store.queue.synced.store(0, Ordering::Release);
         let mut names = self.disk.list()?;
         names.retain(|name| name.starts_with(OUTPUT_FOLDER));
-        remove_others(&self.disk, &names, &[])
+        remove_others(&self.disk, &names, &[], None)?;
+        self.load_purged(&names, 0)
+    }
+
+    /// Reads how far retention has come, in a store that ends at the total `end`.
+    fn load_purged(&mut self, names: &[String], end: u64) -> io::Result<()> {
+        let recorded: Vec<_> = names.iter().filter_map(|name| parse_purged_name(name)).collect();
+        let purged = recorded.iter().max().map_or_else(|| self.guess_purged(), |&at| at.min(end));
+        for &old in recorded.iter().filter(|&&old| old != purged) {
+            record_purged(&self.disk, old, 0)?;
+        }
+        self.keeper.recorded = if recorded.contains(&purged) { purged } else { 0 };
+        self.store.lock().holes.purged = purged;
+        Ok(())
+    }
+
+    /// Earlier releases kept no record. If the limits explain why the first segments are absent,
+    /// retention has deleted them.
+    fn guess_purged(&self) -> u64 {
+        let (retention, catalog) = (self.store.settings.retention, self.store.lock());
+        let bytes: u64 = catalog.all_segments().map(|segment| segment.bytes).sum();
+        let explained = retention.age_ns > 0 || (1..=2 * bytes).contains(&retention.size_bytes);
+        let first = catalog.segments.front().filter(|_| explained && catalog.fills.is_empty());
+        first.filter(|first| first.number > 0).map_or(0, |first| first.totals.start)
     }
 
     /// Sets the current generation, and the ends of the earlier ones.
@@ -302,7 +358,11 @@ impl<D: Disk> OutputStore<D> {
     /// What retention of the log and of snapshots must respect.
     #[must_use]
     pub fn floor(&self) -> OutputFloor {
-        OutputFloor(Some(Arc::clone(&self.store.queue)))
+        OutputFloor(Some(self.history()))
+    }
+
+    pub(crate) fn history(&self) -> History {
+        History(Arc::clone(&self.store))
     }
 
     /// Tells the control thread when the core waits for the store.
@@ -326,18 +386,23 @@ fn size(disk: &impl Disk, segments: &[u64]) -> io::Result<u64> {
     segments.iter().map(|&number| disk.open(&output_segment_name(number))?.length()).sum()
 }
 
-/// The time in the header of a segment's index file.
-fn index_time(disk: &impl Disk, segment: u64) -> io::Result<Timestamp> {
-    let mut record = [0; INDEX_RECORD_BYTES];
-    let read = disk.open(&index_name(segment))?.read_at(&mut record, 0)?;
-    let header = IndexFields::decode(&record[..read]).and_then(IndexFields::header);
-    Ok(header.map_err(invalid)?.1)
+/// The content of a segment's index file.
+fn read_index(disk: &impl Disk, segment: u64) -> io::Result<(Vec<Span>, Timestamp)> {
+    let file = disk.open(&index_name(segment))?;
+    let mut bytes = vec![0; file.length()?.min(INDEX_BYTES_MAX) as usize];
+    let read = file.read_at(&mut bytes, 0)?;
+    decode_index(&bytes[..read]).map_err(invalid)
 }
 
-/// Durably removes the store's files other than `segments` and the indexes of all but the last.
-fn remove_others(disk: &impl Disk, names: &[String], segments: &[u64]) -> io::Result<()> {
-    let closed = &segments[..segments.len().saturating_sub(1)];
-    let mut kept: Vec<_> = segments.iter().map(|&number| output_segment_name(number)).collect();
+/// Durably removes the segments other than `closed` and `current`, and the indexes of all but `closed`.
+fn remove_others(
+    disk: &impl Disk,
+    names: &[String],
+    closed: &[u64],
+    current: Option<u64>,
+) -> io::Result<()> {
+    let segments = closed.iter().chain(&current);
+    let mut kept: Vec<_> = segments.map(|&number| output_segment_name(number)).collect();
     kept.extend(closed.iter().map(|&number| index_name(number)));
     kept.sort_unstable();
     let is_ours = |name: &str| [".qout", ".qidx", ".new"].iter().any(|end| name.ends_with(end));

@@ -39,11 +39,25 @@ impl Scan {
         group: Option<GroupId>,
         segment: u64,
         limit: u64,
-        mut visit: impl FnMut(StreamName, &Run<'_>) -> bool,
+        visit: impl FnMut(StreamName, &Run<'_>) -> bool,
     ) -> io::Result<Self> {
+        let mut scan = Self::default();
+        scan.advance(disk, group, segment, limit, visit)?;
+        Ok(scan)
+    }
+
+    /// Continues a scan of the same segment.
+    pub(super) fn advance(
+        &mut self,
+        disk: &impl Disk,
+        group: Option<GroupId>,
+        segment: u64,
+        limit: u64,
+        mut visit: impl FnMut(StreamName, &Run<'_>) -> bool,
+    ) -> io::Result<()> {
         let file = disk.open(&output_segment_name(segment))?;
         let limit = limit.min(file.length()?).min(u32::MAX.into());
-        let (mut scan, mut bytes) = (Self::default(), Vec::new());
+        let (scan, mut bytes) = (self, Vec::new());
         while scan.bytes() < limit {
             let offset = scan.bytes();
             if let Err(error) = read_block(&file, offset, &mut bytes) {
@@ -62,7 +76,11 @@ impl Scan {
                 }
             }
         }
-        Ok(scan)
+        Ok(())
+    }
+
+    pub(super) fn runs(&self) -> usize {
+        self.spans.iter().map(|span| span.runs.len()).sum()
     }
 
     /// The size of the valid blocks.
@@ -75,7 +93,7 @@ impl Scan {
     }
 
     /// Adds a whole block or nothing. An error has its offset in the block.
-    fn add<'a>(
+    pub(super) fn add<'a>(
         &mut self,
         bytes: &'a [u8],
         group: Option<GroupId>,
@@ -125,7 +143,11 @@ impl Scan {
     }
 }
 
-fn read_block(file: &impl DurableFile, offset: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+pub(super) fn read_block(
+    file: &impl DurableFile,
+    offset: u64,
+    bytes: &mut Vec<u8>,
+) -> io::Result<()> {
     let mut header = [0; BLOCK_HEADER_BYTES];
     let read = file.read_at(&mut header, offset)?;
     bytes.resize(block_length(&header[..read]).map_err(invalid)?, 0);

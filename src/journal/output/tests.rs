@@ -1,3 +1,6 @@
+mod damage;
+mod peers;
+
 use core::ops::RangeInclusive;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
@@ -52,6 +55,10 @@ fn hole(rig: &Rig, from: u64) -> (u64, u64) {
         (read, Some(ReadError::TooOld { oldest })) => (from + read.len() as u64 - 1, oldest),
         (read, error) => panic!("{} messages, then {error:?}", read.len()),
     }
+}
+
+fn missing(rig: &Rig) -> u64 {
+    rig.store.history().completeness().missing
 }
 
 fn events(rig: &Rig) -> String {
@@ -368,6 +375,8 @@ fn a_disk_that_stays_full_leaves_a_hole_and_does_not_block_the_core() {
     assert_eq!(events(&rig).matches("Dropped").count(), 1);
     rig.disk.set_space(None);
     rig.settle();
+    let (floor, stored) = (rig.store.floor(), Position(100 * 64));
+    assert!(floor.covers(stored) && !floor.covers(stored.plus(32)), "the log after the hole stays");
     let rig = Rig::open(&rig.disk, rig.settings, END);
     let (last, oldest) = hole(&rig, 1);
     assert_eq!((last, whole(&rig, oldest)), (100, messages(oldest..=3000)));

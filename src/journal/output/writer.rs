@@ -14,7 +14,7 @@ use crate::journal::{Disk, DurableFile};
 use crate::types::{Nanos, Timestamp};
 
 /// A new segment starts after this many runs, which bounds the index in memory.
-const SEGMENT_RUNS_MAX: usize = 128 * 1024;
+pub(super) const SEGMENT_RUNS_MAX: usize = 128 * 1024;
 /// How often a writer that waits for the keeper checks again, ns.
 const MAINTENANCE_POLL_NS: u64 = 2 * Nanos::MILLISECOND;
 /// With an age limit, a segment is closed after this fraction of the limit.
@@ -83,6 +83,12 @@ impl<D: Disk> OutputWriter<D> {
     pub fn step(&mut self, now: Nanos, time: Timestamp) -> bool {
         let (store, settings) = (Arc::clone(&self.store), self.store.settings);
         let mut catalog = store.lock_and_drain();
+        if store.queue.writer_alerted.swap(false, Ordering::SeqCst)
+            && let Some(current) = &self.current
+            && catalog.segment_mut(current.number).is_none_or(|segment| segment.damaged)
+        {
+            (self.current, self.hole) = (None, true);
+        }
         let tail = store.queue.tail();
         if core::mem::replace(&mut self.seen, tail) != tail {
             // A full backlog may have kept these messages from the watcher when the core woke it.
@@ -117,7 +123,7 @@ impl<D: Disk> OutputWriter<D> {
         if !(rolls || block_is_due) || (self.failing && now < self.not_before) {
             return false;
         }
-        let result = self.check_space(unwritten_bytes);
+        let result = store.check_space(&self.disk, unwritten_bytes);
         let result = result.and_then(|()| if rolls { self.start_segment() } else { Ok(()) });
         match result.and_then(|()| if block_is_due { self.write_block() } else { Ok(()) }) {
             Ok(()) => (self.failing, self.dropping) = (false, false),
@@ -148,19 +154,10 @@ impl<D: Disk> OutputWriter<D> {
         deadline.map(|deadline| deadline.max(self.not_before))
     }
 
-    /// Whether enough has been published since the last step.
+    /// Whether enough has been published since the last step, or a segment has been lost.
     #[must_use]
     pub fn has_mail(&self) -> bool {
-        self.store.queue.writer_is_due()
-    }
-
-    /// The reserve is for the node state and snapshots, without which the log cannot be trimmed.
-    fn check_space(&self, bytes: u64) -> io::Result<()> {
-        let reserve = self.store.settings.reserve_bytes;
-        if reserve > 0 && self.disk.space_left()?.is_some_and(|left| left < reserve + bytes) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        Ok(())
+        self.store.queue.writer_is_due() || self.store.queue.writer_alerted.load(Ordering::SeqCst)
     }
 
     fn is_full(&self) -> bool {
@@ -177,7 +174,8 @@ impl<D: Disk> OutputWriter<D> {
             && since.is_some_and(|since| time.0.saturating_sub(since.0) > age_ns / SEGMENTS_PER_AGE)
     }
 
-    /// Drops the messages that cannot be written, so that the core can continue.
+    /// Drops the messages that cannot be written, so that the core can continue. The hole keeps the
+    /// log from which they are rebuilt.
     fn drop_backlog(&mut self, catalog: &mut Catalog) {
         let messages = catalog.drop_unwritten();
         if !core::mem::replace(&mut self.dropping, true) {
@@ -188,19 +186,23 @@ impl<D: Disk> OutputWriter<D> {
     }
 
     /// Continues at the catalog's counters, whatever the files hold.
-    pub(super) fn leave_hole(&mut self, catalog: &Catalog) {
+    pub(super) fn leave_hole(&mut self, catalog: &mut Catalog) {
+        self.store.find_holes(catalog);
         (self.current, self.hole) = (None, true);
         (self.written, self.named) = (catalog.mark, catalog.streams.len());
     }
 
     fn start_segment(&mut self) -> io::Result<()> {
         let catalog = self.store.lock();
+        let number = catalog.next_segment;
         let previous = catalog.segments.back();
-        let (number, follows) = previous.map_or((0, 0), |last| (last.number + 1, last.bytes));
+        let previous = previous.filter(|last| last.number + 1 == number && !last.damaged);
+        let follows = previous.map_or(0, |last| last.bytes);
         let (group, mark) = (self.store.settings.group, self.written);
         let streams = catalog.streams[..self.named].iter();
         let streams = streams.map(|stream| (stream.name, stream.unwritten_first));
-        let spans = streams.clone().map(|(_, next)| Span { next, runs: Vec::new() }).collect();
+        let spans: Vec<_> =
+            streams.clone().map(|(_, next)| Span { next, runs: Vec::new() }).collect();
         self.block.start(&BlockInfo { group, segment: number, follows, mark }, streams);
         drop(catalog);
         let name = output_segment_name(number);
@@ -217,7 +219,9 @@ impl<D: Disk> OutputWriter<D> {
         self.current =
             Some(Current { file, number, bytes, start_bytes: bytes, runs: 0, since: None });
         self.hole = false;
-        self.store.lock().segments.push_back(Segment::new(number, bytes, mark.time, Some(spans)));
+        let segment = Segment::new(number, bytes, mark.time, &spans);
+        let (spans, position) = (Some(Arc::new(spans)), mark.position);
+        self.store.lock().list(Segment { spans, position, ..segment });
         Ok(())
     }
 
@@ -242,22 +246,30 @@ impl<D: Disk> OutputWriter<D> {
             let _ = current.file.set_length(offset); // a start would truncate the rest too
             return Err(error);
         }
+        let mut catalog = self.store.lock();
+        let Some(segment) = catalog.segment_mut(current.number) else {
+            // The file was deleted. The alert makes the next step start another.
+            return Ok(());
+        };
         current.bytes += block.len() as u64;
         current.runs += self.block.runs.len();
         current.since.get_or_insert(mark.time);
         (self.written, self.named, self.due) = (mark, named, None);
-        let mut catalog = self.store.lock();
-        catalog.written = mark.position;
-        let segment = catalog.segments.back_mut().expect("the current segment is listed");
-        (segment.bytes, segment.time) = (current.bytes, mark.time);
+        (segment.bytes, segment.time, segment.position) = (current.bytes, mark.time, mark.position);
         let spans = Arc::make_mut(segment.spans.as_mut().expect("it has no index file"));
         spans.resize(named, Span { next: 1, runs: Vec::new() });
         for &(index, run) in &self.block.runs {
             let span = &mut spans[index as usize];
             span.next = run.end();
+            segment.totals.end += u64::from(run.count);
             span.runs.push(RunAt { offset: offset as u32 + run.offset, ..run });
         }
+        let damaged = segment.damaged;
+        catalog.written = mark.position;
         self.busiest = release(&mut catalog, &self.block.runs, self.busiest);
+        if damaged {
+            self.store.find_holes(&mut catalog);
+        }
         Ok(())
     }
 }

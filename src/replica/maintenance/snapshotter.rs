@@ -9,9 +9,10 @@
 //!
 //! * A snapshot covers only entries that are committed, and synced on this node.
 //! * A new snapshot is read back and verified before older ones are deleted.
-//! * An old snapshot stays while a restart would need it to rebuild unsynced outputs.
+//! * An old snapshot stays while it is needed to rebuild outputs that are not stored.
 
 mod first_state;
+mod output_rebuild;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use self::first_state::{FirstState, Pace};
+use self::output_rebuild::Rebuilds;
 use super::replay::{Place, ReplayLog};
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
@@ -116,6 +118,7 @@ pub struct Snapshotter<D, S> {
     /// The results at the newest snapshot, until they are taken for recording.
     checkpoint: Option<Checkpoint>,
     output: OutputFloor,
+    rebuilds: Rebuilds<S>,
 }
 
 /// A snapshot in progress: `state` is being replayed from `at` to `goal`.
@@ -158,6 +161,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             skipped: None,
             checkpoint: None,
             output: OutputFloor::default(),
+            rebuilds: Rebuilds::default(),
         })
     }
 
@@ -192,7 +196,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         self.asked > self.answers
     }
 
-    /// Keeps an old snapshot as long as a restart would need it to rebuild unsynced outputs.
+    /// Keeps an old snapshot as long as it is needed to rebuild outputs, and fills the store's holes
+    /// from the log.
     pub fn wait_for(&mut self, output: OutputFloor) {
         self.output = output;
     }
@@ -232,6 +237,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// `pace` is called with the size of each piece written, or with 0 for a piece that stays in memory.
     /// It may sleep, and an error from it aborts the snapshot.
     pub fn step(&mut self, now: Nanos, pace: &mut dyn FnMut(usize) -> io::Result<()>) -> u64 {
+        // A hole keeps the log from being trimmed, so it goes before the next snapshot.
+        if self.work.is_none()
+            && let Some(done) = self.rebuild_output(now, pace)
+        {
+            return done;
+        }
         let done = match self.work.take() {
             None => self.begin(now, pace),
             Some(work) => self.advance(work, pace),
@@ -276,12 +287,17 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             state = self.first_state(pace)?;
         }
         let at = stamp.as_ref().map_or_else(|| Place::genesis(self.settings.group), Place::of);
+        self.prepare(&mut state);
+        self.work = Some(Work { state, at, goal });
+        Ok(1)
+    }
+
+    /// Gives a restored state the results that it must reproduce, and the entries to skip.
+    fn prepare(&self, state: &mut State<S>) {
         state.expect(&self.expected);
         if let Some(skipped) = &self.skipped {
             state.skipped_mut().clone_from(&skipped.lock().unwrap_or_else(PoisonError::into_inner));
         }
-        self.work = Some(Work { state, at, goal });
-        Ok(1)
     }
 
     /// Moves the service into a new `State` that has applied no entry.

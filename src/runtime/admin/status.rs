@@ -67,6 +67,8 @@ pub struct Status {
     pub scrub: Scrub,
     pub keys: Keys,
     pub subscribers: Option<Subscribers>,
+    /// `None` from an older node.
+    pub output_history: Option<OutputHistory>,
     pub member_transports: Vec<MemberTransport>,
     pub send_error: Option<String>,
     pub elections: Elections,
@@ -224,6 +226,14 @@ objects! {
         refusals: u64,
         messages: u64,
         mold: Mold,
+    }
+
+    /// Whether the node stores every output message within its retention. The numbers count messages.
+    struct OutputHistory {
+        state: String,
+        missing: u64,
+        lost: u64,
+        filled: u64,
     }
 
     struct Mold {
@@ -387,8 +397,8 @@ impl Status {
             role generation term handing_to standing durability sequence positions state_hash
             present control_dropped leader quorum since since_ms last_transfer diverged
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
-            controls service_version group_stop scrub keys subscribers member_transports
-            send_error elections latency health
+            controls service_version group_stop scrub keys subscribers output_history
+            member_transports send_error elections latency health
         }
         let rest = Rest::deserialize(Value::Object(object)).map_err(|error| error.to_string())?;
         (status.identity, status.counters) = (rest.identity, rest.counters);

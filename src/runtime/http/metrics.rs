@@ -202,6 +202,13 @@ fn storage(page: &mut Page, status: &Status) {
     page.metric("corruptions_total", "Corruptions found on disk.").value(status.scrub.found);
     page.metric("segment_repairs_total", "Corrupt segments repaired from other members.")
         .value(status.scrub.repaired);
+    let history = status.output_history.clone().unwrap_or_default();
+    page.metric("output_missing_messages", "Output messages within retention that the node lacks.")
+        .value(history.missing);
+    page.metric("output_lost_messages", "Missing output messages that no member has.")
+        .value(history.lost);
+    page.metric("output_filled_messages_total", "Missing output messages that were restored.")
+        .value(history.filled);
 }
 
 fn locations(page: &mut Page, sample: &Sample) {

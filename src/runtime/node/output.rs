@@ -13,11 +13,13 @@ use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::Disk;
 use crate::journal::output::{
-    OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers, StallWatch,
+    History, OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers,
+    StallWatch,
 };
 use crate::link::Wake;
 use crate::replica::maintenance::output_start::{OutputReport, OutputStart, StartedOutput};
 use crate::replica::{Place, ReplayLog};
+use crate::runtime::admin::status::OutputHistory;
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
@@ -58,6 +60,8 @@ impl<'a, D: Disk + Clone, S: Service> OutputReplay<'a, D, S> {
         Self {
             settings: OutputSettings {
                 reserve_bytes: settings.disk.full_bytes,
+                scrub_interval_ns: settings.scrub.interval_ns,
+                scrub_bytes_per_second: settings.scrub.bytes_per_second,
                 ..OutputSettings::new(settings.group.id, settings.output_retention)
             },
             wakers: QueueWakers { core, writer: Arc::new(bells.writer.1.clone()) },
@@ -114,7 +118,7 @@ fn report_start(report: &OutputReport, events: &mut EventSink) {
     if missing > 0 {
         let text = format!(
             "this node lacks {missing} output messages up to entry {entry}, and its log cannot \
-             rebuild them; subscribers must read them from another node"
+             rebuild them; it will fetch them from the other members"
         );
         events.emit(
             EventCode::OUTPUT_MISSING,
@@ -143,6 +147,7 @@ pub(super) struct KeeperThread<D> {
 pub(crate) struct OutputHandler {
     events: Receiver<OutputEvent>,
     stall: StallWatch,
+    history: History,
 }
 
 /// Divides a store among the threads.
@@ -151,12 +156,12 @@ pub(super) fn output_threads<D: Disk>(
     bells: OutputBells,
     ended: &Arc<AtomicBool>,
 ) -> ((WriterThread<D>, KeeperThread<D>), OutputHandler) {
-    let stall = store.stall_watch();
+    let (stall, history) = (store.stall_watch(), store.history());
     let OutputStore { writer, keeper, events, .. } = store;
     let (parker, ended) = (bells.writer.0, || Arc::clone(ended));
     let writer = WriterThread { writer, parker, keeper: bells.keeper.1, ended: ended() };
     let keeper = KeeperThread { keeper, parker: bells.keeper.0, ended: ended() };
-    ((writer, keeper), OutputHandler { events, stall })
+    ((writer, keeper), OutputHandler { events, stall, history })
 }
 
 impl<D: Disk> WriterThread<D> {
@@ -203,6 +208,21 @@ fn wall_clock() -> Timestamp {
 }
 
 impl OutputHandler {
+    pub(crate) fn status(&self) -> OutputHistory {
+        let found = self.history.completeness();
+        let state = match found.missing {
+            0 => "complete",
+            missing if missing > found.lost => "filling",
+            _ => "lost",
+        };
+        OutputHistory {
+            state: state.to_owned(),
+            missing: found.missing,
+            lost: found.lost,
+            filled: found.filled,
+        }
+    }
+
     pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {
         if let Some(full_ns) = self.stall.poll(now) {
             let ms = full_ns / Nanos::MILLISECOND;
@@ -223,7 +243,7 @@ impl OutputHandler {
                     EventCode::OUTPUT_DROPPED,
                     format!(
                         "dropped {messages} output messages that cannot be written, and will drop \
-                         more until the disk works; subscribers must read them from another node"
+                         more until the disk works; the log is kept to rebuild them"
                     ),
                     json!({"messages": messages}),
                 ),
@@ -231,6 +251,24 @@ impl OutputHandler {
                     EventCode::OUTPUT_CORRUPT,
                     format!("{file} is corrupt at offset {offset}"),
                     json!({"file": file, "offset": offset}),
+                ),
+                OutputEvent::Deleted { file } => (
+                    EventCode::OUTPUT_CORRUPT,
+                    format!("{file} was deleted by another program"),
+                    json!({"file": file, "offset": 0}),
+                ),
+                OutputEvent::Filled { messages, source } => (
+                    EventCode::OUTPUT_REPAIRED,
+                    format!("restored {messages} missing output messages from {source}"),
+                    json!({"rebuilt": messages, "source": source}),
+                ),
+                OutputEvent::Lost { messages } => (
+                    EventCode::OUTPUT_MISSING,
+                    format!(
+                        "{messages} output messages are lost: the log cannot rebuild them, and no \
+                         other member has them"
+                    ),
+                    json!({"messages": messages}),
                 ),
                 OutputEvent::Purged { segments } => (
                     EventCode::OUTPUT_PURGED,

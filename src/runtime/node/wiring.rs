@@ -148,6 +148,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
     let (carrier, lane) = lane::<E>(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
+    let carrier = carrier.map(|carrier| carrier.with_output(output.store.history()));
     let (edges, locations) =
         locations(settings, &state, options, (&disk, &shared, &waker, &ended))?;
     #[cfg(feature = "http")]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::group::{Group, err, out};
+use crate::group::{Group, SMALL, err, out};
 
 fn tool(group: &Group, node: usize, subcommand: &str, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
@@ -65,6 +65,27 @@ fn outputs_are_equal_on_all_nodes_and_rebuilt_after_a_crash_corruption_or_deleti
     fs::remove_dir_all(group.data(2).join("output")).unwrap();
     group.start_node(2);
     assert_whole(&group, 2);
+}
+
+#[test]
+fn a_node_fetches_the_messages_that_no_log_has() {
+    let trim = ["snapshot.interval_bytes=131072", "retention.size_bytes=262144"];
+    let mut group = Group::start(3, "sequencer", &[SMALL, &trim].concat());
+    let mut client = group.client("publisher");
+    for _ in 0..8 {
+        group.load(&mut client, 100, 1000);
+    }
+    for node in 0..3 {
+        group.wait_for_event(node, "Q-1150");
+    }
+    group.stop(2);
+    fs::remove_dir_all(group.data(2).join("output")).unwrap();
+    group.start_node(2);
+    listed(&group, 2, |line| line["first"] == 1 && line["messages"] == 800);
+    let messages = |node| out(&tool(&group, node, "messages", &["commands"]));
+    assert!(messages(2) == messages(0) && group.events(2).contains("Q-1324"));
+    let status: Value = serde_json::from_str(&out(&group.run(2, "status", &["--json"]))).unwrap();
+    assert!(status["output_history"]["state"].is_string(), "{status}");
 }
 
 #[test]

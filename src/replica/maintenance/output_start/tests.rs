@@ -6,6 +6,7 @@ use super::*;
 use crate::frame::Kind;
 use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, StreamName};
 use crate::frame::payload::{CommandPrefix, SessionOpen};
+use crate::journal::backup::{Restoring, Taking, check, restore, take};
 use crate::journal::files::first_segment;
 use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::output::rig::{settings, wakers};
@@ -18,7 +19,7 @@ use crate::replica::maintenance::retainer::{Retainer, RetainerSettings};
 use crate::replica::maintenance::snapshotter::{SnapshotSettings, Snapshotter};
 use crate::service::Sequencer;
 use crate::session::{SessionLimits, StateLimits};
-use crate::types::{Commit, Timestamp};
+use crate::types::{Commit, GroupId, NodeId, Timestamp};
 
 const COMMANDS: StreamName = StreamName::public("commands");
 
@@ -91,10 +92,17 @@ impl Log {
     }
 
     fn start(&mut self) -> StartedOutput<MemoryDisk> {
+        let disk = self.rig.disk.clone();
+        self.start_on(&disk, GROUP)
+    }
+
+    /// Starts on a directory that has this log.
+    fn start_on(&mut self, disk: &MemoryDisk, group: GroupId) -> StartedOutput<MemoryDisk> {
         let (tail, mut state) = (self.rig.tail().position, fresh());
-        let log = ReplayLog { disk: &self.rig.disk, group: GROUP, segment_bytes: SEGMENT };
+        let log = ReplayLog { disk, group, segment_bytes: SEGMENT };
+        let settings = OutputSettings { group, ..settings() };
         let at = log.replay(Commit::default(), tail, &mut state).unwrap().at;
-        let mut start = OutputStart::open(&log, settings(), wakers(), tail).unwrap();
+        let mut start = OutputStart::open(&log, settings, wakers(), tail).unwrap();
         start.reach(&log, (&state, at), &Skipped::default(), &fresh).unwrap();
         let at =
             log.apply_with(at, tail, u64::MAX, &mut state, |state, end| start.entry(state, end));
@@ -190,4 +198,66 @@ fn snapshots_and_the_log_stay_until_their_outputs_are_synced() {
     log.snapshot(&output.store.floor());
     assert!(log.start_of_log() > Position(0));
     assert_eq!(snapshots(&log.rig.disk).unwrap().len(), 2);
+}
+
+#[test]
+fn dropped_messages_keep_their_log_and_are_rebuilt_without_a_restart() {
+    let mut log = Log::new();
+    log.grow(200);
+    log.rig.disk.set_space(Some(0));
+    let mut output = log.start();
+    log.rig.disk.set_space(None);
+    let (history, floor) = (output.store.history(), output.store.floor());
+    sync(&mut output);
+    assert!(history.completeness().missing > 100);
+    assert!(!floor.covers(log.rig.tail().position));
+    log.snapshot(&floor);
+    assert_eq!((log.check(&output), history.completeness().missing), (1, 0));
+    assert!(floor.covers(log.rig.tail().position));
+    let output = log.start();
+    assert_eq!((log.check(&output), output.report), (1, OutputReport::default()));
+}
+
+#[test]
+fn files_deleted_under_a_running_node_are_rebuilt_as_far_back_as_the_log_goes() {
+    let mut log = Log::new();
+    for count in [100, 50] {
+        log.grow(count);
+        sync(&mut log.start());
+        log.snapshot(&OutputFloor::default());
+    }
+    log.grow(10);
+    let mut output = log.start();
+    sync(&mut output);
+    log.lose_outputs();
+    output.store.keeper.step(Nanos(20 * Nanos::SECOND), Timestamp(0));
+    assert_eq!(output.store.history().completeness().missing, 160);
+    log.snapshot(&output.store.floor());
+    assert_eq!((log.check(&output), output.store.history().completeness().missing), (101, 100));
+    assert!(output.store.floor().covers(log.rig.tail().position), "the rest is left to the peers");
+}
+
+#[test]
+fn a_restore_brings_back_messages_that_the_log_cannot_rebuild() {
+    let mut log = Log::new();
+    for count in [100, 50, 50] {
+        log.grow(count);
+        sync(&mut log.start());
+        log.snapshot(&OutputFloor::default());
+    }
+    assert!(log.start_of_log() > Position(0));
+    let (backup, limit) = (MemoryDisk::new(), log.rig.tail().position);
+    let (node, taken) = (NodeId(0), Timestamp(0));
+    let taking = Taking { group: GROUP, segment_bytes: SEGMENT, node, limit, taken };
+    let taken = take(&log.rig.disk, &backup, &taking, &mut || None, &mut |_| Ok(())).unwrap();
+    let checked = check(&backup, &mut |_| Ok(())).unwrap();
+    assert_eq!((taken.left_out, checked.flaws, checked.strays), (vec![], vec![], vec![]));
+    assert!(checked.manifest.encode().starts_with("quorate backup 2\n"));
+    for group in [GROUP, GroupId(0xBEEF)] {
+        let (disk, as_new_group) = (MemoryDisk::new(), group != GROUP);
+        let restoring = Restoring { group, segment_bytes: SEGMENT, as_new_group };
+        restore(&backup, &disk, &restoring, &mut |_| Ok(())).unwrap();
+        let output = log.start_on(&disk, group);
+        assert_eq!((log.check(&output), output.report), (1, OutputReport::default()));
+    }
 }

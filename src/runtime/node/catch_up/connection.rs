@@ -34,12 +34,14 @@ const RANGES_MAX: usize = 2 * LANE_PIECES_MAX;
 const READS_MAX: usize = 16;
 
 /// Bytes that the other side wants.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Wanted {
     /// Of the log.
     Range(RangeRequest),
     /// Of a snapshot.
     Snapshot(SnapshotRequest),
+    /// Of an output segment.
+    Output { number: u64, request: Vec<u8> },
 }
 
 /// Why a connection ends.
@@ -81,6 +83,8 @@ pub(crate) struct Connection {
     asked: Option<Nanos>,
     /// The next bytes to be read from files wait for the pace.
     paced: bool,
+    /// Whether the source serves output segments, once it has answered the probe.
+    pub(super) serves_output: Option<bool>,
 }
 
 impl Connection {
@@ -115,6 +119,7 @@ impl Connection {
             moved: now,
             asked: None,
             paced: false,
+            serves_output: None,
         }
     }
 

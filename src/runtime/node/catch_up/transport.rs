@@ -7,6 +7,8 @@
 //! The node that connects sends the requests. When a connection breaks, its requests are lost and the control thread is told. An
 //! invalid frame closes its connection. Every buffer is bounded and every wait has a deadline.
 
+mod output;
+
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -19,6 +21,7 @@ use crossbeam_channel::{Receiver, Sender};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
+use self::output::{OutputTransfer, PROBE};
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
@@ -154,6 +157,7 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     incoming: Incoming<D::File>,
     /// Numbers of the first and the last question for a snapshot whose answer is control's.
     of_repair: Option<(u64, u64)>,
+    output: Option<OutputTransfer>,
 }
 
 impl<D: Disk> CatchUpTransport<D> {
@@ -207,6 +211,7 @@ impl<D: Disk> CatchUpTransport<D> {
             pace,
             buffer: Arc::default(),
             of_repair: None,
+            output: None,
         };
         Ok((carrier, link))
     }
@@ -235,6 +240,7 @@ impl<D: Disk> CatchUpTransport<D> {
             for token in tokens {
                 self.turn(now, token);
             }
+            self.fetch_output(now);
         }
         self.send_last_answers();
     }
@@ -425,9 +431,10 @@ impl<D: Disk> CatchUpTransport<D> {
     }
 
     /// What was asked over a connection gets no answer any more. Returns whom this node had dialled.
-    fn lost(&self, connection: &Connection) -> Option<NodeId> {
+    fn lost(&mut self, connection: &Connection) -> Option<NodeId> {
         let node = connection.node().filter(|_| connection.end() == LaneEnd::Asker)?;
         self.tell(LaneInput::Broken(node));
+        self.output_unavailable(node);
         Some(node)
     }
 
@@ -478,6 +485,16 @@ impl<D: Disk> CatchUpTransport<D> {
             }
             LaneMessage::Order { number, text } => self.pass(Passed::Order { from, number, text }),
             LaneMessage::Said { number, text } => self.pass(Passed::Said { from, number, text }),
+            LaneMessage::Request(LaneRequest::Snapshot(PROBE)) => self.answer_probe(token, from),
+            LaneMessage::Answer(LaneAnswer::Part { number, piece }) if number == PROBE.number => {
+                self.probe_answered(token, from, &piece);
+            }
+            LaneMessage::OutputRequest { number, body } => {
+                if let Some(connection) = self.connections.get_mut(&token) {
+                    connection.queue(Wanted::Output { number, request: body })?;
+                }
+            }
+            LaneMessage::OutputAnswer { number, body } => self.output_answered(from, number, &body),
             LaneMessage::Request(LaneRequest::Match(question)) => {
                 self.tell(LaneInput::Asked { asker: from, question });
             }
@@ -545,6 +562,16 @@ impl<D: Disk> CatchUpTransport<D> {
                     read_range(&self.disk, segment_bytes, source, &range, &mut self.buffer)
                 }
                 Wanted::Snapshot(request) => part(&self.disk, &self.settings, &request),
+                Wanted::Output { number, ref request } => {
+                    let output = self.output.as_mut().ok_or(Ending::Refused(Refused::Garbage))?;
+                    let log = LogFiles::new(&self.disk, self.settings.segment_bytes);
+                    let body = output.answer(&log, self.shared.words(), request);
+                    self.pace.charge(now, body.len() as u64);
+                    self.counts.served(body.len());
+                    connection.answer(now, &LaneMessage::OutputAnswer { number, body }, to, &nodes);
+                    connection.flush(now)?;
+                    continue;
+                }
             };
             let bytes = match &answer {
                 LaneAnswer::Bytes { bytes, .. } => bytes.len(),

@@ -84,6 +84,7 @@ impl<E: Storage> ControlThread<E> {
             scrub: self.catch_up.repairs.status(),
             keys: self.keys.status(words),
             subscribers: self.subscribers.as_ref().map(SubscriberHandler::status),
+            output_history: Some(self.output.status()),
             member_transports,
             send_error: send_error(load(&words.send_errno)),
             elections: self.view.elections(),

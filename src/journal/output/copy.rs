@@ -1,0 +1,121 @@
+//! Copies output files into a backup, and from a backup into a new group.
+
+use std::io::{self, ErrorKind};
+
+use super::format::{encode_index, relabel};
+use super::purged::parse_purged_name;
+use super::scan::{Scan, invalid, read_block};
+use super::{Mark, fills_among, index_name, output_segment_name, segment_number, segments_among};
+use crate::journal::backup::Pace;
+use crate::journal::{Disk, DurableFile};
+use crate::types::{Chain, GroupId, Position};
+
+/// What a backup has of the output files.
+#[derive(Debug, Default)]
+pub(in crate::journal) struct Copied {
+    pub(in crate::journal) files: Vec<String>,
+    /// Segments that were copied only up to some damage, and its description.
+    pub(in crate::journal) damaged: Vec<(String, String)>,
+}
+
+/// Whether `name` is a file that [`back_up`] may write.
+pub(crate) fn is_output_file(name: &str) -> bool {
+    let number = segment_number(name, ".qout").or_else(|| segment_number(name, ".qidx"));
+    number.or_else(|| parse_purged_name(name)).is_some()
+}
+
+/// Copies the valid blocks of the entries up to `limit`, and indexes them. The node may be running.
+pub(in crate::journal) fn back_up(
+    (from, to): (&impl Disk, &impl Disk),
+    (group, limit): (GroupId, Position),
+    pace: &mut Pace<'_>,
+) -> io::Result<Copied> {
+    let (names, mut copied) = (from.list()?, Copied::default());
+    let segments = segments_among(&names);
+    for &number in fills_among(&names).iter().chain(&segments) {
+        let name = output_segment_name(number);
+        let source = match from.open(&name) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue, // purged meanwhile
+            source => source?,
+        };
+        let (scan, damage) = copy_blocks(&source, to, (group, number), limit, pace)?;
+        // The newest segment ends within a block during a write, and after a crash.
+        let is_torn = |error: &io::Error| Some(&number) == segments.last() && is_cut_short(error);
+        if let Some(error) = damage.filter(|error| !is_torn(error)) {
+            copied.damaged.push((name.clone(), format!("from offset {}: {error}", scan.bytes())));
+        }
+        if scan.bytes() > 0 {
+            let mut index = to.create(&index_name(number))?;
+            index.write_at(&encode_index(&scan.spans, scan.mark().time), 0)?;
+            index.sync()?;
+            copied.files.extend([name, index_name(number)]);
+        }
+    }
+    if let Some(name) = from.list()?.into_iter().rfind(|name| parse_purged_name(name).is_some()) {
+        to.create(&name)?.sync()?;
+        copied.files.push(name);
+    }
+    Ok(copied)
+}
+
+fn is_cut_short(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    cause == Some(&super::format::FormatError::Truncated)
+}
+
+/// Returns the blocks that were copied, and the damage that ended the copy.
+fn copy_blocks(
+    source: &impl DurableFile,
+    to: &impl Disk,
+    (group, number): (GroupId, u64),
+    limit: Position,
+    pace: &mut Pace<'_>,
+) -> io::Result<(Scan, Option<io::Error>)> {
+    let (mut scan, mut block, mut target, mut damage) = (Scan::default(), Vec::new(), None, None);
+    let length = source.length()?.min(u32::MAX.into());
+    while scan.bytes() < length.max(1) {
+        let offset = scan.bytes();
+        let added = read_block(source, offset, &mut block).and_then(|()| {
+            let mark = super::format::Block::decode(&block).map_err(invalid)?.info.mark;
+            if mark.position > limit {
+                return Ok(false);
+            }
+            scan.add(&block, Some(group), number).map_err(|(_, error)| invalid(error))?;
+            Ok(true)
+        });
+        if !matches!(added, Ok(true)) {
+            damage = added.err();
+            break;
+        }
+        pace(block.len())?;
+        let file = match &mut target {
+            Some(file) => file,
+            None => target.insert(to.create(&output_segment_name(number))?),
+        };
+        file.write_at(&block, offset)?;
+    }
+    target.map_or(Ok(()), |mut file| file.sync())?;
+    Ok((scan, damage))
+}
+
+/// If `name` is a segment, rewrites its blocks for `group`. `chain` gives the checksum that each
+/// block's last entry has in the new log, in ascending order.
+pub(in crate::journal) fn adopt(
+    disk: &impl Disk,
+    name: &str,
+    group: GroupId,
+    mut chain: impl FnMut(&Mark) -> io::Result<Chain>,
+) -> io::Result<()> {
+    if segment_number(name, ".qout").is_none() {
+        return Ok(());
+    }
+    let (mut file, mut block, mut offset) = (disk.open(name)?, Vec::new(), 0);
+    let length = file.length()?;
+    while offset < length {
+        read_block(&file, offset, &mut block)?;
+        let mark = super::format::Block::decode(&block).map_err(invalid)?.info.mark;
+        file.write_at(relabel(&mut block, group, chain(&mark)?), offset)?;
+        offset += block.len() as u64;
+    }
+    file.sync()
+}

@@ -1,0 +1,176 @@
+//! Holes that are filled from other nodes.
+
+use super::super::fetch::HistoryFetch;
+use super::super::source::HistorySource;
+use super::*;
+use crate::journal::files::LogFiles;
+use crate::journal::rig::{Rig as LogRig, SEGMENT};
+use crate::types::NodeId;
+
+const COUNT: u64 = 600;
+
+/// A store beside a log that has an entry for each message.
+struct Node {
+    rig: Rig,
+    settled: Position,
+}
+
+impl Node {
+    /// `entry` is the payload of the log's entries. The store lacks the messages in `hole`.
+    fn new(entry: &[u8], settings: OutputSettings, hole: RangeInclusive<u64>) -> Self {
+        let mut log = LogRig::started();
+        let mut rig = Rig::open(&log.disk, settings, END);
+        for number in 1..=COUNT {
+            log.append(entry);
+            let (tail, stream) = (log.tail(), if number % 3 == 0 { QUOTES } else { TRADES });
+            (rig.mark.position, rig.mark.chain) = (tail.position, tail.chain);
+            if number % 50 == 0 {
+                rig.settle();
+            }
+            if number == *hole.end() {
+                rig.settle();
+                let streams = [(TRADES, number - number / 3), (QUOTES, number / 3)];
+                rig.store.skip_to(streams.into_iter(), rig.mark);
+            } else if !hole.contains(&number) {
+                rig.mark.position.0 -= 32;
+                rig.publish(stream, &message(number - number / 3));
+            }
+        }
+        log.sync_all();
+        rig.settle();
+        Self { rig, settled: log.tail().position }
+    }
+
+    fn with_hole(hole: RangeInclusive<u64>) -> Self {
+        Self::new(b"entry", settings(), hole)
+    }
+
+    fn complete(entry: &[u8]) -> Self {
+        Self::new(entry, OutputSettings { block_bytes: 1500, ..settings() }, 0..=0)
+    }
+
+    /// Runs one round. `None` is a peer that cannot be reached.
+    fn fetch_from(&mut self, peers: &[Option<&Self>]) {
+        let (history, disk) = (self.rig.store.history(), self.rig.disk.clone());
+        history.cannot_rebuild(u64::MAX);
+        let (mut fetch, log) = (HistoryFetch::new(history), LogFiles::new(&disk, SEGMENT));
+        let ids = (0..peers.len() as u16).map(NodeId);
+        while let Some((to, number, request)) =
+            fetch.poll(Nanos(1), (&log, self.settled), ids.clone())
+        {
+            let Some(peer) = peers[usize::from(to.0)] else {
+                fetch.unavailable(&disk, to);
+                continue;
+            };
+            let mut source = HistorySource::new(peer.rig.store.history());
+            let mut answer =
+                source.answer(&LogFiles::new(&peer.rig.disk, SEGMENT), peer.settled, &request);
+            answer.truncate(700); // so that blocks arrive in pieces
+            fetch.answered(&disk, to, number, &answer);
+            self.rig.settle();
+        }
+    }
+
+    fn lost(&self) -> u64 {
+        self.rig.store.history().completeness().lost
+    }
+
+    /// Checks the running store, the files, and the store after a power loss.
+    fn assert_complete(&self) {
+        let (rig, trades) = (&self.rig, messages(1..=COUNT / 3 * 2));
+        assert_eq!((missing(rig), whole(rig, 1)), (0, trades.clone()));
+        let mut visited = 0;
+        let found = inspect(&rig.disk, |_, _, _| {
+            visited += 1;
+            true
+        });
+        assert_eq!((found.unwrap().damage, visited), (vec![], COUNT));
+        rig.disk.crash(1);
+        let rig = Rig::open(&rig.disk, rig.settings, END);
+        assert_eq!((missing(&rig), whole(&rig, 1)), (0, trades));
+        assert_eq!(rig.read(QUOTES, 1).0.len() as u64, COUNT / 3);
+    }
+}
+
+#[test]
+fn a_hole_is_filled_wherever_it_is() {
+    let peer = Node::complete(b"entry");
+    for hole in [1..=450, 200..=203, 100..=500, 400..=COUNT] {
+        let mut node = Node::with_hole(hole.clone());
+        assert_eq!(missing(&node.rig), hole.count() as u64);
+        node.fetch_from(&[Some(&peer), None]);
+        node.assert_complete();
+    }
+}
+
+#[test]
+fn parts_of_a_hole_come_from_different_peers_and_from_their_fills() {
+    let mut first = Node::with_hole(1..=500);
+    let peers = [50..=250, 300..=550].map(Node::with_hole);
+    for peer in &peers {
+        peer.rig.store.history().cannot_rebuild(u64::MAX);
+    }
+    first.fetch_from(&peers.each_ref().map(Some));
+    let mut second = Node::with_hole(1..=590);
+    second.fetch_from(&[Some(&first)]);
+    first.assert_complete();
+    second.assert_complete();
+}
+
+#[test]
+fn a_corrupt_segment_is_replaced() {
+    let mut node = Node::with_hole(0..=0);
+    node.rig.disk.rot(&output_segment_name(1), 400, |bytes| bytes[0] ^= 1);
+    assert!([TRADES, QUOTES].iter().any(|&stream| node.rig.read(stream, 1).1.is_some()));
+    node.fetch_from(&[Some(&Node::complete(b"entry"))]);
+    assert!(node.rig.disk.bytes(&output_segment_name(1)).is_none());
+    node.assert_complete();
+}
+
+#[test]
+fn a_peer_with_another_history_fills_nothing() {
+    let mut node = Node::with_hole(1..=450);
+    node.fetch_from(&[Some(&Node::complete(b"other"))]);
+    assert_eq!((missing(&node.rig), node.lost()), (450, 0));
+}
+
+#[test]
+fn messages_after_the_confirmed_entry_are_not_taken() {
+    let mut node = Node::with_hole(1..=450);
+    node.settled = Position(1024);
+    node.fetch_from(&[Some(&Node::complete(b"entry"))]);
+    assert_eq!((missing(&node.rig), node.lost()), (450, 0));
+}
+
+#[test]
+fn messages_are_lost_only_once_every_member_has_denied_having_them() {
+    let (mut node, peer) = (Node::with_hole(1..=450), Node::with_hole(1..=100));
+    node.fetch_from(&[Some(&peer)]);
+    assert_eq!((missing(&node.rig), node.lost()), (100, 0), "the peer's log may have them");
+    peer.rig.store.history().cannot_rebuild(u64::MAX);
+    node.fetch_from(&[Some(&peer), None]);
+    assert_eq!(node.lost(), 0);
+    node.fetch_from(&[Some(&peer)]);
+    assert_eq!(node.lost(), 100);
+}
+
+#[test]
+fn filling_ends_at_the_retention_of_either_node() {
+    let retention = OutputRetention { size_bytes: 16 * 1024, age_ns: 0 };
+    let short = OutputSettings { retention, ..settings() };
+    for (own, peers) in [(short, settings()), (settings(), short)] {
+        let mut node = Node::new(b"entry", own, 1..=590);
+        node.fetch_from(&[Some(&Node::new(b"entry", peers, 0..=0))]);
+        let (_, oldest) = hole(&node.rig, 1);
+        assert!((100..300).contains(&oldest) && missing(&node.rig) == 0, "{oldest}");
+        assert_eq!(whole(&node.rig, oldest), messages(oldest..=400));
+    }
+}
+
+#[test]
+fn fills_of_discarded_entries_are_removed_at_a_start() {
+    let mut node = Node::with_hole(100..=500);
+    node.fetch_from(&[Some(&Node::complete(b"entry"))]);
+    Rig::open(&node.rig.disk, settings(), Position(node.settled.0 / 2));
+    assert!(fills_among(&node.rig.disk.list().unwrap()).is_empty());
+}
