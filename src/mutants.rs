@@ -183,6 +183,8 @@ pub enum Mutant {
     AdmitOldRelease,
     /// A leader does not close the sessions of a revoked credential.
     KeepRevokedSessions,
+    /// A node takes the messages before its oldest output segment for purged.
+    OverlookOutputHole,
 }
 
 impl Mutant {
@@ -274,6 +276,7 @@ impl Mutant {
         (Self::SwitchUnasked, "switch-unasked", &["feature_level"]),
         (Self::AdmitOldRelease, "admit-old-release", &["feature_level"]),
         (Self::KeepRevokedSessions, "keep-revoked-sessions", &["revoked"]),
+        (Self::OverlookOutputHole, "overlook-output-hole", &["output"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use super::check::Violation;
 use super::ledger::Ledger;
-use super::machine::{GROUP, Part, WakeFlag};
+use super::machine::{GROUP, Machine, Part, WakeFlag};
 use super::plan::Plan;
 use super::world::World;
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
+use crate::journal::files::LogFiles;
 use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::output::fetch::HistoryFetch;
+use crate::journal::output::source::HistorySource;
 use crate::journal::output::{
     OUTPUT_FOLDER, OutputEvent, OutputReader, OutputRetention, OutputSettings, OutputStore,
     QueueWakers,
@@ -20,23 +23,29 @@ use crate::mutants::Mutant;
 use crate::replica::maintenance::output_start::OutputStart;
 use crate::replica::{Place, ReplayLog};
 use crate::session::State;
-use crate::types::{Nanos, Position, Timestamp};
+use crate::types::{Nanos, NodeId, Position, Timestamp};
 
 /// Seeds with this remainder modulo 4 publish.
 const PUBLISHES_OF_FOUR: u64 = 3;
 const KIB: usize = 1024;
 /// In runs with corruption, one write in this many is followed by a flipped bit in an output file.
 const ROTS_EVERY: u64 = 64;
+/// One such fault in this many deletes the file instead.
+const DELETES_EVERY: u64 = 4;
 
 pub(super) struct SimOutput {
     pub(super) store: OutputStore<MemoryDisk>,
     pub(super) reader: OutputReader,
+    fetch: HistoryFetch,
+    source: HistorySource,
     wake_flag: Arc<WakeFlag>,
 }
 
 impl SimOutput {
     pub(super) fn new(store: OutputStore<MemoryDisk>, wake_flag: Arc<WakeFlag>) -> Self {
-        Self { reader: store.reader(), store, wake_flag }
+        let (fetch, source) =
+            (HistoryFetch::new(store.history()), HistorySource::new(store.history()));
+        Self { reader: store.reader(), store, fetch, source, wake_flag }
     }
 }
 
@@ -44,8 +53,10 @@ impl Plan {
     /// Whether the service publishes. It does not when an unrelated bug is planted, so that the seeds
     /// recorded for those bugs stay valid.
     pub(super) fn publishes(&self) -> bool {
-        use Mutant::{PublishRolledBack, RepeatOutput, SkipOutput};
-        let of_output = |mutant| matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack);
+        use Mutant::{OverlookOutputHole, PublishRolledBack, RepeatOutput, SkipOutput};
+        let of_output = |mutant| {
+            matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack | OverlookOutputHole)
+        };
         self.seed % 4 == PUBLISHES_OF_FOUR && self.mutant.is_none_or(of_output)
     }
 
@@ -88,6 +99,15 @@ pub(super) fn open_output(
     Ok(start)
 }
 
+impl Machine {
+    /// The store of a running node, and the position up to which its log is applied and synced.
+    fn running_output(&mut self) -> Option<(&mut SimOutput, Position)> {
+        let process = self.process.as_mut()?;
+        let seen = process.core.observe();
+        Some((process.output.as_mut()?, seen.applied.0.min(seen.durable.0)))
+    }
+}
+
 impl World {
     /// After a step of the core: subscribers read, and the store's threads are woken.
     pub(super) fn follow_output(&mut self, node: usize) -> Result<(), Violation> {
@@ -103,8 +123,36 @@ impl World {
         Ok(())
     }
 
-    /// Runs one step of the output store's writer and keeper, and may corrupt an output file.
+    /// Exchanges one request for missing messages with a peer. A running peer is always reachable.
+    fn fetch_output(&mut self, node: usize, local: Nanos) -> Option<()> {
+        let machine = &mut self.machines[node];
+        let (disk, segment_bytes) = (machine.disk.clone(), machine.segment_bytes);
+        let has_worker = machine.process.as_ref()?.worker.is_some();
+        let (output, settled) = machine.running_output()?;
+        let history = output.store.history();
+        if !has_worker && history.rebuildable().is_some() {
+            history.cannot_rebuild(u64::MAX);
+        }
+        let peers =
+            (0..self.plan.nodes as u16).map(NodeId).filter(|peer| usize::from(peer.0) != node);
+        let log = LogFiles::new(&disk, segment_bytes);
+        let (to, number, request) = output.fetch.poll(local, (&log, settled), peers)?;
+        let peer = &mut self.machines[usize::from(to.0)];
+        let (peer_disk, peer_bytes) = (peer.disk.clone(), peer.segment_bytes);
+        let answer = peer.running_output().map(|(output, settled)| {
+            output.source.answer(&LogFiles::new(&peer_disk, peer_bytes), settled, &request)
+        });
+        let (output, _) = self.machines[node].running_output()?;
+        match answer {
+            Some(answer) => output.fetch.answered(&disk, to, number, &answer),
+            None => output.fetch.unavailable(&disk, to),
+        }
+        Some(())
+    }
+
+    /// Runs one step of the output store's threads, and may corrupt or delete an output file.
     pub(super) fn step_output(&mut self, node: usize, local: Nanos) {
+        self.fetch_output(node, local);
         let machine = &mut self.machines[node];
         let Some(output) = machine.process.as_mut().and_then(|process| process.output.as_mut())
         else {
@@ -120,6 +168,7 @@ impl World {
         }
         for event in store.events.try_iter() {
             machine.output_lost |= matches!(event, OutputEvent::Dropped { .. });
+            self.coverage.hit("output-filled", matches!(event, OutputEvent::Filled { .. }).into());
             self.coverage.hit("output-purged", matches!(event, OutputEvent::Purged { .. }).into());
         }
         if wrote && self.plan.rots() && self.rot_random.below(ROTS_EVERY) == 0 {
@@ -129,13 +178,17 @@ impl World {
             else {
                 return;
             };
+            machine.output_lost = true;
             let at = self.rot_random.next_u64() as usize;
+            if (at as u64).is_multiple_of(DELETES_EVERY) {
+                let _ = machine.disk.remove(name); // a stopped disk keeps it
+                return;
+            }
             machine.disk.rot(name, 0, |bytes| {
                 if let Some(byte) = bytes.get_mut(at % bytes.len().max(1)) {
                     *byte ^= 1;
                 }
             });
-            machine.output_lost = true;
         }
     }
 }

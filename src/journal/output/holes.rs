@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::OutputEvent;
 use super::catalog::{Catalog, Segment, Store};
+use crate::mutants::Mutant;
 use crate::types::Position;
 
 /// Messages that no intact segment holds.
@@ -84,6 +85,9 @@ impl Store {
     pub(super) fn find_holes(&self, catalog: &mut Catalog) {
         catalog.changes += 1;
         catalog.holes.all = catalog.uncovered(catalog.holes.purged..catalog.flushed());
+        if self.settings.mutants.has(Mutant::OverlookOutputHole) {
+            catalog.holes.all.retain(|hole| hole.totals.start > 0);
+        }
         let Holes { all, beyond_log, .. } = &catalog.holes;
         let needed = all.iter().find(|hole| hole.totals.end > *beyond_log);
         self.queue.needed.store(needed.map_or(u64::MAX, |hole| hole.after.0), Ordering::Release);

@@ -6,7 +6,8 @@
 //! # Invariants
 //!
 //! * `output`: a subscriber receives exactly the applied commands of its stream, in order. Messages
-//!   may be missing only where retention or a disk fault can have removed them.
+//!   may be missing only where retention or a disk fault can have removed them. Unless output
+//!   retention is on, the node must then report that its history is incomplete.
 
 use super::{Checked, Violation};
 use crate::frame::output::StreamName;
@@ -42,6 +43,8 @@ pub(in crate::sim) struct Subscribers {
     stay_ns: u64,
     /// Whether retention of the log or of outputs may remove messages.
     trims: bool,
+    /// Whether output retention is off.
+    keeps_all: bool,
 }
 
 impl Subscribers {
@@ -61,6 +64,7 @@ impl Subscribers {
             random: Prng::new(plan.seed ^ 0x5355_4253),
             stay_ns: STAY_NS / plan.pace,
             trims: plan.retention_bytes > 0 || plan.output_settings().retention.size_bytes > 0,
+            keeps_all: plan.output_settings().retention.size_bytes == 0,
         }
     }
 
@@ -75,6 +79,8 @@ impl Subscribers {
         let Some(output) = &mut process.output else { return Ok(()) };
         let (reader, state) = (&mut output.reader, process.core.state());
         let may_lack = self.trims || machine.output_lost;
+        let (store, keeps_all) = (&output.store, self.keeps_all);
+        let claims_all = || keeps_all && store.history().completeness().missing == 0;
         let mut news = None;
         for subscriber in &mut self.all {
             if now >= subscriber.moves_at {
@@ -98,8 +104,16 @@ impl Subscribers {
             reader.poll();
             subscriber.check_generation(reader, coverage);
             let budget = 1 + self.random.below(8_000) as usize;
+            let (commands, wanted) = (state.service().entries(), subscriber.next());
             let read =
-                subscriber.read(reader, state.service().entries(), budget, may_lack, coverage);
+                subscriber.read(reader, commands, budget, may_lack, coverage).and_then(|lacks| {
+                    if lacks && claims_all() {
+                        return Err(format!(
+                            "unnoticed: message {wanted} is missing from a complete history"
+                        ));
+                    }
+                    Ok(())
+                });
             read.map_err(|text| {
                 let (stream, node) = (subscriber.stream(), machine.node);
                 Violation::new("output", format!("stream {stream} on node {node}: {text}"))
@@ -136,6 +150,7 @@ impl Subscriber {
         self.generation = generation;
     }
 
+    /// Returns whether the node lacks the next message.
     fn read(
         &mut self,
         reader: &mut OutputReader,
@@ -143,7 +158,7 @@ impl Subscriber {
         budget: usize,
         may_lack: bool,
         coverage: &mut Coverage,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let (stream, mut expected, mut result) = (self.stream(), self.next(), Ok(()));
         let last = &mut self.last;
         let read = reader.read(&mut self.cursor, budget, |number, bytes| {
@@ -164,11 +179,12 @@ impl Subscriber {
             Err(ReadError::TooOld { oldest }) if may_lack && oldest > self.next() => {
                 coverage.hit("message-too-old", 1);
                 self.jump(oldest);
+                return Ok(true);
             }
             Err(ReadError::Io(_)) if may_lack => self.waits = true,
             Err(error) => return Err(format!("message {} is lost: {error}", self.next())),
         }
-        Ok(())
+        Ok(false)
     }
 }
 
