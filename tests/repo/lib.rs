@@ -6,6 +6,7 @@
 
 mod layers;
 mod manual;
+mod names;
 mod runtime_layers;
 pub(crate) mod source;
 mod style;

@@ -10,7 +10,7 @@ const ORDER: &[&[&str]] = &[
     &["line_writer"],
     &["idle"],
     &["names"],
-    &["transport"],
+    &["catch_up_rate"],
     &["config"],
     &["terminal"],
     &["telemetry"],

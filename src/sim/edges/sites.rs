@@ -159,7 +159,7 @@ impl EdgeWorld {
     }
 
     /// Delivers a connection attempt to the cluster.
-    pub(super) fn knock(&mut self, site: usize, life: u64, attempt: u64) {
+    pub(super) fn deliver_hello(&mut self, site: usize, life: u64, attempt: u64) {
         let Place { path, refuses, edge, .. } = &self.sites[site];
         if edge.as_ref().is_none_or(|edge| (edge.life, edge.attempt) != (life, attempt)) {
             return;

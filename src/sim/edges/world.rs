@@ -203,7 +203,7 @@ impl EdgeWorld {
             }
             Event::Ask(node, place, guard, epoch, ns) => self.ask(node, place, guard, epoch, ns),
             Event::Arrive(link, way) => self.arrive(link, way),
-            Event::Knock(site, life, attempt) => self.knock(site, life, attempt),
+            Event::Knock(site, life, attempt) => self.deliver_hello(site, life, attempt),
             Event::Fails(site, life, attempt) => self.fails(site, life, attempt),
             Event::Hears(site, life, link, item) => self.edge_receives(site, life, link, item),
             Event::Written(site, life) => self.written(site, life),

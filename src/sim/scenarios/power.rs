@@ -84,7 +84,7 @@ fn fail_at_each(durability: Durability, everywhere: bool) {
     }
 }
 
-const LADDER: [Durability; 4] = [
+const POLICIES: [Durability; 4] = [
     Durability { leader: Rung::Disk, follower: Rung::Memory },
     Durability { leader: Rung::Disk, follower: Rung::Disk },
     Durability { leader: Rung::Memory, follower: Rung::Disk },
@@ -93,7 +93,7 @@ const LADDER: [Durability; 4] = [
 
 #[test]
 fn one_machine_loses_its_power_after_each_change_of_its_disk() {
-    for durability in LADDER {
+    for durability in POLICIES {
         fail_at_each(durability, false);
     }
 }
@@ -101,7 +101,7 @@ fn one_machine_loses_its_power_after_each_change_of_its_disk() {
 /// Omits `memory/memory`, which may lose committed entries when all machines lose power.
 #[test]
 fn all_machines_lose_their_power_after_each_change_of_a_disk() {
-    for durability in &LADDER[..3] {
+    for durability in &POLICIES[..3] {
         fail_at_each(*durability, true);
     }
 }
@@ -109,7 +109,7 @@ fn all_machines_lose_their_power_after_each_change_of_a_disk() {
 #[test]
 fn loss_of_memory_only_entries_in_a_blackout_is_detected() {
     // Shows that the checkers can detect a loss: under `memory/memory` there is one.
-    let plan = plan(LADDER[3]);
+    let plan = plan(POLICIES[3]);
     let [(founded, end), ..] = boundaries(&plan);
     let lost = (founded + 1..=end).any(|changes| fail(&plan, 0, changes, true).is_err());
     assert!(lost, "none of {founded}..{end} was missed");
