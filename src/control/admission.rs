@@ -1,6 +1,6 @@
 //! The settings that all members must share, and the validation of peers against them.
 //!
-//! Every control datagram carries the sender's constants. The peer validator ([`Door`]) checks them before
+//! Every election message carries the sender's constants. The peer validator ([`Door`]) checks them before
 //! any state machine sees the message, so a differently configured node cannot vote, lead or compare state hashes.
 
 use core::fmt;

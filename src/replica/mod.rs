@@ -2,7 +2,8 @@
 //!
 //! [`Core`] is the state machine that the core thread runs. Each `step(now)` is one duty cycle with
 //! a bounded amount of work. Elections are in `control`: the control thread gives the core its
-//! *leadership* (a generation and a term) and its role. The core does no I/O of its own. It uses
+//! *leadership* (a generation and a term) and its role. Bootstrap and each forced recovery open a
+//! new generation. The core does no I/O of its own. It uses
 //! [`crate::stream::network::Network`] for datagrams, [`crate::journal::SegmentMemory`] for the
 //! in-memory (*hot*) log, and the channels of [`crate::link`] for everything else.
 //!
@@ -38,7 +39,9 @@
 //!
 //! **An entry commits** when the leader and enough other voters for a majority have acknowledged,
 //! in the current leadership, both the entry and the leader's term start entry. A node acknowledges
-//! an entry once it holds it at its durability level, `memory` or `disk`. `leader/quorum.rs` has the rule.
+//! an entry once it holds it at its durability level, `memory` or `disk`. A node that may have lost
+//! entries counts only with synced ones, and one that lost all its state never counts.
+//! `leader/quorum.rs` has the rule.
 //!
 //! # The path of a truncation
 //!
@@ -49,7 +52,7 @@
 //! | Accept the answer to the open request, once | follower | `follower/entering.rs` | `Entering::on_answer` |
 //! | Decide: follow, truncate or refuse | follower | `follower/truncation_rule.rs` | `judge` |
 //! | Report the truncation and freeze the log | follower | `follower/truncation.rs` | `start_truncation` |
-//! | Have the sync thread quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_truncation` |
+//! | Quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_truncation` |
 //! | Truncate the hot log | follower | `follower/truncation.rs` | `finish_truncation` |
 //! | Accept the stream and start to acknowledge | follower | `follower/mod.rs` | `enter_stream` |
 //!
@@ -67,13 +70,15 @@
 //! * The commit position never decreases. Neither it nor the durable position passes the tail.
 //! * Only committed entries are applied, in log order and once each.
 //! * A follower acknowledges only a prefix of its current leader's log.
-//! * A leader never truncates its log, and no node truncates below its commit position.
+//! * A leader never truncates its log, and no node truncates below its commit position. Only a
+//!   stopped node discards committed entries, for an operator or a start-up overwrite.
 //!
 //! # Names in the code
 //!
 //! | Name | Standard term |
 //! |---|---|
-//! | `promised` | acknowledged position |
+//! | `promised` | acknowledged position; in `control`, the durable current term |
+//! | `Answerable`, `Meeting` | possibly committed part of the log; comparison of two logs |
 //! | `Rung` | durability level |
 //! | `cut` | truncation |
 //! | `lane` | a client's channel; in `LaneFact` and `from_lane`, the TCP catch-up transport |

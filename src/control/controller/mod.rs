@@ -12,12 +12,16 @@
 //! 6. Carry out each output of [`Controller::poll`], then sleep until [`Controller::deadline`] or
 //!    the next input.
 //!
+//! The election checks its timers on every input, so the sample comes first: it says when the leader
+//! was last heard.
+//!
 //! The controller reads the core's positions from the shared counters, and writes only the intake
-//! limit to them. Keys, DNS, files, log repair and edge ownership belong to the driver.
+//! limit to them. Keys, DNS, files, log repair and the ownership of remote sites belong to the driver.
 //!
 //! # Invariants
 //!
-//! * The election sees only messages that `peers.rs` has admitted.
+//! * The election sees only control messages that `peers.rs` has admitted. It also learns of a
+//!   leader from the log stream, but follows it only if that peer's control messages are admitted.
 //! * Nothing follows from a [`Record`] before [`Input::Stored`] confirms it (Raft §5.1: hard state
 //!   is durable before the node responds).
 //! * The core learns the feature level for a new log before it is told to lead.
@@ -66,7 +70,7 @@ const FEW_VOTERS_NS: u64 = 60 * Nanos::SECOND;
 pub(crate) struct ControllerSettings {
     pub(crate) election: ElectionSettings,
     pub(crate) heartbeat_ns: u64,
-    /// Has the configured list. The core then sends the logged one.
+    /// Starts with the configured member list. The core then sends the logged one.
     pub(crate) members: Changes,
     /// The length of one second of a designated primary's wait, ns.
     pub(crate) primary_second_ns: u64,
@@ -292,6 +296,8 @@ impl Controller {
         self.election.handle(now, election::Input::Core(notification));
     }
 
+    /// The steps before the election may act on a leadership that it is about to end. That is safe:
+    /// the core drops a request to append unless it still leads.
     fn tick(&mut self, now: Nanos) {
         self.tick_cluster_stop(now);
         self.levels.store_markers(now, &mut self.outputs);

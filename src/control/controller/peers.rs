@@ -2,9 +2,10 @@
 //!
 //! An election message counts only if it passes all of these checks, in this order:
 //!
-//! 1. Its sender has this node's `[group]` settings, and is a member or claims a leadership.
+//! 1. Its sender has this node's `[group]` settings, and sends from its listed address. An
+//!    unlisted node may only poll, request a vote or announce that it leads.
 //! 2. The sender's release supports the feature level that the log uses.
-//! 3. This node knows every skipped entry that the sender knows.
+//! 3. The sender reports no more skipped entries than this node knows.
 
 use core::net::SocketAddr;
 

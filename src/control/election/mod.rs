@@ -18,7 +18,8 @@
 //! * Pre-vote (`pre_vote.rs`). A node whose leader is silent polls the others without changing any
 //!   term. Candidates campaign in turn: by newest log, then priority, then member list order.
 //! * Campaign (`vote.rs`). A majority of clean voters wins. Otherwise every voter must grant its vote
-//!   in the same term. Bootstrap ("founding") is such a unanimous election among stateless nodes.
+//!   in the same term, and either all or none of them must be stateless. Bootstrap ("founding") is
+//!   such a unanimous election among stateless nodes.
 //! * Lead (`leader.rs`), until the core loses its quorum, which ends the leadership for good. If a peer
 //!   reports a newer term, the leader campaigns again above that term.
 //! * Transfer (`transfer.rs`). Voters durably reserve their next vote for the target while the leader
@@ -197,7 +198,7 @@ pub struct Election {
     phase: Phase,
     /// The durable current term. After a reservation it is newer than the term of the node's role.
     current_term: Leadership,
-    /// The durable vote in `promised`.
+    /// The durable vote in `current_term`.
     vote: Option<NodeId>,
     /// This process decided `vote` after a fence. Otherwise `vote` is only a reservation for that node.
     decided: bool,
@@ -210,7 +211,7 @@ pub struct Election {
     voter_status: Standing,
     /// Acknowledgements from memory are allowed by the durable node state.
     may_ack_memory: bool,
-    /// The newest leadership at which this process's core has confirmed a fence; at first, `promised`.
+    /// The newest leadership at which this process's core has confirmed a fence; at first, `current_term`.
     fenced: Leadership,
     /// The newest leadership seen in any message. The next term is above it.
     highest: Leadership,

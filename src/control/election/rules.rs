@@ -11,7 +11,8 @@
 //!
 //! * A node votes for at most one candidate in a leadership, unless it loses its disk.
 //! * A node votes only for a log that is at least as up to date as its own.
-//! * A winner has the votes of a majority of clean voters, or of all voters.
+//! * A winner has the votes of all voters, or is clean and has clean votes from a majority of all
+//!   voters. A *clean* node has lost nothing that it acknowledged (see [`Standing`]).
 
 use crate::control::message::Standing;
 use crate::link::Recency;
@@ -27,7 +28,8 @@ pub(super) struct Request {
     pub(super) promised: Leadership,
     /// The receiver's durable vote in `promised`.
     pub(super) vote: Option<NodeId>,
-    /// This process compared logs for `vote`. False for a reservation, and after a restart.
+    /// This process compared logs for `vote`. False after a restart, and for a *reservation*: a vote
+    /// that is stored in advance for the target of a leadership transfer.
     pub(super) decided: bool,
     /// The leadership in which the receiver leads or follows.
     pub(super) role: Option<Leadership>,

@@ -273,7 +273,8 @@ impl Entering {
     }
 
     /// The position that this follower may commit: the lower of the leader's commit position and
-    /// `tail` (Raft's Figure 2), or 0 unless it is streaming.
+    /// `tail` (Raft's Figure 2), or 0 unless it is streaming. `tail` must exclude padding whose
+    /// leadership is unknown (`HotLog::named_end`).
     #[inline]
     #[must_use]
     pub fn commits(self, leaders: Position, tail: Position, mutants: Mutants) -> Position {

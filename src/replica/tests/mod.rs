@@ -606,6 +606,22 @@ fn every_node_reports_state_hashes_for_the_same_entries() {
 }
 
 #[test]
+fn lost_quorum_and_disk_failure_reach_a_control_thread_that_is_behind() {
+    use crate::link::{CoreEvent, CoreToControl};
+    let mut world = World::new(1, Faults::default(), 1);
+    let node = &mut world.nodes[0];
+    while node.core.counters.facts_lost == 0 {
+        node.core.event(CoreEvent::SegmentsBack);
+    }
+    let essential = [CoreEvent::Quorum { present: false }, CoreEvent::DiskFailed];
+    for event in essential {
+        node.core.event(event);
+    }
+    let received: Vec<_> = node.control.from_core.try_iter().collect();
+    assert!(received.ends_with(&essential.map(CoreToControl::Event)));
+}
+
+#[test]
 fn single_node_commits_alone() {
     let mut world = World::new(1, Faults::default(), 10);
     world.lead(1);

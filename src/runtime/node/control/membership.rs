@@ -67,7 +67,7 @@ impl Membership {
         events: &mut EventSink,
     ) -> bool {
         let (own, leader) = (controller.members().own(), controller.view().leader());
-        let mut changed = self.addresses.resolve(now, own, events);
+        let mut has_moved = self.addresses.resolve(now, own, events);
         if self.addresses.is_readdressing() && self.has_all_lists(own, words, core) {
             let names_supported = controller.member_below(NAMES_LEVEL).is_none();
             let changes = controller.members_mut();
@@ -75,10 +75,10 @@ impl Membership {
             let commit = Commit(Position(words.commit.load(Ordering::Acquire)));
             if changes.is_readdressed(commit, leader) {
                 self.addresses.end_readdressing(changes, events);
-                changed = true;
+                has_moved = true;
             }
         }
-        changed
+        has_moved
     }
 
     /// Whether this thread has seen every member list of earlier terms.
