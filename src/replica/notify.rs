@@ -63,8 +63,9 @@ impl Notifier {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Sends a notification to control without blocking. Answers and state changes may use the
-    /// reserved slots. A notification that finds no room is dropped and counted in `facts_lost`.
+    /// Sends a notification to control without blocking. Answers, state changes and events that
+    /// control must act on may use the reserved slots.
+    /// A notification that finds no room is dropped and counted in `facts_lost`.
     pub(super) fn notify_control(&mut self, fact: CoreToControl) {
         self.notifier.diverged = fact.diverged().unwrap_or(self.notifier.diverged);
         let answer = matches!(
@@ -83,6 +84,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 | CoreToControl::ServiceVersion { .. }
                 | CoreToControl::ApplyStopped(_)
                 | CoreToControl::Stopped { .. }
+                | CoreToControl::Event(
+                    CoreEvent::Quorum { present: false } | CoreEvent::DiskFailed
+                )
         );
         let room = answer || self.link.to_control.len() < MAILBOX_DEPTH - ANSWERS_RESERVED;
         if !room || self.link.to_control.try_send(fact).is_err() {
