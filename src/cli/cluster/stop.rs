@@ -35,12 +35,14 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let target = args.node.target()?;
+    let data_dir = target.settings().map(|settings| settings.node.data_dir.as_path());
+    let earlier = data_dir.filter(|_| args.group).and_then(last_entry);
     stop(target.admin(), args.group)?;
     let mut end = Value::Null;
-    if let Some(settings) = target.settings() {
-        wait_for_unlock(&settings.node.data_dir);
-        if args.group {
-            end = last_entry(&settings.node.data_dir);
+    if let Some(data_dir) = data_dir {
+        wait_for_unlock(data_dir);
+        if let Some(earlier) = earlier {
+            end = confirm_group_stop(data_dir, &earlier)?;
         }
     }
     Ok(if args.json {
@@ -95,9 +97,19 @@ fn wait_for_unlock(data_dir: &Path) {
     }
 }
 
-/// The position and entry of the last group stop, from the node's event file.
-fn last_entry(data_dir: &Path) -> Value {
-    let Ok(mut reader) = EventReader::open(data_dir) else { return Value::Null };
+/// Where the group has stopped. A node that crashes stops answering too, but records no new stop.
+fn confirm_group_stop(data_dir: &Path, earlier: &Value) -> Result<Value, Failure> {
+    last_entry(data_dir).filter(|end| end.is_object() && end != earlier).ok_or_else(|| {
+        Failure::failed(
+            "this node ended without recording the group's stop, so other nodes may still run; \
+             check each with `quorate status`",
+        )
+    })
+}
+
+/// The position and entry of the last group stop, or null. `None` if the event file is unreadable.
+fn last_entry(data_dir: &Path) -> Option<Value> {
+    let mut reader = EventReader::open(data_dir).ok()?;
     let mut last = Value::Null;
     while let Ok(Some(line)) = reader.next_line() {
         if let Ok(event) = serde_json::from_str::<Value>(&line)
@@ -106,7 +118,7 @@ fn last_entry(data_dir: &Path) -> Value {
             last = event["details"].clone();
         }
     }
-    last
+    Some(last)
 }
 
 #[cfg(test)]
@@ -114,6 +126,21 @@ mod tests {
     use quorate::io::files::HostDisk;
 
     use super::*;
+
+    #[test]
+    fn only_a_new_event_confirms_a_group_stop() {
+        let directory = tempfile::tempdir().unwrap();
+        let end = |entry: u64| json!({"position": 64 * entry, "entry": entry});
+        let record = |code: &str| {
+            let event = json!({"code": code, "details": end(7)});
+            std::fs::write(directory.path().join("events.jsonl"), format!("{event}\n")).unwrap();
+        };
+        record("Q-1010");
+        assert!(confirm_group_stop(directory.path(), &Value::Null).is_err());
+        record("Q-1124");
+        assert!(confirm_group_stop(directory.path(), &end(7)).is_err());
+        assert_eq!(confirm_group_stop(directory.path(), &end(3)).ok(), Some(end(7)));
+    }
 
     #[test]
     fn the_data_directory_is_free_after_the_wait() {

@@ -116,6 +116,11 @@ pub enum WishRefusal {
     /// The change timed out.
     #[error("the change was not committed in time, but may still commit; check `quorate members`")]
     TooSlow,
+    /// This node lost its leadership after it had proposed the change.
+    #[error(
+        "this node does not lead any more, but the change may still commit; check `quorate members`"
+    )]
+    Deposed,
 }
 
 impl WishRefusal {
@@ -361,7 +366,12 @@ impl Changes {
         }
         let Some(asked) = &mut self.asked else { return };
         if !leads {
-            return self.end(Fate::Refused(WishRefusal::NotLeading));
+            let why = if asked.proposed.is_some() {
+                WishRefusal::Deposed
+            } else {
+                WishRefusal::NotLeading
+            };
+            return self.end(Fate::Refused(why));
         }
         if now >= asked.until {
             let why = match self.fate {

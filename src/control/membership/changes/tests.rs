@@ -232,3 +232,11 @@ fn marked_observers_are_promoted_in_turn_and_lose_their_mark() {
     let Some(ChangeOutput::List(order)) = changes.poll() else { panic!("no list") };
     assert_eq!(order.list.find(NodeId(3)), Some(&member(3, MemberRole::Voter)));
 }
+
+#[test]
+fn deposed_leader_says_that_its_proposed_change_may_still_commit() {
+    let (mut changes, node) = (leader(), NodeId(1));
+    assert!(ordered(&mut changes, Wish::Demote(node), &known(node)).is_some());
+    changes.tick(NOW, false);
+    assert_eq!(changes.fate().1, Fate::Refused(WishRefusal::Deposed));
+}

@@ -13,7 +13,7 @@ use super::member_request::validate;
 use crate::control::changes::{Changes, Fate};
 use crate::control::cluster::feature_level::NAMES_LEVEL;
 use crate::control::controller::{Controller, Input};
-use crate::frame::members::{ListedMember, MemberList};
+use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
 use crate::link::{ListInForce, SharedWords, Wake};
@@ -102,7 +102,11 @@ impl Membership {
     /// The answer to the admin command `members`.
     pub(super) fn status(&self, controller: &Controller) -> Members {
         let changes = controller.members();
-        let locate = |(member, located): (Member, &ListedMember)| {
+        let locate = |(mut member, located): (Member, &ListedMember)| {
+            // A removed node may never receive the list that removes it.
+            if member.node == changes.own().0 && controller.is_removed() {
+                member.role = Some(MemberRole::Removed.name().to_owned());
+            }
             let address = Some(SocketAddr::from(located.data));
             let address = address.filter(|at| !at.ip().is_unspecified());
             let reachable = Some(controller.election().is_present(NodeId(member.node)));
