@@ -278,7 +278,7 @@ impl World {
                 Output::Chunk(chunk) => self.pass_chunk(node, chunk),
                 Output::Send(to, datagram) => self.send_datagram(node, to, &datagram)?,
                 Output::Ask(to, request) => {
-                    self.send_catch_up(node, to, &CatchUpMessage::Request(request))
+                    self.send_catch_up(node, to, &CatchUpMessage::Request(request));
                 }
                 Output::Answer(to, answer) => self.answer_divergence_query(node, to, answer),
                 Output::ResumeSnapshot(number) => self.resume_snapshot(node, number),

@@ -323,7 +323,7 @@ impl Controller {
         match self.cluster_stop.decide(now, around) {
             None => {}
             Some(Ending::Ends(position, entry)) => {
-                self.request_stop(Stop::Cluster(position, entry))
+                self.request_stop(Stop::Cluster(position, entry));
             }
             Some(Ending::GoesOn) => {
                 self.outputs.report(Report::ClusterStopFailed { absent: self.absent_members() });
@@ -379,7 +379,7 @@ impl Controller {
     fn on_stored(&mut self, now: Nanos, record: Record, durable: bool) {
         match record {
             Record::HardState(_) if durable => {
-                self.election.handle(now, election::Input::Persisted)
+                self.election.handle(now, election::Input::Persisted);
             }
             Record::HardState(_) => self.request_stop(Stop::Halt),
             // The others are stored again later, or their action is dropped.

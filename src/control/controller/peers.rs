@@ -100,7 +100,7 @@ impl Controller {
                 self.skips.receive((node, is_listed), message, &mut self.outputs);
             }
             Datagram::IntakeLimit(node, limit) if is_listed => {
-                self.intake.receive(now, node, limit)
+                self.intake.receive(now, node, limit);
             }
             Datagram::IntakeLimit(..) => return Admission::Rejected,
         }
@@ -193,7 +193,7 @@ impl Controller {
             None => {}
             Some(Reaction::Follow) => self.election.follow_overwrite(now, envelope),
             Some(Reaction::Discard(conflict)) => {
-                self.restart_for(Order::Discard { leader, conflict })
+                self.restart_for(Order::Discard { leader, conflict });
             }
             Some(Reaction::Overwrite) if self.levels.in_use() < OUTPUT_LEVEL => {
                 let why = "the group has not reached feature level 3";

@@ -93,7 +93,8 @@ impl Overwrite {
     /// The flags of a message to `to`.
     pub(in crate::control) fn notice(&self, list: &MemberList, to: NodeId) -> Notice {
         let marked = list.find(to).is_some_and(|to| to.solo & ListedMember::OVERWRITTEN != 0);
-        let overwrites = marked || self.mutants.has(Mutant::OverwriteUnmarked);
+        let overwrites = marked
+            || (self.mutants.has(Mutant::OverwriteUnmarked) && is_only_voter(list, self.own));
         Notice { never_leads: self.never_leads(self.own), overwrites }
     }
 

@@ -37,13 +37,13 @@ impl<E: Storage> ControlThread<E> {
                     network.send(to, &bytes);
                 }
                 Output::Ask(to, request) => {
-                    self.catch_up.order(to, TransferCommand::Ask(to, request))
+                    self.catch_up.order(to, TransferCommand::Ask(to, request));
                 }
                 Output::Answer(to, answer) => {
-                    self.catch_up.order(to, TransferCommand::Answer(to, answer))
+                    self.catch_up.order(to, TransferCommand::Answer(to, answer));
                 }
                 Output::ResumeSnapshot(number) => {
-                    self.catch_up.snapshot(TransferCommand::Resume(number))
+                    self.catch_up.snapshot(TransferCommand::Resume(number));
                 }
                 Output::DiscardSnapshot => self.catch_up.snapshot(TransferCommand::Discard),
                 Output::Store(record) => {
