@@ -13,8 +13,11 @@
 //! * Each used level gets a marker in the data directory, which makes older releases refuse it.
 //! * A marker cannot stop an older release in an empty directory. So no message is accepted from
 //!   or sent to a member that reports a lower level than the log uses.
+//! * A report may be from an earlier process, whose release was another. So a node is readmitted as
+//!   a voter only if the process that follows this leader has reported.
 
 use crate::control::election::Election;
+use crate::control::message::{Announce, Message, Standing};
 use crate::control::output::{Output, Outputs, Record, Report};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::output::OUTPUT_LEVEL;
@@ -35,6 +38,12 @@ struct Peer {
     /// From its latest announcement.
     level: Option<u64>,
     excluded: bool,
+    /// The process instance of that announcement.
+    announced: u64,
+    /// That process waits to be readmitted, and no other has been heard since.
+    recovering: bool,
+    /// The last process that confirmed that it follows this node.
+    following: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -113,6 +122,23 @@ impl FeatureLevels {
         }
     }
 
+    /// Records which process of `node` sent a message.
+    pub(in crate::control) fn record_instance(&mut self, node: NodeId, message: &Message) {
+        let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return };
+        match *message {
+            Message::Announce(Announce { standing, instance, .. }) => {
+                (peer.announced, peer.recovering) = (instance, standing != Standing::Clean);
+                peer.following.take_if(|following| *following == instance && !peer.recovering);
+            }
+            Message::Following { instance } if instance == peer.announced => {
+                peer.following = Some(instance)
+            }
+            // Either message may be a late one. The next periodic announcement decides.
+            Message::Following { .. } => peer.recovering = false,
+            _ => {}
+        }
+    }
+
     /// Returns whether a message of `node` may be used. Reports each exclusion once.
     pub(in crate::control) fn admit(&mut self, node: NodeId, outputs: &mut Outputs) -> bool {
         let in_use = if self.mutants.has(Mutant::AdmitOldRelease) { 0 } else { self.in_use() };
@@ -126,8 +152,12 @@ impl FeatureLevels {
         !peer.excluded
     }
 
-    pub(in crate::control) fn excludes(&self, node: NodeId) -> bool {
-        self.peers.get(usize::from(node.0)).is_some_and(|peer| peer.excluded)
+    /// Whether `message` must not be sent to `node`. A readmission is repeated until it succeeds.
+    pub(in crate::control) fn withholds(&self, node: NodeId, message: &Message) -> bool {
+        let Some(peer) = self.peers.get(usize::from(node.0)) else { return false };
+        let has_reported = peer.recovering && peer.following == Some(peer.announced);
+        let needs_report = matches!(message, Message::Readmit { .. }) && self.in_use() > 0;
+        peer.excluded || (needs_report && !has_reported)
     }
 
     pub(in crate::control) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
@@ -188,7 +218,9 @@ impl FeatureLevels {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control::monitor::disk::DiskState;
     use crate::frame::members::MemberRole;
+    use crate::types::{Incarnation, Position};
 
     fn levels() -> FeatureLevels {
         FeatureLevels::new((NodeId(0), OUTPUT_LEVEL), |_| false, Mutants::NONE)
@@ -212,6 +244,32 @@ mod tests {
     }
 
     #[test]
+    fn only_a_process_that_has_reported_its_level_is_readmitted() {
+        let (mut levels, node) = (levels(), NodeId(1));
+        levels.mark_used(OUTPUT_LEVEL);
+        let readmit = Message::Readmit { incarnation: Incarnation(1), needed: Position(0) };
+        let announce = |standing, instance| {
+            Message::Announce(Announce {
+                standing,
+                instance,
+                holds: Position(0),
+                disk: DiskState::Good,
+            })
+        };
+        for (message, is_withheld) in [
+            (announce(Standing::Clean, 1), true),
+            (Message::Following { instance: 1 }, true),
+            (announce(Standing::Provisional, 3), true),
+            (Message::Following { instance: 3 }, false),
+            (Message::Following { instance: 5 }, true),
+            (announce(Standing::Provisional, 3), false),
+        ] {
+            levels.record_instance(node, &message);
+            assert_eq!(levels.withholds(node, &readmit), is_withheld, "after {message:?}");
+        }
+    }
+
+    #[test]
     fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
         for in_use in 1..=OUTPUT_LEVEL {
             let (mut levels, node, mut outputs) = (levels(), NodeId(2), Outputs::default());
@@ -220,9 +278,12 @@ mod tests {
             levels.mark_used(in_use);
             assert!(!levels.admit(node, &mut outputs) && !levels.admit(node, &mut outputs));
             assert!(outputs.pop().is_some() && outputs.pop().is_none(), "reported once");
-            assert!(levels.excludes(node) && !levels.excludes(NodeId(1)));
+            assert!(
+                levels.withholds(node, &Message::Stand)
+                    && !levels.withholds(NodeId(1), &Message::Stand)
+            );
             levels.record(node, in_use);
-            assert!(levels.admit(node, &mut outputs) && !levels.excludes(node));
+            assert!(levels.admit(node, &mut outputs) && !levels.withholds(node, &Message::Stand));
         }
     }
 }

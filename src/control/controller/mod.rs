@@ -408,7 +408,8 @@ impl Controller {
             election::Output::Persist(state) => {
                 self.outputs.push(Output::Store(Record::HardState(state)));
             }
-            election::Output::Send(to, _) if self.levels.excludes(to) => {}
+            election::Output::Send(to, envelope)
+                if self.levels.withholds(to, &envelope.message) => {}
             election::Output::Send(to, envelope) => {
                 let durable = Durable(position(&self.shared.words().durable));
                 self.send_envelope(to, Holdings::fill_in(envelope, durable));

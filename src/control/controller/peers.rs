@@ -123,6 +123,9 @@ impl Controller {
         let node = envelope.from;
         // Anyone can claim a node id, so only a datagram from its address says anything about the node.
         let is_genuine = self.addresses.accepts(&envelope, from);
+        if is_genuine {
+            self.levels.record_instance(node, &envelope.message);
+        }
         if let Some(release) = sender.release.filter(|_| is_genuine) {
             self.levels.record(node, release.feature_level);
             self.version_reports.hear(node, release.service_versions);

@@ -194,6 +194,10 @@ fn setting_disk_stall_ms() {
     let group = Group::start("stall", 3, &[("disk.stall_ms", "300")]);
     let ask = |node: &Node| node.execute(b"a command", PATIENCE).unwrap().sequence;
     let mut last = ask(&group.nodes[0]);
+    // A node that has not yet stored its term would block on the disk before it can report anything.
+    wait_until("all follow", || {
+        group.nodes.iter().all(|node| node.status().applied_sequence >= last)
+    });
     let leader = group.leader().unwrap();
     let other = (leader + 1) % 3;
     // A follower's disk stands still: nobody waits for it.

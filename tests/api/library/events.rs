@@ -197,7 +197,7 @@ fn status_and_members_keep_their_keys_in_order() {
          standing durability sequence positions state_hash present followers threads events stages started \
          last_alive words control_dropped leader quorum since since_ms last_transfer diverged snapshot \
          catch_up retention memory_bytes disk event_outputs clock controls service_version group_stop scrub keys \
-         subscribers member_transports send_error elections latency health"
+         subscribers output_history member_transports send_error elections latency health"
     );
     assert_eq!(status["events"][0]["code"], "Q-1001", "`events` is the table of events by code");
     assert_eq!((&status["role"], &status["standing"]), (&"leader".into(), &"voter".into()));
