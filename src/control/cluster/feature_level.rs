@@ -32,6 +32,9 @@ pub(crate) const SERVICE_LEVEL: u64 = 2;
 const SWITCH_RETRY_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The pause before a marker that could not be stored is tried again, ns.
 const MARKER_RETRY_NS: u64 = 10 * Nanos::SECOND;
+/// An excluded member that is silent for this long is sent announcements again, ns. Late reports
+/// from before an upgrade can make two members exclude each other, and neither would ever speak.
+const SILENT_NS: u64 = 2 * Nanos::SECOND;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
@@ -40,6 +43,7 @@ struct Peer {
     excluded: bool,
     /// The process instance of that announcement.
     announced: u64,
+    announced_at: Nanos,
     /// That process waits to be readmitted, and no other has been heard since.
     recovering: bool,
     /// The last process that confirmed that it follows this node.
@@ -123,15 +127,21 @@ impl FeatureLevels {
     }
 
     /// Records which process of `node` sent a message.
-    pub(in crate::control) fn record_instance(&mut self, node: NodeId, message: &Message) {
+    pub(in crate::control) fn record_instance(
+        &mut self,
+        now: Nanos,
+        node: NodeId,
+        message: &Message,
+    ) {
         let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return };
         match *message {
             Message::Announce(Announce { standing, instance, .. }) => {
                 (peer.announced, peer.recovering) = (instance, standing != Standing::Clean);
+                peer.announced_at = now;
                 peer.following.take_if(|following| *following == instance && !peer.recovering);
             }
             Message::Following { instance } if instance == peer.announced => {
-                peer.following = Some(instance)
+                peer.following = Some(instance);
             }
             // Either message may be a late one. The next periodic announcement decides.
             Message::Following { .. } => peer.recovering = false,
@@ -153,11 +163,18 @@ impl FeatureLevels {
     }
 
     /// Whether `message` must not be sent to `node`. A readmission is repeated until it succeeds.
-    pub(in crate::control) fn withholds(&self, node: NodeId, message: &Message) -> bool {
+    pub(in crate::control) fn withholds(
+        &self,
+        now: Nanos,
+        node: NodeId,
+        message: &Message,
+    ) -> bool {
         let Some(peer) = self.peers.get(usize::from(node.0)) else { return false };
         let has_reported = peer.recovering && peer.following == Some(peer.announced);
         let needs_report = matches!(message, Message::Readmit { .. }) && self.in_use() > 0;
-        peer.excluded || (needs_report && !has_reported)
+        let is_probe =
+            matches!(message, Message::Announce(_)) && now.since(peer.announced_at) >= SILENT_NS;
+        (peer.excluded && !is_probe) || (needs_report && !has_reported)
     }
 
     pub(in crate::control) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
@@ -264,8 +281,12 @@ mod tests {
             (Message::Following { instance: 5 }, true),
             (announce(Standing::Provisional, 3), false),
         ] {
-            levels.record_instance(node, &message);
-            assert_eq!(levels.withholds(node, &readmit), is_withheld, "after {message:?}");
+            levels.record_instance(Nanos(0), node, &message);
+            assert_eq!(
+                levels.withholds(Nanos(0), node, &readmit),
+                is_withheld,
+                "after {message:?}"
+            );
         }
     }
 
@@ -279,11 +300,19 @@ mod tests {
             assert!(!levels.admit(node, &mut outputs) && !levels.admit(node, &mut outputs));
             assert!(outputs.pop().is_some() && outputs.pop().is_none(), "reported once");
             assert!(
-                levels.withholds(node, &Message::Stand)
-                    && !levels.withholds(NodeId(1), &Message::Stand)
+                levels.withholds(Nanos(0), node, &Message::Stand)
+                    && !levels.withholds(Nanos(0), NodeId(1), &Message::Stand)
             );
+            let (standing, holds, disk) = (Standing::Clean, Position(0), DiskState::Good);
+            let announce = Message::Announce(Announce { standing, instance: 1, holds, disk });
+            let withheld =
+                [SILENT_NS - 1, SILENT_NS].map(|at| levels.withholds(Nanos(at), node, &announce));
+            assert_eq!(withheld, [true, false], "a silent member is probed");
             levels.record(node, in_use);
-            assert!(levels.admit(node, &mut outputs) && !levels.withholds(node, &Message::Stand));
+            assert!(
+                levels.admit(node, &mut outputs)
+                    && !levels.withholds(Nanos(0), node, &Message::Stand)
+            );
         }
     }
 }

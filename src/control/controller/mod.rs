@@ -409,7 +409,7 @@ impl Controller {
                 self.outputs.push(Output::Store(Record::HardState(state)));
             }
             election::Output::Send(to, envelope)
-                if self.levels.withholds(to, &envelope.message) => {}
+                if self.levels.withholds(self.now, to, &envelope.message) => {}
             election::Output::Send(to, envelope) => {
                 let durable = Durable(position(&self.shared.words().durable));
                 self.send_envelope(to, Holdings::fill_in(envelope, durable));

@@ -124,7 +124,7 @@ impl Controller {
         // Anyone can claim a node id, so only a datagram from its address says anything about the node.
         let is_genuine = self.addresses.accepts(&envelope, from);
         if is_genuine {
-            self.levels.record_instance(node, &envelope.message);
+            self.levels.record_instance(now, node, &envelope.message);
         }
         if let Some(release) = sender.release.filter(|_| is_genuine) {
             self.levels.record(node, release.feature_level);
