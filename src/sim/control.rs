@@ -438,7 +438,10 @@ impl World {
     }
 
     fn count_report(&mut self, node: usize, report: &Report) {
-        self.trace.line(self.now, || format!("node {node}: {report:?}"));
+        self.trace.line(self.now, || match report {
+            Report::Event(event) => format!("node {node}: {event:?}"),
+            other => format!("node {node}: {other:?}"),
+        });
         let state = match report {
             Report::LogSynced => "leader-sync",
             Report::PeerExcluded { .. } => "old-release-excluded",

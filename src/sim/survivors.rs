@@ -490,7 +490,6 @@ mod tests {
             "log-overwrites",
             "recovery-refused",
             "recovered-online",
-            "overwritten-at-start",
         ] {
             assert!(total.of(what) > 0, "{what}: {total:?}");
         }

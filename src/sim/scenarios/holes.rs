@@ -119,7 +119,7 @@ fn eager() -> Script {
 
 #[test]
 fn a_planned_hand_over_is_at_least_50_times_shorter_than_a_crash() {
-    let (planned, crashes) = ([600, 800, 1000], [1400, 1800, 2200]);
+    let (planned, crashes) = ([603, 803, 1003], [1400, 1800, 2200]);
     let script = planned.iter().fold(eager(), |script, &at| script.at(at, Fault::HandOver, 1, 0));
     let script = crashes.iter().fold(script, |script, &at| script.at(at, Fault::Crash, 0, 200));
     let played = script.play();

@@ -135,7 +135,7 @@ fn the_only_node_that_may_lead_fails_and_leads_again_when_it_is_back() {
 fn overlapping_or_failed_transfers_are_harmless_and_can_be_retried() {
     let mut script = busy(Script::of(3));
     // Slow syncs leave time for the target to crash during the transfer.
-    script.plan.sync_ns = 10 * super::MS;
+    (script.plan.sync_ns, script.plan.slow_state_ns) = (10 * super::MS, 2 * super::MS);
     let script = script.at(1000, Fault::HandOver, 1, 0).at(1000, Fault::HandOver, 2, 0);
     let script = script.at(2000, Fault::HandOver, 1, 0).at(2001, Fault::Crash, 1, 600);
     let played = script.at(3300, Fault::HandOver, 1, 0).play();
