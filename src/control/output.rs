@@ -110,7 +110,7 @@ pub(crate) enum Stop {
 pub(crate) enum Restart {
     /// The snapshot at this position has been fetched completely.
     Snapshot(Position),
-    /// The node has left its generation for a forced one, or has an order to carry out.
+    /// The node has left its generation for a forced one, or must change its log while stopped.
     NewGeneration,
     /// The node is the designated primary and continues alone.
     Solo,

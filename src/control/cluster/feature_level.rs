@@ -12,7 +12,8 @@
 //! * The leader switches only while every member responds and reports the level.
 //! * Each used level gets a marker in the data directory, which makes older releases refuse it.
 //! * A marker cannot stop an older release in an empty directory. So no message is accepted from
-//!   or sent to a member that reports a lower level than the log uses.
+//!   a member that reports a lower level than the log uses. It is sent only announcements, and
+//!   only once it has fallen silent.
 //! * A report may be from an earlier process, whose release was another. So a node is readmitted as
 //!   a voter only if the process that follows this leader has reported.
 

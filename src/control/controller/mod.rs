@@ -24,7 +24,7 @@
 //!   leader from the log stream, but follows it only if that peer's control messages are admitted.
 //! * Nothing follows from a [`Record`] before [`Input::Stored`] confirms it (Raft §5.1: hard state
 //!   is durable before the node responds).
-//! * The core learns the feature level for a new log before it is told to lead.
+//! * The core learns the feature level for a new log before the request to lead.
 
 mod peers;
 mod requests;

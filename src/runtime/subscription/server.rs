@@ -275,7 +275,7 @@ impl Server {
     }
 
     fn add(&mut self, tcp: TcpStream, address: SocketAddr, now: Nanos) -> io::Result<()> {
-        // The oldest gives way, so that idle connections cannot lock out subscribers.
+        // The oldest is closed, so that idle connections cannot lock out subscribers.
         if self.peers.len() >= self.capacity.connections
             && let Some(oldest) = self.anonymous.first().copied()
             && let Some(peer) = self.peers.remove(&oldest)
