@@ -1,0 +1,237 @@
+//! A subscriber's socket, and the addresses and secrets with which it reconnects.
+
+use core::fmt;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsRawFd, RawFd};
+use std::time::Duration;
+
+use mio::{Events, Poll, Token};
+use rustls::ClientConnection;
+
+use super::access::{key_password, key_user};
+use super::socket::{self, Socket};
+use crate::frame::output::StreamName;
+use crate::limits::NODES_MAX;
+use crate::runtime::client::background::nanoseconds;
+use crate::runtime::client::file::{ClientConfig, parse_member};
+use crate::runtime::names::{Endpoint, KnownMembers, MemberAddresses};
+use crate::runtime::security::certificates::Trust;
+use crate::runtime::security::key_file::read_keys;
+use crate::stream::keys::KeyKind;
+use crate::subscription::client::{Follower, SubscribeError};
+use crate::subscription::history::Start;
+use crate::subscription::notice::Refusal;
+use crate::types::{Nanos, NodeId};
+
+/// How long the first login waits for any DNS name, and for all of them.
+const RESOLVE_ANY_NS: u64 = 5 * Nanos::SECOND;
+const RESOLVE_ALL_NS: u64 = 300 * Nanos::MILLISECOND;
+const RESOLVE_POLL_NS: u64 = 2 * Nanos::MILLISECOND;
+
+pub(super) struct Connection {
+    pub(super) follower: Follower,
+    config: ClientConfig,
+    stream: StreamName,
+    known: KnownMembers,
+    addresses: MemberAddresses,
+    first_turn: Option<Nanos>,
+    has_tried: bool,
+    trust: Option<Trust>,
+    /// The user and the password.
+    login: (Vec<u8>, Vec<u8>),
+    socket: Option<Box<dyn Socket>>,
+    poll: Poll,
+    events: Events,
+}
+
+impl Connection {
+    pub(super) fn new(
+        config: &ClientConfig,
+        stream: StreamName,
+        start: Start,
+    ) -> Result<Self, SubscribeError> {
+        if config.outputs.is_empty() {
+            return Err(invalid(
+                "no node has an output address; set output.listen or members.*.output in the \
+                 node's configuration, or `outputs` in the client file",
+            ));
+        }
+        let nodes = ids(&config.outputs);
+        let mut follower = Follower::new(stream, start, &nodes, nanoseconds(config.timeout));
+        follower.ask_for_members();
+        Ok(Self {
+            follower,
+            config: config.clone(),
+            stream,
+            known: KnownMembers::new(config.outputs.clone()),
+            addresses: MemberAddresses::of(config.outputs.clone()),
+            first_turn: None,
+            has_tried: false,
+            login: login(config, stream)?,
+            trust: config.trust().map_err(invalid)?,
+            socket: None,
+            poll: Poll::new().map_err(invalid)?,
+            events: Events::with_capacity(1),
+        })
+    }
+
+    /// Moves to the next message that was already read from the socket.
+    #[inline]
+    pub(super) fn advance(&mut self) -> Result<bool, SubscribeError> {
+        let found = self.follower.advance();
+        self.close_if_abandoned();
+        found
+    }
+
+    /// Connects if necessary, writes, and reads once. Returns whether bytes were read. No complete
+    /// packet may be buffered.
+    pub(super) fn turn(&mut self, now: Nanos) -> Result<bool, SubscribeError> {
+        let outcome = match self.exchange(now) {
+            Ok(has_read) => return Ok(has_read),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.follower.idle(now),
+            Err(error) => self.follower.failed(Refusal::unavailable(error.to_string()), now),
+        };
+        self.close_if_abandoned();
+        outcome.map(|()| false)
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.follower.disconnect(Nanos(0));
+        self.socket = None;
+    }
+
+    #[inline]
+    fn close_if_abandoned(&mut self) {
+        if !self.follower.is_connected() {
+            self.socket = None;
+        }
+    }
+
+    /// The time until the next turn is due, if the socket stays quiet.
+    pub(super) fn patience(&self, now: Nanos) -> Duration {
+        let due_ns = self.follower.deadline().since(now);
+        Duration::from_nanos(if self.has_tried { due_ns } else { RESOLVE_POLL_NS })
+    }
+
+    /// Waits for an event of the socket, and clears it.
+    pub(super) fn wait(&mut self, timeout: Duration) {
+        // Only a signal can make it fail.
+        let _ = self.poll.poll(&mut self.events, Some(timeout));
+    }
+
+    /// Readable while [`Connection::wait`] would not block.
+    pub(super) fn descriptor(&self) -> RawFd {
+        self.poll.as_raw_fd()
+    }
+
+    fn exchange(&mut self, now: Nanos) -> io::Result<bool> {
+        if let Some(list) = self.follower.take_members() {
+            self.learn(&list);
+        }
+        if !self.follower.is_connected() && now >= self.follower.deadline() {
+            if self.has_tried {
+                self.reload();
+            } else if self.awaits_names(now) {
+                return Ok(false);
+            }
+            self.has_tried = true;
+            if let Some(node) = self.follower.connect(&self.login.0, &self.login.1, now) {
+                self.socket = Some(self.connect(node, now)?);
+            }
+        }
+        self.send(now)?;
+        let Some(socket) = &mut self.socket else { return Ok(false) };
+        match socket.read(self.follower.space())? {
+            0 => return Err(io::Error::other("the node closed the connection")),
+            count => self.follower.received(count, now),
+        }
+        Ok(true)
+    }
+
+    /// Writes the login or a heartbeat, if one is due.
+    pub(super) fn send(&mut self, now: Nanos) -> io::Result<()> {
+        let pending = self.follower.pending(now);
+        let Some(socket) = self.socket.as_mut().filter(|_| !pending.is_empty()) else {
+            return Ok(());
+        };
+        match socket.write(pending) {
+            Ok(count) => self.follower.wrote(count),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn awaits_names(&mut self, now: Nanos) -> bool {
+        self.addresses.refresh(now);
+        let waited_ns = now.since(*self.first_turn.get_or_insert(now));
+        let limit_ns =
+            if self.addresses.located().is_empty() { RESOLVE_ANY_NS } else { RESOLVE_ALL_NS };
+        self.addresses.is_resolving() && waited_ns < limit_ns
+    }
+
+    /// Takes a node's list of output addresses. A member whose output the client file leaves out
+    /// stays unused, as long as one that it names remains.
+    fn learn(&mut self, list: &str) {
+        let words = list.split(' ').take(NODES_MAX);
+        let mut reported: Vec<_> = words.filter_map(|word| parse_member(word).ok()).collect();
+        let (members, outputs) = (ids(&self.config.members), ids(&self.config.outputs));
+        if reported.iter().any(|(node, _)| outputs.contains(node)) {
+            reported.retain(|(node, _)| outputs.contains(node) || !members.contains(node));
+        }
+        if !reported.is_empty() {
+            self.known.learn(reported);
+        }
+    }
+
+    /// Reads the files again. One that is unusable may be half written, so its last content stays.
+    fn reload(&mut self) {
+        if let Some(file) = self.config.reread() {
+            self.known.configure(file.outputs);
+        }
+        if let Ok(trust) = self.config.trust() {
+            self.trust = trust;
+        }
+        if let Ok(login) = login(&self.config, self.stream) {
+            self.login = login;
+        }
+        let outputs = self.known.current();
+        self.follower.set_nodes(&ids(&outputs));
+        self.addresses.replace(outputs);
+    }
+
+    fn connect(&mut self, node: NodeId, now: Nanos) -> io::Result<Box<dyn Socket>> {
+        self.addresses.refresh(now);
+        let found = self.addresses.located().into_iter().find(|&(id, _)| id == node);
+        let (_, address) = found.ok_or_else(|| {
+            let why = self.addresses.failures();
+            io::Error::other(why.unwrap_or_else(|| "its DNS name is not resolved yet".to_owned()))
+        })?;
+        let tls = |trust: &Trust| ClientConnection::new(trust.client.clone(), trust.name(node));
+        let tls = self.trust.as_ref().map(tls).transpose().map_err(io::Error::other)?;
+        let tcp = mio::net::TcpStream::connect(address)?;
+        socket::register(tcp.into(), tls.map(Into::into), self.poll.registry(), Token(0))
+    }
+}
+
+fn ids(endpoints: &[(NodeId, Endpoint)]) -> Vec<NodeId> {
+    endpoints.iter().map(|&(node, _)| node).collect()
+}
+
+/// The user and password for `stream`.
+fn login(config: &ClientConfig, stream: StreamName) -> Result<(Vec<u8>, Vec<u8>), SubscribeError> {
+    if let Some(credential) = config.credential().map_err(invalid)? {
+        return Ok((credential.soup_user().into(), credential.soup_password().into()));
+    }
+    let wanted = if stream == StreamName::LOG { KeyKind::Group } else { KeyKind::Client };
+    let Some(path) = &config.key_file else { return Ok((key_user(wanted).into(), Vec::new())) };
+    let keys = read_keys(path, &[KeyKind::Client]).map_err(invalid)?;
+    // Without the group key, the node explains what the log needs.
+    let key = keys.signer(wanted).or_else(|| keys.signer(KeyKind::Client));
+    let key = key.ok_or_else(|| invalid("the key file has no client key"))?;
+    Ok((key_user(key.kind).into(), key_password(key).into()))
+}
+
+pub(super) fn invalid(error: impl fmt::Display) -> SubscribeError {
+    SubscribeError::Invalid(error.to_string())
+}

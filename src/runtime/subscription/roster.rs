@@ -1,0 +1,47 @@
+//! The list of a node's subscribers, for the console.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::peer::Peer;
+use super::state::SharedState;
+use crate::frame::output::{IdentityName, StreamName};
+use crate::journal::output::OutputReader;
+use crate::types::Nanos;
+
+#[derive(Clone)]
+pub(crate) struct Listed {
+    pub(crate) address: SocketAddr,
+    pub(crate) identity: Option<IdentityName>,
+    pub(crate) stream: StreamName,
+    /// Messages that are not sent yet; unknown for the log.
+    pub(crate) lag: Option<u64>,
+    pub(crate) stalled: bool,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Roster {
+    pub(crate) subscribers: Arc<[Listed]>,
+    renew_at: Nanos,
+}
+
+/// Renews the list once a second.
+pub(super) fn publish<'a>(
+    state: &SharedState,
+    peers: impl Iterator<Item = &'a Peer>,
+    output: &OutputReader,
+    now: Nanos,
+) {
+    if now < state.lock().roster.renew_at {
+        return;
+    }
+    let subscribers = peers.filter_map(|peer| list(peer, output)).collect();
+    state.lock().roster = Roster { subscribers, renew_at: now.plus(Nanos::SECOND) };
+}
+
+fn list(peer: &Peer, output: &OutputReader) -> Option<Listed> {
+    let subscription = peer.subscription.as_ref()?;
+    let (identity, stream) = (subscription.user.identity(), subscription.stream);
+    let lag = subscription.unsent(output);
+    Some(Listed { address: peer.address, identity, stream, lag, stalled: peer.is_stalled() })
+}

@@ -1,0 +1,30 @@
+//! The stream campaign passes, and each of its checkers can fail.
+
+use super::Disaster;
+use crate::mutants::Mutant;
+use crate::sim::{Plan, run};
+
+/// Runs with three nodes in which `disaster` strikes twice.
+fn plans(disaster: Disaster) -> impl Iterator<Item = Plan> {
+    let kinds = Disaster::ALL.len();
+    let seeds = (disaster as u64 * (kinds as u64 + 1)..).step_by(kinds * kinds);
+    seeds.map(Plan::for_streams).filter(|plan| plan.nodes == 3)
+}
+
+#[test]
+fn each_stream_checker_notices_a_planted_bug() {
+    for (mutant, disaster, checker) in [
+        (Mutant::ResumeUnchecked, Disaster::PowerLoss, "stream_resume"),
+        (Mutant::TrimUnstoredLog, Disaster::FullDisks, "stream_history"),
+        (Mutant::ServeStale, Disaster::CutOff, "stream_current"),
+        (Mutant::ServeUnsettledRights, Disaster::Restore, "stream_access"),
+    ] {
+        let noticed = plans(disaster).take(12).find_map(|plan| {
+            let planted = Plan { mutant: Some(mutant), ..plan.clone() };
+            Some((run(&planted, false).violation?.1, plan))
+        });
+        let (found, plan) = noticed.unwrap_or_else(|| panic!("{mutant:?} is not noticed"));
+        assert_eq!(found.checker, checker, "{mutant:?}: {found:?}");
+        assert_eq!(run(&plan, false).violation, None, "seed {}", plan.seed);
+    }
+}

@@ -1,0 +1,218 @@
+use core::ops::Range;
+
+use super::*;
+use crate::frame::lineage::{Fork, TermRecord};
+use crate::subscription::client::Follower;
+use crate::subscription::history::split_session;
+use crate::subscription::position::{PositionError, StreamPosition};
+use crate::subscription::server::{Connection, Timeouts};
+use crate::subscription::soup::PAYLOAD_BYTES_MAX;
+use crate::types::{Nanos, NodeId, Timestamp};
+
+const TRADES: StreamName = StreamName::public("trades");
+const OLD: Generation = Generation { counter: 1, random: 10 };
+const NEW: Generation = Generation { counter: 1, random: 46 };
+const LOST_TERM: u64 = 99;
+
+/// Message N comes from entry 10 N, and an entry's time equals its sequence.
+fn stamp(number: u64) -> Stamp {
+    Stamp { sequence: Sequence(10 * number), time: Timestamp(10 * number) }
+}
+
+fn term(id: u64, first: u64) -> TermRecord {
+    TermRecord { id, first: Sequence(first), time: Timestamp(first), ..TermRecord::default() }
+}
+
+#[derive(PartialEq, Eq, Debug)]
+enum Answer {
+    Accepted,
+    Cut(u64),
+    NotYet,
+}
+
+struct Node {
+    view: View,
+    missing: Range<u64>,
+    standing: Standing,
+}
+
+impl Node {
+    /// Term 1 has messages 1 to 40, and term 2 has 41 to 99.
+    fn new() -> Self {
+        let mut lineage = Lineage::default();
+        lineage.add_term(term(1, 1));
+        lineage.add_term(term(2, 405));
+        let history =
+            History { stream: TRADES, generation: OLD, oldest: 1, next: 100, cuts: Vec::new() };
+        let view = View { history, lineage: Arc::new(lineage), applied: Sequence(995) };
+        Self { view, missing: 0..0, standing: Standing::Current }
+    }
+
+    /// Term 2 began a generation, and knew the entries up to `shared` as committed.
+    fn forked(shared: u64) -> Self {
+        let (mut node, last_entry, shared) = (Self::new(), Sequence(404), Sequence(shared));
+        let fork = Fork { ended: OLD, last_entry, shared, next: NEW, tag: 361, ..Fork::default() };
+        Arc::make_mut(&mut node.view.lineage).add_fork(fork);
+        (node.view.history.generation, node.view.history.cuts) = (NEW, vec![(OLD, 40)]);
+        node
+    }
+
+    fn resume(
+        &self,
+        start: Start,
+        claim: Claim,
+        fingerprint: Fingerprint,
+    ) -> Result<(u64, Fingerprint), NoStart> {
+        let stamps = &mut |from| {
+            Ok((from..100).find(|at| !self.missing.contains(at)).map(|at| (at, stamp(at))))
+        };
+        self.view.resume(start, claim, fingerprint, self.standing, stamps)
+    }
+
+    fn ask(&self, read: u64, claim: Claim, fingerprint: Fingerprint) -> Answer {
+        match self.resume(Start::At(read + 1), claim, fingerprint) {
+            Ok(_) => Answer::Accepted,
+            Err(NoStart::NotYet(_)) => Answer::NotYet,
+            Err(NoStart::Refused(Refusal { reason: Reason::Cut { last, .. }, .. })) => {
+                Answer::Cut(last)
+            }
+            Err(other) => panic!("{other:?}"),
+        }
+    }
+
+    fn after(&self, read: u64, term: u64) -> Answer {
+        self.ask(read, Claim::Generation(OLD), Fingerprint { term, stamp: stamp(read) })
+    }
+
+    fn claiming(&self, read: u64, claim: Claim) -> Answer {
+        self.ask(read, claim, Fingerprint::default())
+    }
+}
+
+#[test]
+fn fingerprint_finds_a_lost_tail_whether_or_not_the_generation_changed() {
+    for node in [Node::new(), Node::forked(404), Node::forked(0)] {
+        assert_eq!(node.after(40, 1), Answer::Accepted);
+        assert_eq!(node.after(41, 1), Answer::Cut(40));
+        assert_eq!(node.after(500, 1), Answer::Cut(40));
+        assert_eq!(node.after(99, 2), Answer::Accepted);
+    }
+}
+
+#[test]
+fn missing_messages_change_no_verdict_and_only_lower_a_cut() {
+    for (missing, last) in [(1..100, 0), (1..40, 40), (30..60, 29), (41..100, 40), (5..35, 40)] {
+        let node = Node { missing: missing.clone(), ..Node::new() };
+        assert_eq!([node.after(40, 1), node.after(45, 1)], [Answer::Accepted, Answer::Cut(last)]);
+        assert_eq!(Node { missing, ..Node::forked(404) }.after(45, 1), Answer::Cut(40));
+    }
+}
+
+#[test]
+fn uncommitted_tail_of_a_survivor_is_not_shared() {
+    let mut node = Node::forked(375);
+    assert_eq!(node.after(38, LOST_TERM), Answer::Cut(37));
+    for claim in [Claim::Generation(OLD), Claim::Tag(*b"1a"), Claim::Unstated] {
+        assert_eq!(node.claiming(37, claim), Answer::Accepted);
+        assert_eq!(node.claiming(38, claim), Answer::Cut(37));
+    }
+    node.view.history.stream = StreamName::LOG;
+    assert_eq!(node.claiming(380, Claim::Generation(OLD)), Answer::Cut(375));
+}
+
+#[test]
+fn node_that_may_lag_reports_no_cut() {
+    let settled = Node { standing: Standing::Settled, ..Node::new() };
+    assert_eq!([settled.after(100, 2), settled.after(100, 3)], [Answer::NotYet, Answer::NotYet]);
+    assert_eq!(Node { standing: Standing::Stale, ..Node::new() }.after(41, 1), Answer::NotYet);
+    let later = Claim::Generation(Generation { counter: 3, random: 0 });
+    assert_eq!(Node::new().claiming(5, later), Answer::NotYet);
+    assert_eq!(settled.claiming(5, later), Answer::Cut(0));
+}
+
+#[test]
+fn unknown_term_is_cut_once_the_log_or_the_clock_has_passed_it() {
+    assert_eq!(Node::new().after(50, LOST_TERM), Answer::Cut(0));
+    let stamp = Stamp { time: Timestamp(404), ..stamp(500) };
+    let early = Fingerprint { term: LOST_TERM, stamp };
+    assert_eq!(Node::new().ask(500, Claim::Generation(OLD), early), Answer::Cut(0));
+}
+
+#[test]
+fn forgotten_term_is_judged_by_its_generation() {
+    let mut node = Node::forked(404);
+    for id in 1000..1000 + TERMS_KEPT as u64 {
+        Arc::make_mut(&mut node.view.lineage).add_term(term(id, id));
+    }
+    assert_eq!([node.after(40, 1), node.after(41, 1)], [Answer::Accepted, Answer::Cut(40)]);
+}
+
+#[test]
+fn subscriber_that_has_read_nothing_gets_a_fingerprint() {
+    for (missing, entry) in [(0..0, 990), (1..100, 995)] {
+        let node = Node { missing, ..Node::new() };
+        let (next, given) =
+            node.resume(Start::New, Claim::Unstated, Fingerprint::default()).unwrap();
+        assert_eq!((next, given.term, given.stamp.sequence.0), (100, 2, entry));
+    }
+}
+
+#[test]
+fn session_name_changes_at_a_fork_and_is_no_streams_name() {
+    let mut node = Node::forked(404);
+    assert_eq!([Node::new().view.session(), node.view.session()], [*b"trades::1a", *b"trades::a1"]);
+    node.view.history.stream = "@trader0".parse().unwrap();
+    assert_eq!(&node.view.session(), b"+trader0a1");
+    let (name, claim) = split_session(&node.view.session());
+    assert_eq!((&name[..], node.claiming(99, claim)), (&b"@trader0"[..], Answer::Accepted));
+}
+
+fn position() -> StreamPosition {
+    let fingerprint = Fingerprint { term: 1, stamp: stamp(7) };
+    StreamPosition { stream: TRADES, number: 7, generation: OLD, fingerprint }
+}
+
+#[test]
+fn position_survives_as_text_and_any_edit_is_refused() {
+    let text = position().to_string();
+    let fields = "000000010000000a000000000000000100000000000000460000000000000046";
+    assert_eq!(text[..text.len() - 8], format!("trades:7:{fields}"));
+    assert_eq!(format!("\u{feff}{text}\r\n").parse(), Ok(position()));
+    for at in 0..text.len() {
+        assert_eq!(text[..at].parse::<StreamPosition>(), Err(PositionError::Form));
+        let other = if &text[at..=at] == "3" { "5" } else { "3" };
+        assert!([&text[..at], other, &text[at + 1..]].concat().parse::<StreamPosition>().is_err());
+    }
+}
+
+#[test]
+fn follower_alternates_between_nodes_with_and_without_fingerprints() {
+    let (now, timeouts) = (Nanos(0), Timeouts { login_ns: 1, silence_ns: 1 });
+    let mut follower = Follower::new(TRADES, Start::New, &[NodeId(0), NodeId(1)], u64::MAX);
+    follower.resume(&position());
+    let mut expected = position().fingerprint;
+    let fits = PAYLOAD_BYTES_MAX - Fingerprint::BYTES;
+    let rounds = [(true, 0), (false, 30), (true, fits), (true, fits + 1), (true, 3 * fits)];
+    for ((is_new, length), number) in rounds.into_iter().zip(8..) {
+        let (mut server, message) = (Connection::new(timeouts, now), vec![7; length]);
+        follower.connect(b"-", b"", now).unwrap();
+        server.receive(follower.pending(now), now);
+        assert_eq!(server.fingerprint(), expected);
+        if is_new {
+            server.confirm_fingerprint(expected);
+        }
+        server.accept(&Node::new().view.history, number, now);
+        if is_new {
+            expected = Fingerprint { term: 1, stamp: stamp(number) };
+            server.push_with(expected, &message);
+        } else {
+            expected = Fingerprint::default();
+            server.push(&message);
+        }
+        let sent = server.pending();
+        follower.space()[..sent.len()].copy_from_slice(sent);
+        follower.received(sent.len(), now);
+        assert!(follower.advance().unwrap() && follower.message() == (number, &message[..]));
+        follower.failed(Refusal::unavailable("closed"), now).unwrap();
+    }
+}
