@@ -1,0 +1,277 @@
+//! `quorate site`: shows the sites, and moves the votes between them.
+
+use std::io::{self, Write};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::frame::members::sites::SiteName;
+use quorate::limits::NODES_MAX;
+use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::recovery::{Plan, PlanRequest};
+use quorate::runtime::admin::sites::{Site, SiteList};
+use quorate::runtime::config::units;
+use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::text::escape;
+use serde_json::{Value, json};
+
+use super::recover::ask_operator;
+use super::recover_running;
+use crate::cli::admin::{Admin, NodeFlags};
+use crate::cli::failure::{Failure, Outcome};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node may take to notice what has happened at the other site.
+const NOTICE_TIME: Duration = Duration::from_secs(3);
+
+/// Show the sites, or make a standby site the active one
+///
+/// Only the members of the active site vote. Exits with 1 if a change is refused or times out.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    node: NodeFlags,
+    #[command(subcommand)]
+    action: Action,
+    /// Wait this long for the result
+    #[arg(long, value_name = "TIME", default_value_t = 60, value_parser = units::seconds, global = true)]
+    wait: u64,
+    /// Print one JSON object
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// Show each site and its lag
+    #[command(alias = "status")]
+    List,
+    /// Move the votes and the leadership to a site, without loss
+    Switch {
+        /// The site
+        #[arg(value_parser = site_name)]
+        name: String,
+    },
+    /// Force this node's site to continue after the active site is lost
+    TakeOver {
+        /// Treat these nodes as down, as `recover` does
+        #[arg(long, value_name = "IDS", value_delimiter = ',',
+              value_parser = clap::value_parser!(u16).range(..NODES_MAX as i64))]
+        assume_down: Vec<u16>,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// After a take-over, make the lost site discard its extra entries and follow
+    Rejoin {
+        /// The lost site
+        #[arg(value_parser = site_name)]
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Rename a site
+    Rename {
+        /// Its name
+        #[arg(value_parser = site_name)]
+        old: String,
+        /// Its new name
+        #[arg(value_parser = site_name)]
+        new: String,
+    },
+}
+
+pub(super) fn site_name(text: &str) -> Result<String, &'static str> {
+    SiteName::new(text).map(|_| text.to_owned()).ok_or(SiteName::RULE)
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    let target = args.node.target()?;
+    let caller =
+        Caller { node: target.admin(), wait: Duration::from_secs(args.wait), json: args.json };
+    let mut object = json!({});
+    let done = match &args.action {
+        Action::List => true,
+        Action::Switch { name } => caller.switch(name).map(|()| true)?,
+        Action::TakeOver { assume_down, yes } => {
+            caller.take_over(assume_down, *yes, &mut object)?
+        }
+        Action::Rejoin { name, yes } => caller.rejoin(name, *yes)?,
+        Action::Rename { old, new } => {
+            caller.node.commit_change(&format!("site rename {old} {new}"), caller.wait)?;
+            caller.wait_for(new, NOTICE_TIME, |_| true);
+            true
+        }
+    };
+    let sites = caller.sites()?;
+    object["sites"] = json!(sites);
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{}", escape::json(&object.to_string()))?;
+        } else if sites.is_empty() {
+            writeln!(out, "this group has no sites")?;
+        } else if done {
+            print(out, &sites)?;
+        }
+        Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
+    }))
+}
+
+pub(super) fn print(out: &mut dyn Write, sites: &[Site]) -> io::Result<()> {
+    for site in sites {
+        writeln!(out, "{}", escape::text(&format!("site {}: {site}", site.name)))?;
+    }
+    Ok(())
+}
+
+/// Whether the site has all the votes, and each of its members that can vote does.
+fn is_in_charge(site: &Site) -> bool {
+    let all_vote = site.current.iter().all(|node| site.voters.contains(node));
+    site.state == Site::ACTIVE && !site.current.is_empty() && all_vote
+}
+
+struct Caller<'a> {
+    node: Admin<'a>,
+    wait: Duration,
+    json: bool,
+}
+
+impl Caller<'_> {
+    fn sites(&self) -> Result<Vec<Site>, Failure> {
+        Ok(decode::<SiteList>(&self.node.ask("sites")?)?.sites)
+    }
+
+    /// Returns whether this node has seen the site as `wanted` in time.
+    fn wait_for(&self, name: &str, limit: Duration, wanted: impl Fn(&Site) -> bool) -> bool {
+        let is_wanted = |site: &Site| site.name == name && wanted(site);
+        poll(limit, || self.sites().is_ok_and(|sites| sites.iter().any(is_wanted)))
+    }
+
+    fn switch(&self, name: &str) -> Result<(), Failure> {
+        let (node, line, begin) = (self.node, format!("site switch {name}"), Instant::now());
+        node.accepted(node.ask_leader(&line)?)?;
+        let unfinished = |why: &dyn std::fmt::Display| {
+            format!("{why}. The group continues a switch that has begun; check `quorate site list`")
+        };
+        loop {
+            sleep(POLL_INTERVAL);
+            let answer =
+                node.ask_leader("sites").map_err(|why| Failure::failed(unfinished(&why)))?;
+            // There is no leader during the transfer, and no forwarding without certificates.
+            let leader = decode::<SiteList>(&answer).ok();
+            let sites =
+                leader.as_ref().map_or_else(|| self.sites(), |list| Ok(list.sites.clone()))?;
+            match (
+                sites.iter().find(|site| site.name == name && site.state != Site::STANDBY),
+                leader,
+            ) {
+                (Some(site), _) if is_in_charge(site) => {
+                    self.wait_for(name, NOTICE_TIME, is_in_charge);
+                    return Ok(());
+                }
+                (None, Some(SiteList { checking: None, refusal, .. })) => {
+                    let why = refusal.as_deref().unwrap_or(
+                        "the leader changed before the switch began, or another switch replaced it",
+                    );
+                    return Err(Failure::refused(escape::text(why)));
+                }
+                _ if begin.elapsed() >= self.wait => {
+                    let why = format!("site {name} is not active yet");
+                    return Err(Failure::refused(unfinished(&why)));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns whether the operator has agreed. Puts the plan and the new generation into `object`.
+    fn take_over(&self, down: &[u16], yes: bool, object: &mut Value) -> Result<bool, Failure> {
+        let own = self.node.status()?.identity.node;
+        let site = self.sites()?.into_iter().find(|site| site.members.contains(&own));
+        let site =
+            site.ok_or_else(|| Failure::refused("this node has no site; use `quorate recover`"))?;
+        poll(NOTICE_TIME, || self.node.status().is_ok_and(|status| !status.quorum));
+        let request = json!(PlanRequest { down: down.to_vec(), ..PlanRequest::default() });
+        let (plan, token) =
+            recover_running::await_plan(self.node, &format!("recover take-over {request}"))?;
+        let agreed =
+            ask_operator((yes, self.json), ("site", &site.name), |out| show(out, &site, &plan))?;
+        let opened = agreed.then(|| recover_running::confirm(self.node, &token)).transpose()?;
+        *object = json!(plan);
+        object["opened"] = json!(opened);
+        let all_vote = |site: &Site| {
+            let mut expected =
+                plan.members.iter().filter(|member| member.answers && member.rejoins);
+            is_in_charge(site) && expected.all(|member| site.voters.contains(&member.node))
+        };
+        if agreed && !self.wait_for(&site.name, self.wait, all_vote) {
+            complain(&"warning: the site serves, but some of its members do not vote yet");
+        }
+        Ok(agreed)
+    }
+
+    /// Returns whether the operator has agreed.
+    fn rejoin(&self, name: &str, yes: bool) -> Result<bool, Failure> {
+        let plan = |out: &mut dyn Write| {
+            writeln!(
+                out,
+                "The members of site {name} will discard all entries that the active site lacks, \
+                 even acknowledged ones.\nEach saves them in quarantine/ and reports them (Q-1122)."
+            )
+        };
+        let sites = self.sites()?;
+        if !sites.iter().any(|site| site.name == name && site.state == Site::STANDBY) {
+            return Err(Failure::refused(format!(
+                "this node knows no standby site {name}; run the command at the site that took over"
+            )));
+        }
+        if !ask_operator((yes, self.json), ("site", name), plan)? {
+            return Ok(false);
+        }
+        self.node.commit_change(&format!("site-rejoin {name}"), self.wait)?;
+        if self.wait_for(name, self.wait, |site| site.ready && site.other_history.is_empty()) {
+            return Ok(true);
+        }
+        Err(Failure::refused(format!(
+            "site {name} is not ready yet. Its members rejoin once they run and reach the leader; \
+             check `quorate site list`"
+        )))
+    }
+}
+
+/// Returns whether `holds` became true in time.
+fn poll(limit: Duration, holds: impl Fn() -> bool) -> bool {
+    let begin = Instant::now();
+    while !holds() {
+        if begin.elapsed() >= limit {
+            return false;
+        }
+        sleep(POLL_INTERVAL);
+    }
+    true
+}
+
+fn show(out: &mut dyn Write, site: &Site, plan: &Plan) -> io::Result<()> {
+    let (name, time, entry) = (escape::text(&site.name), escape::text(&plan.written), plan.entry);
+    writeln!(
+        out,
+        "Site {name} would become the active site, led by node {}.\n\n\
+         kept      the newest log of the nodes that answer, up to entry {entry}\n\
+         lost      later entries: at worst, every command and revocation acknowledged since {time}\n",
+        plan.node
+    )?;
+    for member in plan.members.iter().filter(|member| member.node != plan.node) {
+        let state = match (member.answers, member.rejoins) {
+            (true, true) => "answers; votes once it has caught up",
+            (true, false) => "answers",
+            (false, true) => "NO ANSWER, although it is at this site and may have a newer log",
+            (false, false) => "no answer",
+        };
+        writeln!(out, "node {:<4} {:<16} {state}", member.node, escape::text(&member.name))?;
+    }
+    writeln!(
+        out,
+        "\nMake sure that the nodes that do not answer are down, or both sites will lead."
+    )
+}

@@ -1,0 +1,135 @@
+//! Runs the state machines of `control/sites`, and takes the operator's requests about sites.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use super::Controller;
+use crate::control::datagram::Datagram;
+use crate::control::election::Glance;
+use crate::control::forced_recovery::online::{Refusal, Request};
+use crate::control::forced_recovery::rules::OverrideRefusal;
+use crate::control::forced_recovery::survivor::Plan;
+use crate::control::monitor::disk::DiskState;
+use crate::control::output::Report;
+use crate::control::sites::progress::{Progress, ProgressReport};
+use crate::control::sites::switch::{Situation, Step, Switch, SwitchRefusal};
+use crate::frame::levels::LEVEL_4;
+use crate::frame::members::ListedMember;
+use crate::frame::members::sites::SiteName;
+use crate::types::{Nanos, NodeId};
+
+/// A log sync has short timeouts, and the next one continues it. A take-over starts this many.
+const SYNCS_MAX: u8 = 8;
+
+impl Controller {
+    pub(crate) const fn site_progress(&self) -> &Progress {
+        &self.site_progress
+    }
+
+    pub(crate) const fn site_switch(&self) -> &Switch {
+        &self.site_switch
+    }
+
+    /// Whether another site than the active one has voters, or may get them back by a truncation.
+    pub(crate) const fn is_switching_sites(&self) -> bool {
+        self.is_switching_sites
+    }
+
+    pub(crate) fn switch_site(&mut self, now: Nanos, site: SiteName) -> Result<(), SwitchRefusal> {
+        if !self.election.leads() {
+            return Err(SwitchRefusal::NotLeading);
+        }
+        self.site_switch.request(now, self.members.list(), site)
+    }
+
+    /// As [`Controller::plan_recovery`], but first copies a newer log from the member that has it.
+    pub(crate) fn plan_take_over(
+        &mut self,
+        now: Nanos,
+        request: Request,
+        astray: bool,
+        random: u64,
+    ) -> Result<Option<Plan>, Refusal> {
+        if self.election.is_syncing_log() {
+            return Ok(None);
+        }
+        let newest = self.recovery.newest_answer();
+        let plan = self.plan_recovery(now, request, astray, random);
+        if let Err(Refusal::Other(OverrideRefusal::Behind { .. })) = plan
+            && let Some((node, log)) = newest
+            && self.take_over_syncs < SYNCS_MAX
+            && self.election.sync_log_from(now, node, log)
+        {
+            self.take_over_syncs += 1;
+            return Ok(None);
+        }
+        if !matches!(plan, Ok(None)) {
+            self.take_over_syncs = 0;
+        }
+        plan
+    }
+
+    pub(super) fn on_progress(&mut self, now: Nanos, from: NodeId, report: ProgressReport) {
+        self.site_progress.receive(now, from, report);
+        self.site_switch.on_echo(now, from, report.echo);
+        if let Some(echo) = self.site_progress.echo(report.probe) {
+            self.send(from, &Datagram::Progress(self.own, echo));
+        }
+    }
+
+    pub(super) fn tick_sites(&mut self, now: Nanos) {
+        let Some(sites) = self.members.list().sites() else { return };
+        if self.levels.in_use() < LEVEL_4 {
+            return;
+        }
+        self.report_progress(now);
+        let begun = self.members.list().outgoing_voters().next().is_some();
+        if begun != self.is_switching_sites && (begun || self.members.is_committed(self.commit())) {
+            self.is_switching_sites = begun;
+            let report = if begun { Report::SiteSwitchBegun } else { Report::SiteSwitchDone };
+            self.outputs.report(report(sites.active()));
+        }
+        if !self.election.leads() {
+            return self.site_switch.resign();
+        }
+        let step = self.site_switch.tick(&Situation {
+            now,
+            list: self.members.list(),
+            logged: self.members.is_logged().then(|| self.members.sequence()),
+            progress: &self.site_progress,
+            is_idle: self.members.is_idle()
+                && self.election.handing().is_none()
+                && !self.cluster_stop.is_under_way(),
+            never_leads: &|node| self.overwrite.never_leads(node),
+        });
+        match step {
+            None => {}
+            Some(Step::Change(wish, edit)) => {
+                self.members.request_automatically(now, wish);
+                self.members.set_site_edit(edit);
+            }
+            Some(Step::Transfer(to)) => {
+                // A refused transfer is tried again, and a lasting failure is reported as a stall.
+                let _ = self.election.transfer(now, to);
+            }
+            Some(Step::ReportStall(site)) => self.outputs.report(Report::SiteSwitchStalled(site)),
+        }
+    }
+
+    fn report_progress(&mut self, now: Nanos) {
+        let words = self.shared.words();
+        let own = ProgressReport {
+            generation: Glance::of(words).recency.last.generation,
+            applied: words.applied_sequence.load(Relaxed),
+            follows: self.view.quorum() && !self.histories.has_diverged(),
+            cannot_write: self.disk.state() >= DiskState::Full,
+            ..ProgressReport::default()
+        };
+        self.site_progress.sample(now, self.own, own);
+        let probes = self.site_switch.checking().is_some();
+        let Some(report) = self.site_progress.due(now, probes) else { return };
+        let nodes = self.members.list().members().map(ListedMember::node);
+        for node in nodes.filter(|node| *node != self.own).collect::<Vec<_>>() {
+            self.send(node, &Datagram::Progress(self.own, report));
+        }
+    }
+}

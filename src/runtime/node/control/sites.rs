@@ -1,0 +1,118 @@
+//! The admin commands `sites`, `site` and `site-rejoin`.
+
+use core::cmp::Ordering;
+
+use serde_json::{Value, json};
+
+use crate::control::changes::Wish;
+use crate::control::controller::Controller;
+use crate::control::sites::edit::SiteEdit;
+use crate::frame::levels::LEVEL_4;
+use crate::frame::members::sites::SiteName;
+use crate::runtime::admin::commands::{NOT_LEADER, answer, invalid, refused};
+use crate::runtime::admin::members::ChangeAccepted;
+use crate::runtime::admin::sites::{Site, SiteList};
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::text::escape;
+use crate::types::{Nanos, NodeId};
+
+/// How long a change of the site record may take to commit.
+const EDIT_NS: u64 = 30 * Nanos::SECOND;
+
+pub(super) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
+    let (list, progress) = (controller.members().list(), controller.site_progress());
+    let Some(sites) = list.sites() else { return Vec::new() };
+    let is_switching = controller.is_switching_sites() || list.outgoing_voters().next().is_some();
+    let active = if is_switching { Site::ACTIVATING } else { Site::ACTIVE };
+    let describe = |site: SiteName| {
+        let those = |holds: &dyn Fn(NodeId) -> bool| -> Vec<u16> {
+            sites.members(site).filter(|node| holds(*node)).map(|node| node.0).collect()
+        };
+        let current = those(&|node| sites.is_eligible(node) && progress.is_current(now, node));
+        let lag = sites.members(site).filter_map(|node| progress.lag(now, node)).min();
+        Site {
+            name: site.to_string(),
+            state: if site == sites.active() { active } else { Site::STANDBY }.to_owned(),
+            members: those(&|_| true),
+            voters: those(&|node| list.votes(node)),
+            reachable: those(&|node| progress.is_reachable(now, node)),
+            other_history: those(&|node| progress.has_other_history(now, node)),
+            ready: current.len() >= sites.majority(site),
+            current,
+            lag_entries: lag.map(|lag| lag.entries),
+            lag_seconds: lag.map(|lag| (lag.ns / Nanos::MILLISECOND) as f64 / 1e3),
+        }
+    };
+    sites.names().map(describe).collect()
+}
+
+pub(super) fn list(now: Nanos, controller: &Controller) -> Value {
+    let switch = controller.site_switch();
+    answer(&SiteList {
+        sites: status(now, controller),
+        checking: switch.checking().map(|site| site.to_string()),
+        refusal: switch.refusal().map(|why| why.to_string()),
+    })
+}
+
+/// `site switch NAME`, `site rename OLD NEW` or `site-rejoin NAME`.
+pub(super) fn request(now: Nanos, line: &str, controller: &mut Controller) -> Result<Value, Value> {
+    let name = |text| requested_name(text, controller);
+    let edit = match line.split(' ').collect::<Vec<_>>()[..] {
+        ["site", "switch", text] => {
+            let site = name(text)?;
+            controller.switch_site(now, site).map_err(refused)?;
+            return Ok(json!({"checking": text}));
+        }
+        ["site", "rename", from, to] => SiteEdit::Rename(name(from)?, name(to)?),
+        ["site-rejoin", site] => rejoin(now, name(site)?, controller)?,
+        _ => {
+            return Err(invalid(format!(
+                "invalid command {}; expected `site switch NAME`, `site rename OLD NEW` or \
+                 `site-rejoin NAME`",
+                escape::quoted(line)
+            )));
+        }
+    };
+    let changes = controller.members_mut();
+    let own = changes.own();
+    let number = changes.ask(now, Wish::Sites(own), EDIT_NS).map_err(refused)?;
+    changes.set_site_edit(edit);
+    Ok(answer(&ChangeAccepted { number, node: own.0 }))
+}
+
+fn rejoin(now: Nanos, site: SiteName, controller: &Controller) -> Result<SiteEdit, Value> {
+    let members = controller.members().list().sites().into_iter().flat_map(|all| all.members(site));
+    match members.filter_map(|node| controller.site_progress().compare_history(now, node)).max() {
+        None | Some(Ordering::Less) => Ok(SiteEdit::Rejoin(site)),
+        Some(Ordering::Equal) => Err(refused(format!(
+            "site {site} has a separate history, and either site may have the right one; compare \
+             them with `quorate-log info`. If one was started with empty disks, stop it, empty its \
+             data directories, and start it again. Otherwise stop both, and run `quorate recover \
+             --overwrite` at the one to keep"
+        ))),
+        Some(Ordering::Greater) => Err(refused(format!(
+            "site {site} has taken over, and cannot rejoin this history. Run `quorate site \
+             rejoin` there for this site; or, to keep this one, stop both sites and run \
+             `quorate recover --overwrite` here"
+        ))),
+    }
+}
+
+/// Checks a site's name in a request, and that this node can log it.
+pub(super) fn requested_name(text: &str, controller: &Controller) -> Result<SiteName, Value> {
+    let wrong = || invalid(format!("{}: {}", escape::quoted(text), SiteName::RULE));
+    let name = SiteName::new(text).ok_or_else(wrong)?;
+    if !controller.election().leads() {
+        Err(refused(NOT_LEADER))
+    } else if controller.levels().in_use() < LEVEL_4 {
+        Err(refused("sites need feature level 4; upgrade and start every member first"))
+    } else {
+        Ok(name)
+    }
+}
+
+/// The code, text and details of an event about a switch.
+pub(super) fn event(code: EventCode, site: SiteName, news: &str) -> (EventCode, String, Value) {
+    (code, format!("the switch to site {site} {news}"), json!({"site": site.as_str()}))
+}
