@@ -1,0 +1,45 @@
+//! `quorate recover --rebuild-state`: lets a node start again after its state has diverged.
+
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::io::files::HostDisk;
+use quorate::io::peer::Peer;
+use quorate::runtime::config::Settings;
+use quorate::runtime::node::divergence;
+use quorate::runtime::node::recovery::rebuild::Base;
+use quorate::runtime::terminal::with_stdout;
+use serde_json::json;
+
+use super::recover::{Args, confirm};
+use crate::cli::failure::{Failure, Outcome};
+
+pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
+    let directory = &settings.node.data_dir;
+    let failed = |error| Failure::file(directory, error);
+    // Opening must not create a data directory.
+    std::fs::metadata(directory).map_err(failed)?;
+    // A node that was stopped before the verdict has no marker.
+    let agreed = divergence::recorded(directory).map_err(failed)?.unwrap_or_default();
+    let disk = HostDisk::open(directory).map_err(Failure::failed)?;
+    let base = Base::choose(settings, &disk, agreed).map_err(failed)?;
+    let entry = base.entry;
+    let done = confirm(args, &settings.own().name, |out| {
+        writeln!(out, "The state is known to match a majority up to entry {agreed}.\n")?;
+        writeln!(out, "kept      the whole log, and the state at entry {entry}")?;
+        writeln!(out, "rebuilt   later snapshots and output messages\n")?;
+        if entry > agreed {
+            writeln!(out, "No older state is left, so the kept one may have diverged already.")?;
+        }
+        writeln!(out, "The new results may differ from those that clients have received.")
+    })?;
+    if done {
+        base.reset(settings, &disk, &Peer::own().name()).map_err(failed)?;
+    }
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{}", json!({"agreed": agreed.0, "entry": entry.0, "done": done}))?;
+        } else if done {
+            writeln!(out, "done; start this node with a corrected build")?;
+        }
+        Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
+    }))
+}

@@ -1,0 +1,95 @@
+//! Checks, before a restore, that this program and configuration would replay a backup unchanged.
+
+use quorate::frame::versions::VersionRange;
+use quorate::io::beside::BesideDisk;
+use quorate::journal::backup::{Manifest, read_manifest};
+use quorate::journal::description::Description;
+use quorate::journal::service_name;
+use quorate::journal::snapshot::SnapshotError;
+use quorate::replica::ReplayLog;
+use quorate::runtime::config::Settings;
+use quorate::runtime::node::description;
+use quorate::runtime::state_limits;
+use quorate::runtime::terminal::complain;
+use quorate::service::image::ImageError;
+use quorate::service::{Service, ServiceKind};
+use quorate::session::State;
+use quorate::text::escape::quoted;
+
+use crate::cli::program;
+
+/// Returns the difference as an error. Damage is left for the restore to report.
+pub(crate) fn check<S: Service>(
+    backup: &BesideDisk,
+    settings: &Settings,
+    service: S,
+) -> Result<(), String> {
+    let Ok(manifest) = read_manifest(backup) else { return Ok(()) };
+    if !manifest.describing_files_are_intact(backup) {
+        return Ok(());
+    }
+    let recorded = Description::of_backup(backup).map_err(|error| error.to_string())?;
+    let is_own = check_name(backup, &manifest, service.name())?;
+    let Some(recorded) = recorded else {
+        let state = State::new(service, state_limits(settings));
+        return check_snapshots(backup, &manifest, state, is_own);
+    };
+    let configured = description(settings, service.name());
+    recorded.check_settings(&configured).map_err(|error| error.to_string())?;
+    let build = VersionRange::from(service.versions());
+    match recorded.get("service_version").and_then(|version| version.parse().ok()) {
+        Some(version @ 1..) if is_own && !build.contains(version) => {
+            Err(format!("the backup has service version {version}, but this build runs {build}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether this program runs the backup's service. `quorate` may restore the backup of a
+/// custom service, whose own program repeats the checks when it starts.
+fn check_name(backup: &BesideDisk, manifest: &Manifest, running: &str) -> Result<bool, String> {
+    let checked = service_name::check(backup, manifest.group, manifest.segment_bytes, running);
+    let Err(other) = checked else { return Ok(true) };
+    let (found, running) = (quoted(&other.found), quoted(running));
+    if program::is_custom() {
+        Err(format!("the backup belongs to service {found}, but this program runs {running}"))
+    } else if other.found.parse::<ServiceKind>().is_ok() {
+        Err(format!("the backup belongs to service {found}, but group.service is {running}"))
+    } else {
+        complain(&format_args!("only the program of service {found} can start on this data"));
+        Ok(false)
+    }
+}
+
+/// A backup of an earlier release has its limits and service version only in its snapshots.
+fn check_snapshots<S: Service>(
+    backup: &BesideDisk,
+    manifest: &Manifest,
+    mut state: State<S>,
+    is_own: bool,
+) -> Result<(), String> {
+    let log =
+        ReplayLog { disk: backup, group: manifest.group, segment_bytes: manifest.segment_bytes };
+    let (loaded, refused) = log.restore(manifest.end.position, &mut state);
+    for (_, error) in refused {
+        match error {
+            SnapshotError::ServiceVersion(why) if is_own => return Err(why.to_string()),
+            SnapshotError::State(error) => {
+                let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+                if let Some(limit @ ImageError::Limit { .. }) = cause {
+                    return Err(format!(
+                        "{limit}; use the backup's value in [group] on every node"
+                    ));
+                }
+            }
+            _ => {}
+        }
+    }
+    if loaded.is_none() {
+        complain(
+            &"warning: this backup of an earlier release does not record its service and settings. \
+              Unless [group] is as in the old group, commands may get other results",
+        );
+    }
+    Ok(())
+}

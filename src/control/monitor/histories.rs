@@ -1,0 +1,179 @@
+//! Tracks the members that do not share this node's history, and detects a split brain: two
+//! generations that both have a leader.
+//!
+//! A leader keeps announcing itself to every member that does not follow it, so each side hears the
+//! other as soon as they are connected. Only an operator can choose between them.
+
+use crate::control::event::{CatchUpFailure, Event};
+use crate::control::message::{Envelope, Message, Opinion};
+use crate::control::output::Report;
+use crate::limits::NODES_MAX;
+use crate::link::CoreToControl;
+use crate::types::{Generation, Nanos, NodeId};
+
+/// How long two leaders must overlap, beyond the leader timeout in which a cut-off one steps down.
+const OVERLAP_NS: u64 = Nanos::SECOND;
+/// How long a message counts, beyond the leader timeout.
+const MEMORY_NS: u64 = 3 * Nanos::SECOND;
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
+
+/// Why a running member takes no entries from this node's leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Apart {
+    Diverged,
+    OtherGeneration,
+}
+
+/// Another generation that has a leader, and a node in it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Rival {
+    pub(crate) node: NodeId,
+    pub(crate) generation: Generation,
+}
+
+/// The time during which a rival has been heard.
+#[derive(Clone, Copy, Debug)]
+struct Overlap {
+    rival: Rival,
+    first: Nanos,
+    last: Nanos,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Histories {
+    leader_timeout_ns: u64,
+    diverged: bool,
+    /// By node id, with the time of the message.
+    apart: [Option<(Apart, Nanos)>; NODES_MAX],
+    overlap: Option<Overlap>,
+    reported: Option<Nanos>,
+}
+
+impl Histories {
+    pub(in crate::control) fn new(leader_timeout_ns: u64) -> Self {
+        Self { leader_timeout_ns, ..Self::default() }
+    }
+
+    /// Whether this node cannot follow its leader until an operator acts.
+    pub(crate) const fn has_diverged(&self) -> bool {
+        self.diverged
+    }
+
+    pub(crate) fn apart(&self, now: Nanos, node: NodeId) -> Option<Apart> {
+        let (why, at) = (*self.apart.get(usize::from(node.0))?)?;
+        self.is_recent(now, at).then_some(why)
+    }
+
+    /// The other side of a split brain.
+    pub(crate) fn rival(&self) -> Option<Rival> {
+        let Overlap { rival, first, last } = self.overlap?;
+        (last.since(first) >= OVERLAP_NS + self.leader_timeout_ns).then_some(rival)
+    }
+
+    pub(in crate::control) fn on_core(&mut self, notification: &CoreToControl) {
+        self.diverged = notification.diverged().unwrap_or(self.diverged);
+    }
+
+    pub(in crate::control) fn on_catch_up(&mut self, event: &Event) {
+        match event {
+            Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } => {
+                self.diverged = true;
+            }
+            Event::CaughtUp { .. } => self.diverged = false,
+            _ => {}
+        }
+    }
+
+    /// Records a peer's message. `diverged` is the flag of an announcement.
+    pub(in crate::control) fn hear(
+        &mut self,
+        now: Nanos,
+        own: Generation,
+        envelope: &Envelope,
+        diverged: bool,
+    ) {
+        let (node, generation) = (envelope.from, envelope.leadership.generation);
+        let Some(apart) = self.apart.get_mut(usize::from(node.0)) else { return };
+        // A node without state has no generation yet.
+        if generation == own || generation.counter == 0 || own.counter == 0 {
+            if let Message::Announce(_) = envelope.message {
+                *apart = diverged.then_some((Apart::Diverged, now));
+            }
+            return;
+        }
+        *apart = Some((Apart::OtherGeneration, now));
+        if let Message::Lead { .. } | Message::Opinion(Opinion { hears: true, .. }) =
+            envelope.message
+        {
+            let first = self.overlap.map_or(now, |overlap| overlap.first);
+            self.overlap = Some(Overlap { rival: Rival { node, generation }, first, last: now });
+        }
+    }
+
+    /// `led` is this node's generation, while that has a leader.
+    pub(in crate::control) fn tick(
+        &mut self,
+        now: Nanos,
+        led: Option<Generation>,
+    ) -> Option<Report> {
+        self.overlap = self.overlap.filter(|overlap| {
+            led.is_some_and(|own| own != overlap.rival.generation)
+                && self.is_recent(now, overlap.last)
+        });
+        let Some(rival) = self.rival() else {
+            return self.reported.take().map(|_| Report::SplitBrainEnded);
+        };
+        self.reported.is_none_or(|at| now.since(at) >= REPORT_NS).then(|| {
+            self.reported = Some(now);
+            Report::SplitBrain { node: rival.node, generation: rival.generation }
+        })
+    }
+
+    fn is_recent(&self, now: Nanos, at: Nanos) -> bool {
+        now.since(at) <= MEMORY_NS + self.leader_timeout_ns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Leadership, Term};
+
+    const OWN: Generation = Generation { counter: 2, random: 5 };
+    const OTHER: Generation = Generation { counter: 2, random: 6 };
+    const LEAD: Message = Message::Lead { founder: None, covers: false };
+
+    /// The reports, each with its second, if node 1 sends `message` during the first `seconds`.
+    fn reports(
+        message: Message,
+        generation: Generation,
+        seconds: u64,
+        led: bool,
+    ) -> Vec<(u64, Report)> {
+        let mut histories = Histories::new(Nanos::SECOND);
+        let leadership = Leadership { generation, term: Term(1) };
+        let step = |second| {
+            let now = Nanos(second * Nanos::SECOND);
+            if second < seconds {
+                histories.hear(now, OWN, &Envelope { from: NodeId(1), leadership, message }, false);
+            }
+            Some((second, histories.tick(now, led.then_some(OWN))?))
+        };
+        (0..100).filter_map(step).collect()
+    }
+
+    #[test]
+    fn second_leader_is_reported_every_minute_until_it_falls_silent() {
+        let alarm = Report::SplitBrain { node: NodeId(1), generation: OTHER };
+        let expected = [(2, alarm.clone()), (62, alarm), (74, Report::SplitBrainEnded)];
+        assert_eq!(reports(LEAD, OTHER, 70, true), expected);
+    }
+
+    #[test]
+    fn one_led_generation_raises_no_alarm() {
+        assert_eq!(reports(LEAD, OTHER, 2, true), [], "a leader that steps down");
+        assert_eq!(reports(LEAD, OTHER, 70, false), [], "this node is about to join");
+        assert_eq!(reports(Message::Canvass { round: 1 }, OTHER, 70, true), [], "the peer is");
+        assert_eq!(reports(LEAD, OWN, 70, true), []);
+    }
+}

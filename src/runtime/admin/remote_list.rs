@@ -1,0 +1,135 @@
+//! Chooses one of the nodes in `--remote`.
+//!
+//! The choice is made with `status`, so a change is sent to one node only. Later commands stay at that node, because they
+//! ask for the change's result.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::channel::AdminChannel;
+use super::commands::refused;
+use super::operator_file::OperatorFile;
+use super::remote::{RemoteNode, is_change, outcome_unknown};
+use crate::limits::NODES_MAX;
+use crate::runtime::terminal::complain;
+use crate::text::escape;
+
+/// The time that a node has before the next one is tried.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+struct RemoteList {
+    nodes: Vec<RemoteNode>,
+    addresses: PathBuf,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    chosen: Option<usize>,
+    /// The chosen node has given out a cursor in its event files.
+    has_cursor: bool,
+    /// The chosen node has accepted a change, or may have.
+    has_change: bool,
+}
+
+/// Opens a channel to one address, or to one of several that commas separate.
+pub(crate) fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminChannel>, String> {
+    let addresses: Vec<_> = text.split(',').map(str::trim).filter(|at| !at.is_empty()).collect();
+    if !(1..=NODES_MAX).contains(&addresses.len()) {
+        return Err(format!("takes 1 to {NODES_MAX} addresses, not {}", addresses.len()));
+    }
+    let operator = Arc::new(operator);
+    let nodes = addresses.iter().map(|address| RemoteNode::new(address, Arc::clone(&operator)));
+    let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+    if nodes.len() == 1 {
+        return Ok(Arc::new(nodes.remove(0)));
+    }
+    Ok(Arc::new(RemoteList {
+        nodes,
+        addresses: addresses.join(",").into(),
+        state: Mutex::default(),
+    }))
+}
+
+impl RemoteList {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The first node with a quorum, or else the first that gives its status, or else the first that refuses to.
+    fn choose(&self) -> io::Result<usize> {
+        let (mut answering, mut problems, mut all_down) = (Vec::new(), Vec::new(), true);
+        for (index, node) in self.nodes.iter().enumerate() {
+            let problem = match node.ask_within("status", CHOICE_TIMEOUT) {
+                Ok(status) if status["quorum"] == true && status["diverged"].is_null() => {
+                    answering = vec![(false, index)];
+                    break;
+                }
+                Ok(status) => {
+                    let refusal = status["error"].as_str();
+                    answering.push((refusal.is_some(), index));
+                    escape::text(refusal.unwrap_or("not part of a quorum")).into_owned()
+                }
+                Err(error) => {
+                    all_down &= error.kind() == ErrorKind::ConnectionRefused;
+                    error.to_string()
+                }
+            };
+            problems.push(format!("{}: {problem}", node.address().display()));
+        }
+        let problems = problems.join("; ");
+        let Some((_, index)) = answering.into_iter().min() else {
+            let kind = if all_down { ErrorKind::ConnectionRefused } else { ErrorKind::Other };
+            return Err(io::Error::new(kind, problems));
+        };
+        if !problems.is_empty() {
+            complain(&format!("using {} ({problems})", self.nodes[index].address().display()));
+        }
+        Ok(index)
+    }
+}
+
+impl AdminChannel for RemoteList {
+    fn ask(&self, line: &str) -> io::Result<Value> {
+        let name = line.split(' ').next().unwrap_or_default();
+        // With the first node down, these would hit a node that the operator did not mean.
+        if line == "stop" || matches!(name, "recover" | "reload-keys") {
+            return Ok(refused("this command acts on one node; give --remote only its address"));
+        }
+        let mut state = self.lock();
+        let mut retries = self.nodes.len();
+        loop {
+            let index = state.chosen.map_or_else(|| self.choose(), Ok)?;
+            state.chosen = Some(index);
+            state.has_cursor |= name == "events";
+            let follows_change = state.has_change;
+            state.has_change |= is_change(line);
+            let error = match self.nodes[index].ask(line) {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            let is_down = error.kind() == ErrorKind::ConnectionRefused;
+            if follows_change && (is_down || !is_change(line)) {
+                return Err(outcome_unknown(&error));
+            }
+            if state.has_change || state.has_cursor {
+                return Err(error);
+            }
+            state.chosen = None;
+            retries -= 1;
+            // Only the node that forwarded a request knows its number.
+            if retries == 0 || name == "relayed" {
+                return Err(error);
+            }
+        }
+    }
+
+    fn address(&self) -> &Path {
+        self.lock().chosen.map_or(self.addresses.as_path(), |index| self.nodes[index].address())
+    }
+}
