@@ -1,0 +1,159 @@
+//! `quorate schema`, and how `send`, `query` and `subscribe` learn or check the cluster's schema.
+
+use quorate::client::{Demand, Outcome as Answered, ReadOutcome, Refusal};
+use quorate::runtime::terminal::complain;
+use quorate::runtime::{HostClient, HostReader, ReadError};
+use quorate::service::Rejection;
+use quorate::text::escape;
+use quorate::typed::Schema;
+use quorate::types::{Nanos, NodeId};
+
+use super::codec::Codec;
+use super::connection::{ClientFlags, Connection};
+use crate::cli::failure::{Failure, Outcome, print_line};
+
+const TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
+
+/// Print the schema of a typed service as JSON
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    client: ClientFlags,
+    /// Print the leader's schema; exit with 1 if this build cannot read all its types
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// `service` is the program's own service. Without one, the cluster is asked.
+pub(crate) fn run(args: &Args, service: Option<Codec>) -> Outcome {
+    let own = service.and_then(Codec::schema);
+    let printed = if args.cluster || service.is_none() {
+        of_new_session(&args.client.load()?)?
+    } else {
+        own.clone()
+    };
+    let missing = "the service has no schema: it is not typed, or runs an earlier release";
+    let printed = printed.ok_or_else(|| Failure::refused(missing))?;
+    let code = print_line(escape::json(&printed.to_json()));
+    own.map_or(Ok(()), |own| own.can_read(&printed)).map_err(Failure::refused)?;
+    Ok(code)
+}
+
+fn of_new_session(connection: &Connection) -> Result<Option<Schema>, Failure> {
+    let mut client = connection.session("quorate schema", TIMEOUT_NS, |_| {})?;
+    let found = of_leader(&mut client, TIMEOUT_NS);
+    client.close(Nanos::SECOND);
+    Ok(found?.0)
+}
+
+/// The leader's schema, and how many queries it took.
+pub(super) fn of_leader(
+    client: &mut HostClient,
+    timeout_ns: u64,
+) -> Result<(Option<Schema>, u64), Failure> {
+    let Some(answer) = fetch(client, timeout_ns)? else { return Ok((None, 0)) };
+    Ok((Schema::from_answer(&answer).map_err(Failure::failed)?, 1))
+}
+
+/// Like [`of_leader`], but prefers a local read, because a session can resume without a quorum.
+pub(super) fn of_resumed(
+    connection: &Connection,
+    client: &mut HostClient,
+    timeout_ns: u64,
+) -> Result<(Option<Schema>, u64), Failure> {
+    let (mut reader, mut nodes) = connection.reader()?;
+    match of_nodes(connection, &mut reader, &mut nodes, 0)? {
+        Learned::Typed(schema) => Ok((Some(*schema), 0)),
+        Learned::Untyped => Ok((None, 0)),
+        Learned::Nothing => of_leader(client, timeout_ns),
+    }
+}
+
+/// What nodes said about their service.
+pub(super) enum Learned {
+    Typed(Box<Schema>),
+    Untyped,
+    /// No node answered.
+    Nothing,
+}
+
+/// Asks the nodes in turn by local reads. The node that answered is first afterwards.
+pub(super) fn of_nodes(
+    connection: &Connection,
+    reader: &mut HostReader,
+    nodes: &mut [NodeId],
+    wait_ns: u64,
+) -> Result<Learned, Failure> {
+    for _ in 0..nodes.len() {
+        let schema =
+            match reader.ask(nodes[0], Schema::QUERY, Demand { wait_ns, ..Demand::default() }) {
+                Ok(read) => Schema::from_answer(&read.reply).map_err(Failure::failed)?,
+                Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _)) => {
+                    let is_large = Rejection(code) == Rejection::REPLY_TOO_LONG;
+                    if is_large { of_new_session(connection)? } else { None }
+                }
+                Err(_) => {
+                    nodes.rotate_left(1);
+                    continue;
+                }
+            };
+        return Ok(schema.map_or(Learned::Untyped, |schema| Learned::Typed(schema.into())));
+    }
+    Ok(Learned::Nothing)
+}
+
+/// The leader's answer to [`Schema::QUERY`], or `None` if requests cannot be that long.
+fn fetch(client: &mut HostClient, timeout_ns: u64) -> Result<Option<Vec<u8>>, Failure> {
+    let deadline = client.now().plus(timeout_ns);
+    let (mut request, mut reply) = (None, None);
+    while reply.is_none() {
+        if client.now() >= deadline {
+            return Err(Failure::failed("the leader did not answer in time; nothing was sent"));
+        }
+        if request.is_none() {
+            match client.client.query(Schema::QUERY) {
+                Err(Refusal::TooLong { .. }) => return Ok(None),
+                Err(closed @ Refusal::Closed) => {
+                    return Err(Failure::failed(format_args!("{closed}; nothing was sent")));
+                }
+                sent => request = sent.ok(),
+            }
+        }
+        client.turn_within(Nanos::MILLISECOND, |answer| {
+            if Some(answer.request) == request && answer.outcome != Answered::Unknown {
+                reply = Some(answer.reply.to_vec());
+            }
+        });
+    }
+    Ok(reply)
+}
+
+/// Refuses a leader whose types differ from the program's. Returns how many queries that took.
+pub(super) fn check_leader(
+    client: &mut HostClient,
+    service: Codec,
+    timeout_ns: u64,
+) -> Result<u64, Failure> {
+    let Some(own) = service.schema() else { return Ok(0) };
+    let Some(answer) = fetch(client, timeout_ns)? else { return Ok(0) };
+    own.check_answer(&answer).map(|()| 1).map_err(Failure::failed)
+}
+
+/// Refuses a node whose types differ from the program's. Returns false if the node did not say.
+pub(super) fn check_node(
+    reader: &mut HostReader,
+    node: NodeId,
+    service: Codec,
+) -> Result<bool, Failure> {
+    let Some(own) = service.schema() else { return Ok(true) };
+    match reader.ask(node, Schema::QUERY, Demand::default()) {
+        Ok(read) => own.check_answer(&read.reply).map(|()| true).map_err(Failure::failed),
+        Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _)) => {
+            if Rejection(code) == Rejection::REPLY_TOO_LONG {
+                complain(&"the schema is too large for a local read; only `send` checks it");
+            }
+            Ok(true)
+        }
+        Err(_) => Ok(false),
+    }
+}

@@ -1,0 +1,47 @@
+//! The leader records the schema of a typed service: in each term, and after a version switch.
+//!
+//! # Invariants
+//!
+//! * A leader records only in an open term, so its build has passed every earlier schema.
+//! * A build whose version is not yet in force replaces no schema: it may still be withdrawn.
+
+use zerocopy::IntoBytes;
+
+use crate::frame::Kind;
+use crate::frame::levels::LEVEL_4;
+use crate::frame::schema::SchemaPart;
+use crate::journal::SegmentMemory;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::stream::network::Network;
+use crate::types::Leadership;
+
+/// How much of its schema this node has appended, and in which leadership.
+#[derive(Debug, Default)]
+pub(super) struct SchemaProgress {
+    leadership: Leadership,
+    bytes: usize,
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Appends the parts that are due. Those that find no room follow at a later call.
+    #[cold]
+    pub(in crate::replica) fn record_schema(&mut self, now: Now) {
+        let Some(build) = self.state.schema().build() else { return };
+        let Work::Leader(leading) = &self.work else { return };
+        let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);
+        let is_due = self.state.schema().is_empty()
+            || self.state.service_version() == self.state.service().version();
+        if !ready || !is_due || self.state.feature_level() < LEVEL_4 {
+            return;
+        }
+        if self.cluster.schema.leadership != self.fence {
+            self.cluster.schema = SchemaProgress { leadership: self.fence, bytes: 0 };
+        }
+        while let Some(part) = SchemaPart::of(build.json(), self.cluster.schema.bytes)
+            && self.append_entry(now, Kind::GroupSetting, &[part.setting().as_bytes(), part.bytes])
+        {
+            self.cluster.schema.bytes += part.bytes.len();
+        }
+    }
+}

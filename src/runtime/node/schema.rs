@@ -1,0 +1,46 @@
+//! What a starting node says about the types of its service.
+
+use serde_json::json;
+
+use super::NodeError;
+use super::control::service_version::report_stop;
+use crate::frame::versions::ApplyStop;
+use crate::runtime::config::Settings;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::service::Service;
+use crate::service::schema::unreadable_types;
+use crate::session::State;
+
+/// Reports the faults of the service's types, after the replay.
+///
+/// Unreadable types stop a new cluster at its first entry. A node that is alone need not wait for
+/// that; any other empty node may be about to join a cluster that has always had these types.
+pub(super) fn report<S: Service>(
+    state: &State<S>,
+    settings: &Settings,
+    log_is_empty: bool,
+    events: &mut EventSink,
+) -> Result<(), NodeError> {
+    let Some(build) = state.schema().build() else { return Ok(()) };
+    if log_is_empty
+        && settings.members.len() == 1
+        && let Some(types) = unreadable_types(state.service())
+    {
+        let why = ApplyStop::UnreadableTypes(types.leak());
+        report_stop(why, events);
+        return Err(NodeError::Types(why.to_string()));
+    }
+    let faults = build.faults();
+    let missing = state.schema().difference().map(str::to_owned).into_iter().collect();
+    for (code, what, places) in [
+        (EventCode::SCHEMA_RISK, "types that can be written but not read", faults.unreadable),
+        (EventCode::SCHEMA_RISK, "types that a restart does not reproduce", faults.incomplete),
+        (EventCode::SCHEMA_RISK, "this build stops if data uses what it lacks", missing),
+        (EventCode::SCHEMA_PARTIAL, "the schema does not cover these types", faults.unchecked),
+    ] {
+        if !places.is_empty() {
+            events.emit(code, format!("{what}: {}", places.join("; ")), json!({"places": places}));
+        }
+    }
+    Ok(())
+}

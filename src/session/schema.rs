@@ -1,0 +1,177 @@
+//! The schema that the log has recorded, and whether this build can read that log.
+//!
+//! A conflict stops the node at once. A build that only lacks additions goes on, as the old build
+//! must during a rolling upgrade, and stops when it meets data that uses them.
+
+use std::io::{self, Read, Write};
+
+use crate::frame::Kind;
+use crate::frame::payload::batch_items;
+use crate::frame::schema::SchemaPart;
+use crate::frame::versions::ApplyStop;
+use crate::limits::SCHEMA_BYTES_MAX;
+use crate::service::image::{read_words, require, write_words};
+use crate::service::schema::{BuildSchema, Difference, SCHEMA_ANSWER, SCHEMA_QUERY, Severity};
+use crate::service::{Fingerprint, Rejection, Reply};
+use crate::types::Sequence;
+
+#[derive(Clone, Debug)]
+pub(crate) struct RecordedSchema {
+    /// The newest complete schema, or empty.
+    pub(super) json: Vec<u8>,
+    /// The parts of the next one.
+    pub(super) parts: Vec<u8>,
+    /// The leader of the current term has recorded `json`. Until it does, it may accept commands
+    /// that its own build cannot decode.
+    is_current: bool,
+    /// The hash of `json` and `parts`, unless both are empty.
+    digest: Option<u64>,
+    /// This and the next field are local to the node.
+    build: Option<&'static dyn BuildSchema>,
+    difference: Option<Difference>,
+}
+
+impl RecordedSchema {
+    pub(super) fn new(build: Option<&'static dyn BuildSchema>) -> Self {
+        let room = || Vec::with_capacity(build.map_or(0, |build| build.json().len()));
+        let (json, parts) = (room(), room());
+        Self { json, parts, is_current: false, digest: None, build, difference: None }
+    }
+
+    pub(crate) fn build(&self) -> Option<&'static dyn BuildSchema> {
+        self.build
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.json.is_empty()
+    }
+
+    /// How this build differs from the recorded schema, additions aside.
+    pub(crate) fn difference(&self) -> Option<&str> {
+        self.difference.as_ref().map(|difference| &*difference.text)
+    }
+
+    pub(super) fn start_term(&mut self) {
+        self.is_current = false;
+    }
+
+    /// Applies a part, which is entry `entry`.
+    pub(super) fn apply(&mut self, part: SchemaPart<'_>, entry: Sequence) -> Option<ApplyStop> {
+        if part.add_to(&mut self.parts) {
+            core::mem::swap(&mut self.json, &mut self.parts);
+            if self.json != self.parts {
+                self.compare();
+            }
+            self.parts.clear();
+            self.is_current = true;
+        }
+        self.update_digest();
+        self.conflict(entry)
+    }
+
+    fn compare(&mut self) {
+        let build = self.build.filter(|_| !self.is_empty());
+        self.difference = build.and_then(|build| build.difference(&self.json));
+    }
+
+    fn update_digest(&mut self) {
+        // The parts' contents count once they are complete.
+        let digest = Fingerprint::new(self.parts.len() as u64).bytes(&self.json).finish();
+        self.digest = (!self.is_empty() || !self.parts.is_empty()).then_some(digest);
+    }
+
+    pub(super) fn conflict(&self, entry: Sequence) -> Option<ApplyStop> {
+        self.difference.as_ref().filter(|it| it.severity == Severity::Conflict)?;
+        self.blame(entry, "")
+    }
+
+    /// Explains a failure to restore or replay by the difference, if there is one.
+    /// `symptom` continues the sentence.
+    pub(super) fn blame(&self, entry: Sequence, symptom: &str) -> Option<ApplyStop> {
+        // `ApplyStop` is `Copy`. The node ends, so the text is leaked only once.
+        Some(ApplyStop::Schema { entry, change: [self.difference()?, symptom].concat().leak() })
+    }
+
+    /// Whether this build has rejected a command or batch that the leader's build can decode.
+    #[inline(always)]
+    pub(super) fn lacks(&self, entry: (Kind, &[u8]), version: u32, rejection: Rejection) -> bool {
+        self.difference.is_some() && self.lacks_variant(entry, version, rejection)
+    }
+
+    #[cold]
+    fn lacks_variant(&self, (kind, bytes): (Kind, &[u8]), version: u32, why: Rejection) -> bool {
+        let Some(build) = self.build.filter(|_| self.is_current) else { return false };
+        let lacks = |command| build.lacks(&self.json, version, command, why);
+        if kind == Kind::CommandBatch {
+            batch_items(bytes).flatten().any(lacks)
+        } else {
+            lacks(bytes)
+        }
+    }
+
+    /// Answers the query for the schema with that of this build, which decodes the requests here.
+    pub(super) fn answer(
+        &self,
+        query: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Option<Result<(), Rejection>> {
+        if query != SCHEMA_QUERY {
+            return None;
+        }
+        let Some(build) = self.build else { return Some(Ok(())) };
+        Some(reply.claim(SCHEMA_ANSWER.len() + build.json().len()).map(|answer| {
+            let (start, json) = answer.split_at_mut(SCHEMA_ANSWER.len());
+            start.copy_from_slice(SCHEMA_ANSWER);
+            json.copy_from_slice(build.json());
+        }))
+    }
+
+    pub(super) fn add_to_hash(&self, hash: Fingerprint) -> Fingerprint {
+        self.digest.map_or(hash, |digest| hash.word(digest).word(self.is_current.into()))
+    }
+
+    /// Writes `current u64 | schema length u64 | parts length u64 | schema | parts`.
+    pub(super) fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        let Self { json, parts, is_current, .. } = self;
+        write_words(writer, &[(*is_current).into(), json.len() as u64, parts.len() as u64])?;
+        writer.write_all(json)?;
+        writer.write_all(parts)
+    }
+
+    pub(super) fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
+        let [is_current, json, parts] = read_words(reader)?;
+        require(is_current <= json.min(1), "schema flag", is_current)?;
+        for (bytes, length) in [(&mut self.json, json), (&mut self.parts, parts)] {
+            require(length <= SCHEMA_BYTES_MAX as u64, "schema length", length)?;
+            bytes.resize(length as usize, 0);
+            reader.read_exact(bytes)?;
+        }
+        self.is_current = is_current == 1;
+        self.compare();
+        self.update_digest();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_survive_a_snapshot_and_a_new_leader_starts_over() {
+        let (abandoned, json) = ([1; 5000], [2; 4000]);
+        let (mut schema, mut offset) = (RecordedSchema::new(None), 0);
+        schema.apply(SchemaPart::of(&abandoned, 0).unwrap(), Sequence(1));
+        while let Some(part) = SchemaPart::of(&json, offset) {
+            assert!(schema.is_empty());
+            schema.apply(part, Sequence(2));
+            offset += part.bytes.len();
+            let (mut image, before) = (Vec::new(), (schema.digest, schema.is_current));
+            schema.snapshot(&mut image).unwrap();
+            schema = RecordedSchema::new(None);
+            schema.restore(&mut &image[..]).unwrap();
+            assert_eq!((schema.digest, schema.is_current), before);
+        }
+        assert_eq!(schema.json, json);
+    }
+}

@@ -1,0 +1,153 @@
+//! Converts encoded messages to JSON, with a schema instead of the Rust types.
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::{Schema, Shape, printable};
+
+/// The deepest nesting of shapes in one message.
+pub(super) const DEPTH_MAX: usize = 128;
+/// The most memory that one decoded message may take, roughly.
+const DECODED_BYTES_MAX: usize = 128 << 20;
+
+/// Why bytes are not a message of the given shape.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("cannot decode the message at byte {offset}: {reason}")]
+pub struct DecodeError {
+    offset: usize,
+    reason: String,
+}
+
+impl Schema {
+    /// Decodes a message whose layout is `shape`, such as `&schema.command`.
+    ///
+    /// The result is what `serde_json` gives for derived types. Integers beyond 64 bits become
+    /// decimal strings, a `Raw` message a hexadecimal string, and compound map keys JSON text.
+    /// Floats that JSON lacks become `"NaN"`, `"Infinity"` and `"-Infinity"`.
+    ///
+    /// # Errors
+    /// The bytes do not match, contain a value of unknown layout, nest deeper than 128 levels, or
+    /// would take more than 128 MiB. Neither the schema nor the bytes need to be trusted.
+    pub fn decode(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
+        let mut decoder = Decoder { schema: self, rest: bytes, room: DECODED_BYTES_MAX };
+        let reason = match decoder.value(shape, 0) {
+            Ok(value) if decoder.rest.is_empty() => return Ok(value),
+            Ok(_) => "the message is longer than its type".to_owned(),
+            Err(reason) => printable(&reason),
+        };
+        Err(DecodeError { offset: bytes.len() - decoder.rest.len(), reason })
+    }
+}
+
+struct Decoder<'a> {
+    schema: &'a Schema,
+    rest: &'a [u8],
+    room: usize,
+}
+
+impl<'a> Decoder<'a> {
+    fn take<T: Deserialize<'a>>(&mut self) -> Result<T, String> {
+        let (value, rest) = postcard::take_from_bytes(self.rest).map_err(|e| e.to_string())?;
+        self.rest = rest;
+        Ok(value)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        let too_large = || format!("the result exceeds {} MiB", DECODED_BYTES_MAX >> 20);
+        self.room = self.room.checked_sub(bytes).ok_or_else(too_large)?;
+        Ok(())
+    }
+
+    fn text(&mut self, text: &str) -> Result<String, String> {
+        self.spend(size_of::<String>() + text.len()).map(|()| text.to_owned())
+    }
+
+    fn value(&mut self, shape: &Shape, depth: usize) -> Result<Value, String> {
+        if depth == DEPTH_MAX {
+            return Err(format!("it nests deeper than {DEPTH_MAX} levels"));
+        }
+        self.spend(size_of::<Value>())?;
+        let depth = depth + 1;
+        match shape {
+            Shape::Type(key) => {
+                self.spend(key.len())?;
+                let undefined = || format!("the type {key} is not defined");
+                self.value(self.schema.types.get(key).ok_or_else(undefined)?, depth)
+            }
+            Shape::Option(_) if !self.take::<bool>()? => Ok(Value::Null),
+            Shape::Option(inner) | Shape::Since(_, inner) => self.value(inner, depth),
+            Shape::List(item) => {
+                (0..self.take::<u64>()?).map(|_| self.value(item, depth)).collect()
+            }
+            Shape::Array(length, item) => (0..*length).map(|_| self.value(item, depth)).collect(),
+            Shape::Tuple(items) => items.iter().map(|item| self.value(item, depth)).collect(),
+            Shape::Struct(fields) => {
+                let fields = fields.iter();
+                fields.map(|f| Ok((self.text(&f.name)?, self.value(&f.shape, depth)?))).collect()
+            }
+            Shape::Map(key, value) => {
+                let mut entries = Map::new();
+                for _ in 0..self.take::<u64>()? {
+                    let key = match self.value(key, depth)? {
+                        Value::String(text) => text,
+                        other => self.text(&other.to_string())?,
+                    };
+                    entries.insert(key, self.value(value, depth)?);
+                }
+                Ok(entries.into())
+            }
+            Shape::Enum(variants) => {
+                let index = self.take::<u32>()? as usize;
+                let variant = variants.get(index).ok_or_else(|| format!("no variant {index}"))?;
+                let name = self.text(&variant.name)?;
+                match &variant.shape {
+                    Shape::Unit => Ok(name.into()),
+                    shape => Ok([(name, self.value(shape, depth)?)].into_iter().collect()),
+                }
+            }
+            _ => self.primitive(shape),
+        }
+    }
+
+    fn primitive(&mut self, shape: &Shape) -> Result<Value, String> {
+        Ok(match shape {
+            Shape::Unit => Value::Null,
+            Shape::Bool => self.take::<bool>()?.into(),
+            Shape::U8 => self.take::<u8>()?.into(),
+            Shape::U16 => self.take::<u16>()?.into(),
+            Shape::U32 => self.take::<u32>()?.into(),
+            Shape::U64 => self.take::<u64>()?.into(),
+            Shape::U128 => wide(&self.take::<u128>()?),
+            Shape::I8 => self.take::<i8>()?.into(),
+            Shape::I16 => self.take::<i16>()?.into(),
+            Shape::I32 => self.take::<i32>()?.into(),
+            Shape::I64 => self.take::<i64>()?.into(),
+            Shape::I128 => wide(&self.take::<i128>()?),
+            // Through text, so that 0.1 does not become 0.10000000149011612.
+            Shape::F32 => float(self.take::<f32>()?.to_string().parse().unwrap_or(f64::NAN)),
+            Shape::F64 => float(self.take()?),
+            Shape::Char => self.take::<char>()?.to_string().into(),
+            Shape::String => self.take().and_then(|text| self.text(text))?.into(),
+            Shape::Raw(length) => {
+                let short = || format!("expected {length} bytes");
+                let (bytes, rest) = self.rest.split_at_checked(*length).ok_or_else(short)?;
+                self.rest = rest;
+                self.text(&hex::encode(bytes))?.into()
+            }
+            _ => return Err("the schema does not have the layout of this value".to_owned()),
+        })
+    }
+}
+
+fn wide(number: &(impl serde::Serialize + ToString)) -> Value {
+    serde_json::to_value(number).unwrap_or_else(|_| number.to_string().into())
+}
+
+fn float(number: f64) -> Value {
+    match number {
+        f64::INFINITY => "Infinity".into(),
+        f64::NEG_INFINITY => "-Infinity".into(),
+        _ if number.is_nan() => "NaN".into(),
+        _ => number.into(),
+    }
+}

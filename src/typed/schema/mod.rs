@@ -1,0 +1,36 @@
+//! The layout of a typed service's messages and state, derived from their `serde` implementations.
+//!
+//! The leader records the schema in the log. Nodes and clients that would read the same bytes
+//! differently are refused. [`schema`] returns it for your own tests and tools.
+
+pub(crate) mod build;
+mod compare;
+#[cfg(test)]
+mod conformance_tests;
+mod decode;
+mod encode;
+#[cfg(test)]
+mod json_tests;
+mod probe;
+#[doc(hidden)]
+pub mod registry;
+mod search;
+mod shape;
+#[cfg(test)]
+mod tests;
+mod trace;
+
+pub use build::schema;
+pub use compare::SchemaChange;
+pub use decode::DecodeError;
+pub use encode::EncodeError;
+pub use shape::{InvalidSchema, Member, Schema, Shape};
+pub use trace::Types;
+#[cfg(feature = "sim")]
+pub(crate) use trace::UNORDERED;
+pub(super) use trace::short;
+
+/// Shortens and escapes a text that may contain names from another program's schema.
+fn printable(text: &str) -> String {
+    crate::text::escape::text(&text.chars().take(400).collect::<String>()).into_owned()
+}

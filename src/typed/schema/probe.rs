@@ -1,0 +1,469 @@
+//! A deserializer that follows one path into a type, and reports what the type asks for there.
+//!
+//! Values that lie before the path, such as a map's key, are made up. If a type rejects such a
+//! value, the run is repeated with another sample or variant. Those choices only ever advance, so
+//! the repetitions end.
+
+use core::any::type_name;
+use core::marker::PhantomData;
+use std::alloc::Layout;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
+
+use super::Shape;
+use crate::typed::since::SINCE;
+
+/// Samples for types that validate their input: a number, a text and a length in bytes.
+const SAMPLES: [(u8, &str, usize); 10] = [
+    (0, "", 0),
+    (1, "a", 16),
+    (2, "1", 32),
+    (10, "USD", 1),
+    (100, "2000-01-01T00:00:00Z", 4),
+    (b'A', "2000-01-01", 8),
+    (b'B', "00:00:00", 12),
+    (b'1', "2000-01-01T00:00:00", 20),
+    (5, "00000000-0000-0000-0000-000000000000", 64),
+    (8, "https://example.com/", 2),
+];
+/// The deepest nesting of a made-up value.
+const DEPTH_MAX: usize = 256;
+
+type Names = &'static [&'static str];
+
+/// One step into a type.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// To the element or variant with this index.
+    Index(usize),
+    /// To a struct's field.
+    Field(usize, &'static str),
+    /// To the identifier of the field or variant with this name.
+    Identify(&'static str),
+}
+
+/// How a run follows its path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Mode {
+    /// Enters a struct's field by its name, which needs no values for the fields before it.
+    #[default]
+    ByName,
+    /// Passes the fields in order, as the encoding does.
+    InOrder,
+    /// Builds a whole value that contains the path, starting with this sample.
+    Build(usize),
+}
+
+/// What a type asked for.
+#[derive(Debug)]
+pub(super) enum Request {
+    Plain(Shape),
+    Option,
+    List,
+    Map,
+    Newtype,
+    Tuple(usize),
+    Array(usize),
+    Since(u32),
+    Struct(Names),
+    Enum(Names),
+    /// Equal for all names of one field or variant.
+    Identity(String),
+    /// Something that only a self-describing format provides.
+    SelfDescribing,
+    /// The type is declared as unchecked.
+    Exempt,
+}
+
+/// What a run found at the end of its path.
+#[derive(Debug)]
+pub(super) struct Found {
+    pub(super) request: Request,
+    /// The name that the type gave, or empty.
+    pub(super) name: &'static str,
+    /// The Rust names of the visitor and its value, which tell generic instances apart.
+    pub(super) visitor: [&'static str; 2],
+    /// The memory layout of the visitor's value.
+    pub(super) layout: Layout,
+}
+
+/// Why a run ends without a value.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("{self:?}")]
+enum Stop {
+    /// The end of the path was reached, or a choice has advanced.
+    Done,
+    /// A type rejected a sample.
+    Rejected,
+    /// No sample helps, but another variant may.
+    Blocked,
+}
+
+impl de::Error for Stop {
+    fn custom<T: core::fmt::Display>(_: T) -> Self {
+        Self::Rejected
+    }
+}
+
+/// The state of a run, and the choices that earlier runs have made.
+#[derive(Debug, Default)]
+pub(super) struct Prober {
+    /// The Rust names of the types that are not entered.
+    pub(super) exempt: BTreeSet<&'static str>,
+    pub(super) found: Option<Found>,
+    /// The Rust name and layout of the type at the end of the path.
+    pub(super) target: Option<(&'static str, Layout)>,
+    mode: Mode,
+    /// By type and position in its parent: how many samples it has rejected.
+    samples: BTreeMap<(&'static str, usize), usize>,
+    /// By enum: the variant to make up.
+    variants: BTreeMap<&'static str, usize>,
+    /// The enums that are being made up.
+    open: Vec<&'static str>,
+    advanced: bool,
+}
+
+impl Prober {
+    /// Follows `path` into `T`. Only [`Mode::Build`] returns a value.
+    pub(super) fn run<T: DeserializeOwned>(&mut self, path: &[Step], mode: Mode) -> Option<T> {
+        loop {
+            (self.mode, self.found, self.target, self.advanced) = (mode, None, None, false);
+            self.open.clear();
+            let sample = if let Mode::Build(sample) = mode { sample } else { 0 };
+            let probe = Probe { prober: self, path: Some(path), sample, depth: 0 };
+            let value = probe.feed(0, PhantomData).ok();
+            if value.is_some() || !self.advanced {
+                return value;
+            }
+        }
+    }
+}
+
+struct Probe<'a> {
+    prober: &'a mut Prober,
+    /// The rest of the path, or `None` beside it.
+    path: Option<&'a [Step]>,
+    sample: usize,
+    depth: usize,
+}
+
+impl Probe<'_> {
+    fn step(&self) -> Option<Step> {
+        self.path?.first().copied()
+    }
+
+    fn child(&mut self, index: usize) -> Probe<'_> {
+        let path = match self.path {
+            Some([Step::Index(next) | Step::Field(next, _), rest @ ..]) if *next == index => {
+                Some(rest)
+            }
+            _ => None,
+        };
+        Probe { prober: self.prober, path, sample: self.sample, depth: self.depth + 1 }
+    }
+
+    fn sample(&self) -> (u8, &'static str, usize) {
+        SAMPLES[self.sample % SAMPLES.len()]
+    }
+
+    /// Ends the run if the path ends here.
+    fn report<V, T>(&mut self, name: &'static str, request: Request) -> Result<(), Stop> {
+        if self.depth > DEPTH_MAX {
+            return Err(Stop::Blocked);
+        }
+        if !matches!(self.path, Some([])) || matches!(self.prober.mode, Mode::Build(_)) {
+            return Ok(());
+        }
+        let (visitor, layout) = ([type_name::<V>(), type_name::<T>()], Layout::new::<T>());
+        self.prober.found.get_or_insert(Found { request, name, visitor, layout });
+        Err(Stop::Done)
+    }
+
+    /// Deserializes one value, and advances its sample if it rejects this one.
+    fn feed<'de, S: DeserializeSeed<'de>>(
+        mut self,
+        position: usize,
+        seed: S,
+    ) -> Result<S::Value, Stop> {
+        let key = (type_name::<S::Value>(), position);
+        if matches!(self.path, Some([])) {
+            self.prober.target = Some((key.0, Layout::new::<S::Value>()));
+        }
+        self.check_exempt::<S::Value>()?;
+        let Self { prober, path, sample, depth } = self;
+        let rejected = prober.samples.get(&key).copied().unwrap_or(0);
+        let sample = if rejected > 0 { rejected } else { sample };
+        let probe = Probe { prober, path, sample, depth };
+        // A conversion may unwrap, because it expects only what its own type has written.
+        let result = catch_unwind(AssertUnwindSafe(|| seed.deserialize(probe)));
+        let makes_up = path.is_none() || matches!(prober.mode, Mode::Build(_));
+        match result.unwrap_or(Err(Stop::Rejected)) {
+            Err(Stop::Rejected) if makes_up && rejected < SAMPLES.len() => {
+                let count = prober.samples.entry(key).or_default();
+                (*count, prober.advanced) = (*count + 1, true);
+                Err(Stop::Done)
+            }
+            Err(Stop::Rejected) => Err(Stop::Blocked),
+            result => result,
+        }
+    }
+
+    fn check_exempt<T>(&mut self) -> Result<(), Stop> {
+        if !self.prober.exempt.contains(type_name::<T>()) {
+            return Ok(());
+        }
+        self.report::<T, T>("", Request::Exempt).and(Err(Stop::Blocked))
+    }
+
+    /// Reports which field or variant `name` stands for. Serde lists aliases among the names, and
+    /// its derived identifier is an enum with one variant for each field or variant.
+    fn identify<'de, S: DeserializeSeed<'de>>(&mut self, name: &'static str, seed: S) -> Stop {
+        let identifier: Result<_, Stop> = seed.deserialize(name.into_deserializer());
+        if let Ok(identifier) = identifier
+            && type_name::<S::Value>().ends_with("__Field")
+        {
+            self.path = Some(&[]);
+            let identity = format!("{:?}", core::mem::discriminant(&identifier));
+            let _ = self.report::<(), ()>("", Request::Identity(identity));
+        }
+        Stop::Done
+    }
+}
+
+macro_rules! plain {
+    ($($method:ident $visit:ident $shape:expr, $sample:pat => $value:expr;)*) => {$(
+        fn $method<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Stop> {
+            self.report::<V, V::Value>("", Request::Plain($shape))?;
+            let $sample = self.sample();
+            visitor.$visit($value)
+        }
+    )*};
+}
+
+impl<'de> de::Deserializer<'de> for Probe<'_> {
+    type Error = Stop;
+
+    plain! {
+        deserialize_bool visit_bool Shape::Bool, (n, ..) => n > 0;
+        deserialize_u8 visit_u8 Shape::U8, (n, ..) => n;
+        deserialize_u16 visit_u16 Shape::U16, (n, ..) => n.into();
+        deserialize_u32 visit_u32 Shape::U32, (n, ..) => n.into();
+        deserialize_u64 visit_u64 Shape::U64, (n, ..) => n.into();
+        deserialize_u128 visit_u128 Shape::U128, (n, ..) => n.into();
+        deserialize_i8 visit_i8 Shape::I8, (n, ..) => n.cast_signed();
+        deserialize_i16 visit_i16 Shape::I16, (n, ..) => n.into();
+        deserialize_i32 visit_i32 Shape::I32, (n, ..) => n.into();
+        deserialize_i64 visit_i64 Shape::I64, (n, ..) => n.into();
+        deserialize_i128 visit_i128 Shape::I128, (n, ..) => n.into();
+        deserialize_f32 visit_f32 Shape::F32, (n, ..) => n.into();
+        deserialize_f64 visit_f64 Shape::F64, (n, ..) => n.into();
+        deserialize_char visit_char Shape::Char, (n, ..) => n.into();
+        deserialize_str visit_borrowed_str Shape::String, (_, text, _) => text;
+        deserialize_string visit_borrowed_str Shape::String, (_, text, _) => text;
+        deserialize_bytes visit_borrowed_bytes Shape::List(Shape::U8.into()), (.., n) => zeros(n);
+    }
+
+    serde::forward_to_deserialize_any!(identifier ignored_any);
+
+    fn deserialize_any<V: Visitor<'de>>(mut self, _: V) -> Result<V::Value, Stop> {
+        self.report::<V, V::Value>("", Request::SelfDescribing).and(Err(Stop::Blocked))
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
+        self.deserialize_bytes(visitor)
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Stop> {
+        self.report::<V, V::Value>("", Request::Plain(Shape::Unit))?;
+        visitor.visit_unit()
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
+        self.deserialize_unit(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Stop> {
+        self.report::<V, V::Value>("", Request::Option)?;
+        if self.step().is_some() { visitor.visit_some(self.child(0)) } else { visitor.visit_none() }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        mut self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
+        self.check_exempt::<V::Value>()?;
+        self.report::<V, V::Value>(name, Request::Newtype)?;
+        visitor.visit_newtype_struct(self.child(0))
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Stop> {
+        self.report::<V, V::Value>("", Request::List)?;
+        visitor.visit_seq(Parts { indexes: 0..self.step().is_some().into(), probe: self })
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Stop> {
+        self.report::<V, V::Value>("", Request::Map)?;
+        visitor.visit_map(Parts { indexes: 0..self.step().is_some().into(), probe: self })
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
+        self.deserialize_tuple_struct("", length, visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        mut self,
+        name: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
+        self.check_exempt::<V::Value>()?;
+        let (name, request) = match name {
+            SINCE => ("", Request::Since(length as u32)),
+            "" if length > 0 && type_name::<V::Value>().starts_with('[') => {
+                ("", Request::Array(length))
+            }
+            _ => (name, Request::Tuple(length)),
+        };
+        self.report::<V, V::Value>(name, request)?;
+        visitor.visit_seq(Parts { indexes: 0..length, probe: self })
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        mut self,
+        name: &'static str,
+        fields: Names,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
+        self.check_exempt::<V::Value>()?;
+        self.report::<V, V::Value>(name, Request::Struct(fields))?;
+        if self.step().is_some() && self.prober.mode == Mode::ByName {
+            visitor.visit_map(Parts { indexes: 0..1, probe: self })
+        } else {
+            visitor.visit_seq(Parts { indexes: 0..fields.len(), probe: self })
+        }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        mut self,
+        name: &'static str,
+        variants: Names,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
+        self.check_exempt::<V::Value>()?;
+        self.report::<V, V::Value>(name, Request::Enum(variants))?;
+        match self.step() {
+            Some(Step::Index(index)) => {
+                return visitor.visit_enum(Variant(index, self.child(index)));
+            }
+            Some(_) => return visitor.visit_enum(Variant(usize::MAX, self)),
+            None => {}
+        }
+        let key = type_name::<V::Value>();
+        if self.prober.open.contains(&key) {
+            return Err(Stop::Blocked);
+        }
+        let index = self.prober.variants.get(key).copied().unwrap_or(0);
+        self.prober.open.push(key);
+        let result = visitor.visit_enum(Variant(index, self.child(index)));
+        self.prober.open.pop();
+        if matches!(result, Err(Stop::Blocked | Stop::Rejected)) && index + 1 < variants.len() {
+            self.prober.variants.insert(key, index + 1);
+            self.prober.advanced = true;
+            return Err(Stop::Done);
+        }
+        result
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+fn zeros(length: usize) -> &'static [u8] {
+    &[0; 64][..length]
+}
+
+/// The elements of a sequence, or at most one entry of a map or field of a struct.
+struct Parts<'a> {
+    indexes: core::ops::Range<usize>,
+    probe: Probe<'a>,
+}
+
+impl<'de> de::SeqAccess<'de> for Parts<'_> {
+    type Error = Stop;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Stop> {
+        self.indexes.next().map(|index| self.probe.child(index).feed(index, seed)).transpose()
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Parts<'_> {
+    type Error = Stop;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Stop> {
+        let key = self.indexes.next().map(|_| match self.probe.step() {
+            Some(Step::Identify(name)) => Err(self.probe.identify(name, seed)),
+            Some(Step::Field(_, name)) => seed.deserialize(name.into_deserializer()),
+            _ => self.probe.child(0).feed(0, seed),
+        });
+        key.transpose()
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Stop> {
+        let index = if let Some(Step::Field(index, _)) = self.probe.step() { index } else { 1 };
+        self.probe.child(index).feed(index, seed)
+    }
+}
+
+/// A variant's index and the probe of its contents, or `usize::MAX` and the probe of the enum for
+/// [`Step::Identify`].
+struct Variant<'a>(usize, Probe<'a>);
+
+impl<'de> de::EnumAccess<'de> for Variant<'_> {
+    type Error = Stop;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<(S::Value, Self), Stop> {
+        if let (usize::MAX, Some(Step::Identify(name))) = (self.0, self.1.step()) {
+            return Err(self.1.identify(name, seed));
+        }
+        seed.deserialize((self.0 as u32).into_deserializer()).map(|variant| (variant, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Variant<'_> {
+    type Error = Stop;
+
+    fn unit_variant(mut self) -> Result<(), Stop> {
+        self.1.report::<(), ()>("", Request::Plain(Shape::Unit))
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Stop> {
+        self.1.feed(self.0, seed)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Stop> {
+        de::Deserializer::deserialize_tuple(self.1, length, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value, Stop> {
+        de::Deserializer::deserialize_struct(self.1, "", fields, visitor)
+    }
+}

@@ -1,0 +1,188 @@
+//! Finds the properties of a type that show only when a value is serialized.
+
+use core::any::type_name;
+
+use serde::ser::{self, Serialize};
+
+/// Returns the first omitted field, as `Type.field`.
+pub(super) fn omitted_field(value: &impl Serialize) -> Option<String> {
+    value.serialize(Search("", "", Goal::Omitted)).err()?.0
+}
+
+/// Returns the type of the first `HashMap` or `HashSet` that is written in its own order. One that
+/// a `serialize_with` function sorts does not count.
+pub(super) fn unordered_collection(value: &impl Serialize) -> Option<String> {
+    value.serialize(Search("", "", Goal::Unordered)).err()?.0
+}
+
+/// Whether a field or variant of the type `owner` is written as `name`. The fields of a variant
+/// have an empty owner.
+pub(super) fn writes_name(value: &impl Serialize, owner: Name, name: Name) -> bool {
+    value.serialize(Search("", "", Goal::Member(owner, name))).is_err_and(|end| end.0.is_some())
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Goal {
+    Member(Name, Name),
+    Omitted,
+    Unordered,
+}
+
+/// The enclosing struct, or the enclosing enum and variant; then what to find.
+#[derive(Clone, Copy)]
+struct Search(&'static str, &'static str, Goal);
+
+impl Search {
+    fn check_name(self, owner: Name, name: Name) -> Result<Self, End> {
+        if self.2 == Goal::Member(owner, name) { Err(End(Some(name.to_owned()))) } else { Ok(self) }
+    }
+
+    fn check_order<I>(self) -> Result<(), End> {
+        let name = type_name::<I>().trim_start_matches('&');
+        if self.2 == Goal::Unordered && name.starts_with("std::collections::hash::") {
+            return Err(End(Some(super::short(name))));
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?}")]
+struct End(Option<String>);
+
+impl ser::Error for End {
+    fn custom<T: core::fmt::Display>(_: T) -> Self {
+        Self(None)
+    }
+}
+
+type Name = &'static str;
+
+macro_rules! leaves {
+    ($($method:ident($($argument:ty),*))*) => {$(
+        fn $method(self, $(_: $argument),*) -> Result<(), End> {
+            Ok(())
+        }
+    )*};
+}
+
+macro_rules! wrappers {
+    ($($method:ident($($argument:ty),*))*) => {$(
+        fn $method<T: Serialize + ?Sized>(self, $(_: $argument,)* value: &T) -> Result<(), End> {
+            value.serialize(self)
+        }
+    )*};
+}
+
+macro_rules! sequences {
+    ($($method:ident($($argument:ty),*))*) => {$(
+        fn $method(self, $(_: $argument),*) -> Result<Self, End> {
+            Ok(self)
+        }
+    )*};
+}
+
+impl ser::Serializer for Search {
+    type Ok = ();
+    type Error = End;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    leaves! {
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64)
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
+        serialize_u128(u128) serialize_i128(i128) serialize_f32(f32) serialize_f64(f64)
+        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        serialize_none() serialize_unit() serialize_unit_struct(Name)
+    }
+    wrappers! {
+        serialize_some() serialize_newtype_struct(Name)
+    }
+    sequences! {
+        serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize)
+        serialize_tuple_struct(Name, usize)
+    }
+
+    fn serialize_struct(self, name: Name, _: usize) -> Result<Self, End> {
+        Ok(Self(name, "", self.2))
+    }
+    fn serialize_struct_variant(self, of: Name, _: u32, name: Name, _: usize) -> Result<Self, End> {
+        Self(of, name, self.2).check_name(of, name)
+    }
+    fn serialize_tuple_variant(self, of: Name, _: u32, name: Name, _: usize) -> Result<Self, End> {
+        self.check_name(of, name)
+    }
+    fn serialize_unit_variant(self, of: Name, _: u32, name: Name) -> Result<(), End> {
+        self.check_name(of, name).map(drop)
+    }
+    fn serialize_newtype_variant<T>(self, of: Name, _: u32, name: Name, it: &T) -> Result<(), End>
+    where
+        T: Serialize + ?Sized,
+    {
+        it.serialize(self.check_name(of, name)?)
+    }
+    fn collect_seq<I>(self, items: I) -> Result<(), End>
+    where
+        I: IntoIterator,
+        I::Item: Serialize,
+    {
+        self.check_order::<I>()?;
+        items.into_iter().try_for_each(|item| item.serialize(self))
+    }
+    fn collect_map<K, V, I>(self, entries: I) -> Result<(), End>
+    where
+        K: Serialize,
+        V: Serialize,
+        I: IntoIterator<Item = (K, V)>,
+    {
+        self.collect_seq(entries)
+    }
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! compounds {
+    ($($trait:ident { $($method:ident($($name:ident)?))+ $(; $skip:ident)? })*) => {$(
+        impl ser::$trait for Search {
+            type Ok = ();
+            type Error = End;
+            $(
+                fn $method<T>(&mut self, $($name: Name,)? value: &T) -> Result<(), End>
+                where
+                    T: Serialize + ?Sized,
+                {
+                    $(self.check_name(if self.1.is_empty() { self.0 } else { "" }, $name)?;)?
+                    value.serialize(*self)
+                }
+            )+
+            $(
+                fn $skip(&mut self, field: Name) -> Result<(), End> {
+                    if self.2 != Goal::Omitted {
+                        return Ok(());
+                    }
+                    let separator = if self.1.is_empty() { "" } else { "::" };
+                    Err(End(Some(format!("{}{separator}{}.{field}", self.0, self.1))))
+                }
+            )?
+            fn end(self) -> Result<(), End> {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+compounds! {
+    SerializeSeq { serialize_element() }
+    SerializeTuple { serialize_element() }
+    SerializeTupleStruct { serialize_field() }
+    SerializeTupleVariant { serialize_field() }
+    SerializeMap { serialize_key() serialize_value() }
+    SerializeStruct { serialize_field(name); skip_field }
+    SerializeStructVariant { serialize_field(name); skip_field }
+}

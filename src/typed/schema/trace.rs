@@ -1,0 +1,328 @@
+//! Derives the shapes of Rust types by probing each place in them.
+
+use core::any::type_name;
+use std::alloc::Layout;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::probe::{Found, Mode, Prober, Request, Step};
+use super::search::{omitted_field, unordered_collection, writes_name};
+use super::{Member, Schema, Shape};
+use crate::typed::Replicated;
+
+/// The end of a fault that names a `HashMap` or `HashSet`.
+pub(crate) const UNORDERED: &str = "has a different order on each node; use a BTreeMap or BTreeSet";
+/// The longest path into a type.
+const PATH_MAX: usize = 96;
+/// How deeply options, lists, maps and tuples may nest without a named type between them.
+const UNNAMED_DEPTH_MAX: usize = 12;
+
+/// Collects the types of a service for its [`Schema`].
+#[derive(Debug, Default)]
+pub struct Types {
+    pub(super) schema: Schema,
+    /// The part of the service that is being traced, for messages.
+    pub(super) place: String,
+    prober: Prober,
+    /// The keys in `schema.types`, by the identity of the Rust type.
+    keys: BTreeMap<String, String>,
+}
+
+impl Types {
+    /// Leaves `T` out of all checks, wherever it occurs. Call this before [`Types::stream`].
+    ///
+    /// Use it for a change that you know to be safe, or for a type that aborts the process when
+    /// it is deserialized from made-up values.
+    pub fn unchecked<T>(&mut self) {
+        self.prober.exempt.insert(type_name::<T>());
+    }
+
+    /// Returns the shape of a `serde` type, and records the named types in it.
+    pub fn of<T: Serialize + DeserializeOwned>(&mut self) -> Shape {
+        let place = self.place.clone();
+        let mut walk = Walk {
+            types: self,
+            run: run::<T>,
+            writes: writes::<T>,
+            path: Vec::new(),
+            has_failed: false,
+        };
+        walk.shape(&place, type_name::<T>(), 0).0
+    }
+
+    /// Forgets everything but the unchecked types, and goes to `place`.
+    pub(super) fn restart(self, place: &str) -> Self {
+        Self { place: place.to_owned(), prober: self.prober, ..Self::default() }
+    }
+
+    /// Traces one collection of a `state!` struct.
+    #[doc(hidden)]
+    pub fn field<T: Replicated>(&mut self, name: &str, used: Option<&T>) -> Member {
+        if used.is_some_and(T::is_empty) {
+            return Member::new(name, Shape::Unknown);
+        }
+        let inner = format!("{}.{name}", self.place);
+        let outer = core::mem::replace(&mut self.place, inner);
+        let member = Member::new(name, T::state_shape(self, used));
+        self.place = outer;
+        member
+    }
+
+    /// Records that the inside of `T` is not checked. Returns `shape`, unless `T` is exempt.
+    pub(crate) fn opaque<T>(&mut self, shape: Shape) -> Shape {
+        note(&mut self.schema.unchecked, format!("{}: {}", self.place, short(type_name::<T>())));
+        if self.prober.exempt.contains(type_name::<T>()) { Shape::Unknown } else { shape }
+    }
+}
+
+/// Why a value does not survive encoding and decoding.
+enum Loss {
+    /// This field is written only sometimes.
+    Omitted(String),
+    /// A collection of this type is written in a different order by each process.
+    Unordered(String),
+    Other,
+}
+
+/// Probes `T`. If that builds a value, checks that it survives encoding and decoding.
+fn run<T: Serialize + DeserializeOwned>(
+    prober: &mut Prober,
+    path: &[Step],
+    mode: Mode,
+) -> Option<Loss> {
+    let value: T = prober.run(path, mode).filter(|_| matches!(mode, Mode::Build(_)))?;
+    let check = || {
+        if let Some(field) = omitted_field(&value) {
+            return Some(Loss::Omitted(field));
+        }
+        let bytes = postcard::to_stdvec(&value).ok()?;
+        let Ok((read, [])) = postcard::take_from_bytes::<T>(&bytes) else {
+            return Some(Loss::Other);
+        };
+        // A made-up collection has at most one element, so its order cannot differ.
+        if postcard::to_stdvec(&read).ok()? != bytes {
+            return Some(Loss::Other);
+        }
+        unordered_collection(&value).map(Loss::Unordered)
+    };
+    // A made-up value may break an invariant that the type's `Serialize` asserts.
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).ok()?
+}
+
+/// Whether a value that contains the end of the path writes a member of `owner` as `name`.
+fn writes<T: Serialize + DeserializeOwned>(
+    prober: &mut Prober,
+    path: &[Step],
+    [owner, name]: [&'static str; 2],
+) -> bool {
+    prober.run::<T>(path, Mode::Build(1)).is_some_and(|value| {
+        let search = std::panic::AssertUnwindSafe(|| writes_name(&value, owner, name));
+        std::panic::catch_unwind(search).unwrap_or(false)
+    })
+}
+
+/// A walk through one type.
+struct Walk<'a> {
+    types: &'a mut Types,
+    run: fn(&mut Prober, &[Step], Mode) -> Option<Loss>,
+    writes: fn(&mut Prober, &[Step], [&'static str; 2]) -> bool,
+    path: Vec<Step>,
+    /// A [`Loss::Other`] was reported. Other values would fail for the same reason.
+    has_failed: bool,
+}
+
+impl Walk<'_> {
+    fn probe(&mut self, mode: Mode) -> Option<Found> {
+        (self.run)(&mut self.types.prober, &self.path, mode);
+        self.types.prober.found.take()
+    }
+
+    fn find(&mut self) -> Option<Found> {
+        let is_refused = |found: &Found| matches!(found.request, Request::SelfDescribing);
+        match self.probe(Mode::ByName) {
+            // A field whose type depends on an earlier field is buffered if it comes first.
+            Some(found) if is_refused(&found) => {
+                self.probe(Mode::InOrder).as_ref().is_none_or(is_refused).then_some(found)
+            }
+            Some(found) => Some(found),
+            None => self.probe(Mode::InOrder),
+        }
+    }
+
+    /// Returns the shape at the end of the path, and its layout in memory. `outer` is the Rust
+    /// type around it.
+    fn shape(&mut self, place: &str, outer: &'static str, depth: usize) -> (Shape, Option<Layout>) {
+        let within_limits = depth <= UNNAMED_DEPTH_MAX && self.path.len() <= PATH_MAX;
+        let Some(found) = within_limits.then(|| self.find()).flatten() else {
+            note(&mut self.types.schema.unchecked, format!("{place}: part of {}", short(outer)));
+            return (Shape::Unknown, None);
+        };
+        let (rust, layout) = self.types.prober.target.unzip();
+        let rust = rust.filter(|name| !name.contains("::__")).unwrap_or(outer);
+        self.check_round_trip(place, rust);
+        let shape = if found.name.is_empty() {
+            self.contents(&found, place, rust, depth + 1)
+        } else {
+            self.named(&found, rust)
+        };
+        (shape, layout)
+    }
+
+    fn named(&mut self, found: &Found, rust: &'static str) -> Shape {
+        let identity = format!("{} {:?} {:?}", found.name, found.visitor, found.request);
+        if let Some(key) = self.types.keys.get(&identity) {
+            return Shape::Type(key.clone());
+        }
+        let (mut key, mut number) = (found.name.to_owned(), 1);
+        while self.types.schema.types.contains_key(&key) {
+            number += 1;
+            key = format!("{}#{number}", found.name);
+        }
+        self.types.keys.insert(identity, key.clone());
+        self.types.schema.types.insert(key.clone(), Shape::Unknown);
+        let shape = self.contents(found, found.name, rust, 0);
+        self.types.schema.types.insert(key.clone(), shape);
+        Shape::Type(key)
+    }
+
+    fn contents(&mut self, found: &Found, place: &str, rust: &'static str, depth: usize) -> Shape {
+        let mut layouts = Vec::new();
+        let mut inner = |walk: &mut Self, step, place: &str| {
+            walk.path.push(step);
+            let (shape, layout) = walk.shape(place, rust, depth);
+            walk.path.pop();
+            layouts.push(layout);
+            shape
+        };
+        let mut part = |index| inner(self, Step::Index(index), place);
+        let shape = match found.request {
+            Request::Plain(ref shape) => shape.clone(),
+            Request::Newtype => part(0),
+            Request::Option => Shape::Option(part(0).into()),
+            Request::List => Shape::List(part(0).into()),
+            Request::Array(length) => Shape::Array(length, part(0).into()),
+            Request::Since(version) => Shape::Since(version, part(0).into()),
+            Request::Map => Shape::Map(part(0).into(), part(1).into()),
+            Request::Tuple(length) => Shape::Tuple((0..length).map(part).collect()),
+            Request::Struct(names) => {
+                Shape::Struct(self.members(found.name, names, |walk, index, name| {
+                    inner(walk, Step::Field(index, name), &format!("{place}.{name}"))
+                }))
+            }
+            Request::Enum(names) => {
+                Shape::Enum(self.members(found.name, names, |walk, index, name| {
+                    inner(walk, Step::Index(index), &format!("{place}::{name}"))
+                }))
+            }
+            Request::SelfDescribing => {
+                let why = "needs a self-describing format, as #[serde(tag)], #[serde(untagged)], \
+                           #[serde(flatten)] and serde_json::Value do";
+                note(&mut self.types.schema.unreadable, format!("{place}: {} {why}", short(rust)));
+                Shape::Unknown
+            }
+            Request::Exempt | Request::Identity(_) => {
+                note(&mut self.types.schema.unchecked, format!("{place}: {}", short(rust)));
+                Shape::Unknown
+            }
+        };
+        if self.types.place.starts_with("state") && has_hidden_field(found, &layouts) {
+            let why = "has a #[serde(skip)] field, which is reset when a snapshot is restored";
+            let text = format!("{}: {} {why}", self.types.place, found.name);
+            note(&mut self.types.schema.incomplete, text);
+        }
+        shape
+    }
+
+    /// Groups the names of fields or variants with their aliases.
+    fn members(
+        &mut self,
+        owner: &'static str,
+        names: &[&'static str],
+        mut shape: impl FnMut(&mut Self, usize, &'static str) -> Shape,
+    ) -> Vec<Member> {
+        let (mut groups, mut last) = (Vec::<Vec<_>>::new(), None);
+        for &name in names {
+            self.path.push(Step::Identify(name));
+            let identity = match self.probe(Mode::ByName) {
+                Some(Found { request: Request::Identity(identity), .. }) => Some(identity),
+                _ => None,
+            };
+            self.path.pop();
+            match groups.last_mut().filter(|_| identity.is_some() && identity == last) {
+                Some(group) => group.push(name),
+                None => groups.push(vec![name]),
+            }
+            last = identity;
+        }
+        let members = groups.into_iter().enumerate().map(|(index, mut names)| {
+            // Serde sorts a member's names, so only serializing shows which one is not an alias.
+            let path = [&self.path[..], &[Step::Index(index)]].concat();
+            let is_written =
+                |at: &usize| (self.writes)(&mut self.types.prober, &path, [owner, names[*at]]);
+            let written = (1..names.len()).find(is_written).unwrap_or(0);
+            let name = names.remove(written);
+            let aliases = names.into_iter().map(str::to_owned).collect();
+            Member { aliases, ..Member::new(name, shape(self, index, name)) }
+        });
+        members.collect()
+    }
+
+    /// Encodes and decodes values that contain the end of the path.
+    fn check_round_trip(&mut self, place: &str, rust: &str) {
+        // Nodes must agree on the bytes of everything else.
+        let order_matters = !matches!(&*self.types.place, "command" | "query" | "answer");
+        for sample in 0..2 {
+            match (self.run)(&mut self.types.prober, &self.path, Mode::Build(sample)) {
+                Some(Loss::Omitted(field)) => {
+                    let why = "has #[serde(skip_serializing_if)], but fields are read by position";
+                    note(&mut self.types.schema.unreadable, format!("{field} {why}"));
+                }
+                Some(Loss::Unordered(name)) if order_matters => {
+                    let text = format!("{}: {name} {UNORDERED}", self.types.place);
+                    note(&mut self.types.schema.incomplete, text);
+                }
+                Some(Loss::Other) if !self.has_failed => {
+                    self.has_failed = true;
+                    let why = "does not read what it writes; look in it for a skipped variant, \
+                               #[serde(skip_serializing)], #[serde(skip_deserializing)], or a \
+                               serialize_with and deserialize_with that do not match";
+                    let text = format!("{place}: {} {why}", short(rust));
+                    note(&mut self.types.schema.unreadable, text);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Whether a derived struct is larger than the fields that it deserializes. Serde shows no other
+/// trace of a skipped field, so one that fits into padding is missed.
+fn has_hidden_field(found: &Found, fields: &[Option<Layout>]) -> bool {
+    let is_struct = matches!(found.request, Request::Struct(_) | Request::Tuple(_));
+    if !is_struct || found.name.is_empty() || !found.visitor[0].contains("::__Visitor") {
+        return false;
+    }
+    // The compiler packs the fields, unless `repr(C)` keeps their order.
+    let (mut packed, mut ordered) = (0_usize, 0_usize);
+    for field in fields {
+        let Some(field) = field else { return false };
+        packed += field.size();
+        ordered = ordered.next_multiple_of(field.align()) + field.size();
+    }
+    let (size, align) = (found.layout.size(), found.layout.align());
+    size > packed.next_multiple_of(align) && size != ordered.next_multiple_of(align)
+}
+
+fn note(list: &mut Vec<String>, text: String) {
+    if !list.contains(&text) {
+        list.push(text);
+    }
+}
+
+/// Removes the module paths from the name of a Rust type.
+pub(crate) fn short(name: &str) -> String {
+    let pieces = name.split_inclusive(['<', '(', '[', ' ', '&']);
+    pieces.map(|piece| piece.rsplit("::").next().unwrap_or(piece)).collect()
+}
