@@ -1,0 +1,67 @@
+//! The entries that a leader would append, for a state without a cluster.
+
+use zerocopy::{FromZeros, IntoBytes};
+
+use crate::frame::Kind;
+use crate::frame::identities::{Action, Change, SessionCredential};
+use crate::frame::levels::LEVEL_4;
+use crate::frame::payload::{
+    CommandPrefix, EventCursor, SessionClose, SessionOpen, TermStart, TimerFired,
+};
+use crate::frame::versions::switch_entry;
+use crate::service::timers::Timer;
+use crate::service::{CloseReason, IdentityName};
+use crate::session::SessionInfo;
+use crate::types::SessionId;
+
+/// The id of every credential.
+const CREDENTIAL: u64 = 1;
+
+/// An entry's kind and payload.
+pub(super) type Draft = (Kind, Vec<u8>);
+
+/// The first entry of a new cluster.
+pub(super) fn bootstrap(version: u32) -> Draft {
+    let (service_version, reserved) = (version.into(), (LEVEL_4 as u16).into());
+    let start = TermStart { service_version, reserved, ..TermStart::new_zeroed() };
+    (Kind::TermStart, start.as_bytes().to_vec())
+}
+
+pub(super) fn issue(name: IdentityName) -> Draft {
+    let change = Change { name, id: CREDENTIAL, action: Action::Issue { key: 1, replaces: 0 } };
+    (Kind::GroupSetting, change.record().as_bytes().to_vec())
+}
+
+pub(super) fn open(nonce: u64, identity: Option<IdentityName>) -> Draft {
+    let open = SessionOpen { nonce: nonce.into(), timeout: u64::MAX.into() };
+    let credential = identity.map(|name| SessionCredential::new(name, CREDENTIAL));
+    (Kind::SessionOpen, [open.as_bytes(), credential.as_slice().as_bytes()].concat())
+}
+
+pub(super) fn close(session: SessionId, reason: CloseReason) -> Draft {
+    let close = SessionClose { session: session.0.into(), reason: reason as u8, reserved: [0; 7] };
+    (Kind::SessionClose, close.as_bytes().to_vec())
+}
+
+/// The next command or batch of a client that has all its replies.
+pub(super) fn command(kind: Kind, session: &SessionInfo, body: &[u8]) -> Draft {
+    let prefix = CommandPrefix {
+        session: session.id.0.into(),
+        client_sequence: (session.last.0 + 1).into(),
+        received_through: session.last.0.into(),
+    };
+    (kind, [prefix.as_bytes(), body].concat())
+}
+
+pub(super) fn fire(timer: Timer) -> Draft {
+    let fired = TimerFired { id: timer.id.into(), schedule: timer.schedule.into() };
+    (Kind::Timer, fired.as_bytes().to_vec())
+}
+
+pub(super) fn acknowledge_events(through: u64) -> Draft {
+    (Kind::EventCursor, EventCursor { through: through.into() }.as_bytes().to_vec())
+}
+
+pub(super) fn raise_version(version: u32) -> Draft {
+    (Kind::GroupSetting, switch_entry(version).as_bytes().to_vec())
+}
