@@ -1,0 +1,94 @@
+//! What a node's answers mean.
+
+use super::{Answer, Outcome, Request};
+use crate::stream::message::{AnswerHeader, AnswerKind};
+use crate::stream::packed::{ANSWER_RUN, Replies};
+use crate::stream::pool::Parts;
+use crate::stream::room::Room;
+use crate::types::{ClientSequence, Sequence};
+
+/// What an answer means for its request.
+#[derive(Clone, Copy)]
+pub(super) enum Verdict {
+    Final(Request, Outcome),
+    /// It holds several replies: see [`RunAnswers`].
+    Run,
+    /// It was not logged: everything unanswered is sent again on a new lane.
+    TryAgain {
+        why: AnswerKind,
+    },
+    /// The node does not know the session: a hello finds out whether anybody does.
+    AskForSession,
+    Nonsense,
+}
+
+#[inline(always)]
+pub(super) fn judge(header: &AnswerHeader) -> Verdict {
+    let number = header.client_sequence();
+    let request =
+        if header.is_to_query() { Request::Query(number.0) } else { Request::Command(number) };
+    let Some(kind) = header.outcome() else {
+        return if header.outcome == ANSWER_RUN { Verdict::Run } else { Verdict::Nonsense };
+    };
+    match kind {
+        AnswerKind::Applied => Verdict::Final(request, Outcome::Applied),
+        AnswerKind::Rejected => {
+            Verdict::Final(request, Outcome::Rejected { code: header.code.get() })
+        }
+        AnswerKind::Forgotten => Verdict::Final(request, Outcome::Forgotten),
+        AnswerKind::TooLong => Verdict::Final(request, Outcome::TooLong),
+        AnswerKind::Gap | AnswerKind::BackPressure | AnswerKind::NoQuorum | AnswerKind::NoSpace => {
+            Verdict::TryAgain { why: kind }
+        }
+        AnswerKind::UnknownSession => Verdict::AskForSession,
+    }
+}
+
+/// A payload in one piece: in place if possible, or else copied into `room`.
+#[inline(always)]
+pub(super) fn contiguous<'a>(payload: Parts<'a>, room: &'a mut Room) -> &'a [u8] {
+    if let Some(bytes) = payload.contiguous() {
+        return bytes;
+    }
+    let whole = room.part(0..payload.len());
+    payload.copy_to(whole);
+    whole
+}
+
+/// The answers in a run of replies.
+pub(super) struct RunAnswers<'a> {
+    replies: Replies<'a>,
+    number: u64,
+    sequence: u64,
+}
+
+impl<'a> RunAnswers<'a> {
+    #[inline]
+    pub(super) fn new(header: &AnswerHeader, payload: &'a [u8]) -> Self {
+        Self {
+            replies: Replies(payload),
+            number: header.client_sequence.get(),
+            sequence: header.sequence.get(),
+        }
+    }
+
+    /// The request of the next answer, if there is one.
+    #[inline]
+    pub(super) fn peek(&self) -> Option<Request> {
+        self.replies.clone().next().map(|_| Request::Command(ClientSequence(self.number)))
+    }
+}
+
+impl<'a> Iterator for RunAnswers<'a> {
+    type Item = Answer<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Answer<'a>> {
+        let (code, reply) = self.replies.next()?;
+        let outcome = code.map_or(Outcome::Applied, |code| Outcome::Rejected { code });
+        let (request, sequence) =
+            (Request::Command(ClientSequence(self.number)), Sequence(self.sequence));
+        (self.number, self.sequence) = (self.number.wrapping_add(1), self.sequence.wrapping_add(1));
+        Some(Answer { request, outcome, sequence, reply })
+    }
+}

@@ -1,0 +1,277 @@
+//! A polled client that carries many sessions on one channel.
+
+mod carried;
+mod queue;
+mod table;
+
+use self::carried::{Carried, Link};
+use self::table::Table;
+use super::{
+    Answer, CLIENT_NAME_BYTES_MAX, Client, ClientCounters, ClientSettings, ClientSettingsError,
+    ClientState, CloseCause, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
+};
+use crate::stream::message::RequestKind;
+use crate::stream::network::Network;
+use crate::stream::proof::Prover;
+use crate::types::{ClientSequence, Nanos, SessionId};
+
+/// Names a session of a [`Gateway`]. A gateway never uses a key twice.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SessionKey {
+    serial: u64,
+    slot: usize,
+}
+
+impl SessionKey {
+    /// A small number for indexing your own table. It is reused after the session has ended.
+    #[must_use]
+    pub fn index(self) -> usize {
+        self.slot
+    }
+}
+
+/// The settings of one session of a [`Gateway`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct SessionOptions {
+    /// A name shown by tools, up to [`CLIENT_NAME_BYTES_MAX`] bytes. An identity replaces it.
+    pub name: String,
+    /// The silence after which the group closes the session, in nanoseconds.
+    pub timeout_ns: u64,
+    /// Resumes a session of any earlier client: see [`ClientSettings::resume`].
+    pub resume: Option<SessionTicket>,
+}
+
+impl SessionOptions {
+    /// A new session with the default timeout.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), timeout_ns: SESSION_TIMEOUT_NS_DEFAULT, resume: None }
+    }
+}
+
+impl Default for SessionOptions {
+    fn default() -> Self {
+        Self::named("")
+    }
+}
+
+/// What [`Gateway::poll`] reports about a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum SessionEvent<'a> {
+    /// The session accepts requests. It is reported once.
+    Opened(SessionId),
+    /// A request has ended.
+    Answer(Answer<'a>),
+    /// The session was never opened, because of its credential or the group's limit on sessions.
+    /// No event follows.
+    Refused(Obstacle),
+    /// The session has ended, and every request has had its answer. No event follows.
+    Closed(CloseCause),
+}
+
+/// Many sessions on one channel, for a program that serves many users. It needs feature level 4.
+///
+/// Each session has the guarantees of a [`Client`], with its own identity, numbering and timeout.
+/// It may have [`ClientSettings::in_flight_max`] requests and 64 KiB in flight, or one longer
+/// request. The channel takes one more session for itself.
+#[derive(Debug)]
+pub struct Gateway<N> {
+    pub(crate) channel: Client<N>,
+    sessions: Table,
+    shutting_down: bool,
+    /// When to ask again whether the group has reached feature level 4.
+    ask_at: Nanos,
+}
+
+impl<N: Network> Gateway<N> {
+    /// Creates a gateway. It starts looking for the leader at the first [`Gateway::poll`].
+    ///
+    /// # Errors
+    /// If the settings are invalid.
+    pub fn new(settings: ClientSettings, network: N) -> Result<Self, ClientSettingsError> {
+        Client::new(settings, network).map(Self::over)
+    }
+
+    pub(crate) fn over(mut channel: Client<N>) -> Self {
+        channel.session.become_carrier();
+        Self { channel, sessions: Table::default(), shutting_down: false, ask_at: Nanos(0) }
+    }
+
+    /// Starts opening an anonymous session. [`SessionEvent::Opened`] follows.
+    ///
+    /// # Errors
+    /// If the name is too long.
+    pub fn open(&mut self, options: SessionOptions) -> Result<SessionKey, ClientSettingsError> {
+        self.open_with(options, None)
+    }
+
+    pub(crate) fn open_with(
+        &mut self,
+        options: SessionOptions,
+        prover: Option<Prover>,
+    ) -> Result<SessionKey, ClientSettingsError> {
+        if options.name.len() > CLIENT_NAME_BYTES_MAX {
+            return Err(ClientSettingsError::NameTooLong { bytes: options.name.len() });
+        }
+        let random = &mut self.channel.session.random;
+        let key = self.sessions.insert(|key| Carried::new(key, options, prover, random));
+        if self.shutting_down {
+            self.close(key);
+        }
+        Ok(key)
+    }
+
+    /// Queues a command, as [`Client::send`] does.
+    ///
+    /// # Errors
+    /// A [`Refusal`] of this session; nothing was queued.
+    pub fn send(&mut self, key: SessionKey, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        self.submit(key, RequestKind::Command, &[command]).map(ClientSequence)
+    }
+
+    /// Queues commands that are applied atomically, as [`Client::send_batch`] does.
+    ///
+    /// # Errors
+    /// A [`Refusal`] of this session; nothing was queued.
+    pub fn send_batch(
+        &mut self,
+        key: SessionKey,
+        commands: &[&[u8]],
+    ) -> Result<ClientSequence, Refusal> {
+        self.submit(key, RequestKind::Batch, commands).map(ClientSequence)
+    }
+
+    /// Queues a query, as [`Client::query`] does.
+    ///
+    /// # Errors
+    /// A [`Refusal`] of this session; nothing was queued.
+    pub fn query(&mut self, key: SessionKey, question: &[u8]) -> Result<Request, Refusal> {
+        self.submit(key, RequestKind::Query, &[question]).map(Request::Query)
+    }
+
+    fn submit(
+        &mut self,
+        key: SessionKey,
+        kind: RequestKind,
+        parts: &[&[u8]],
+    ) -> Result<u64, Refusal> {
+        let channel = &self.channel.session;
+        self.sessions
+            .edit(key, |session| session.submit(channel, kind, parts))
+            .unwrap_or(Err(Refusal::Closed))
+    }
+
+    /// Closes a session once its requests are answered. [`SessionEvent::Closed`] follows.
+    pub fn close(&mut self, key: SessionKey) {
+        self.sessions.edit(key, |session| session.closing = true);
+    }
+
+    /// Forgets a session at once, without further events. The group keeps it until its timeout, and
+    /// the returned ticket can resume it until then.
+    pub fn abandon(&mut self, key: SessionKey) -> Option<SessionTicket> {
+        let ticket = self.ticket(key);
+        self.sessions.remove(key).and(ticket)
+    }
+
+    /// Closes all sessions, and then the channel. Poll until [`Gateway::channel_state`] is closed.
+    pub fn shut_down(&mut self) {
+        self.shutting_down = true;
+        self.sessions.close_all();
+    }
+
+    /// The state of a session, or `None` after its last event.
+    #[must_use]
+    pub fn state(&self, key: SessionKey) -> Option<ClientState> {
+        Some(self.sessions.get(key)?.state(self.channel_state()))
+    }
+
+    /// The id of a session that the group has opened.
+    #[must_use]
+    pub fn session(&self, key: SessionKey) -> Option<SessionId> {
+        Some(self.sessions.get(key)?.ticket.session).filter(|id| id.0 > 0)
+    }
+
+    /// See [`Client::ticket`].
+    #[must_use]
+    pub fn ticket(&self, key: SessionKey) -> Option<SessionTicket> {
+        let session = self.sessions.get(key)?;
+        (session.ticket.session.0 > 0 && session.link != Link::Leaving).then_some(session.ticket)
+    }
+
+    /// Why the channel or this session was last refused, while that lasts.
+    #[must_use]
+    pub fn obstacle(&self, key: SessionKey) -> Option<Obstacle> {
+        self.channel.obstacle().or(self.sessions.get(key)?.obstacle)
+    }
+
+    /// The number of a session's requests in flight.
+    #[must_use]
+    pub fn unanswered(&self, key: SessionKey) -> usize {
+        self.sessions.get(key).map_or(0, |session| session.queue.unanswered())
+    }
+
+    /// The state of the shared channel.
+    #[must_use]
+    pub fn channel_state(&self) -> ClientState {
+        if self.awaits_upgrade() { ClientState::Connecting } else { self.channel.state() }
+    }
+
+    /// Whether the leader answers, but the group is below feature level 4.
+    #[must_use]
+    pub fn awaits_upgrade(&self) -> bool {
+        !self.channel.session.packs && self.channel.state() == ClientState::Open
+    }
+
+    /// The counters of the shared channel.
+    #[must_use]
+    pub fn counters(&self) -> &ClientCounters {
+        self.channel.counters()
+    }
+
+    /// Returns the network.
+    #[must_use]
+    pub fn network(&self) -> &N {
+        self.channel.network()
+    }
+
+    /// Receives, passes each event to `handler`, keeps the sessions alive and transmits. It never
+    /// blocks. `now` is a monotonic time. Returns the amount of work done; 0 means idle.
+    pub fn poll(
+        &mut self,
+        now: Nanos,
+        mut handler: impl FnMut(SessionKey, SessionEvent<'_>),
+    ) -> usize {
+        let mut work =
+            self.channel.receive(now, |channel| self.sessions.receive(now, channel, &mut handler));
+        self.sessions.check(now, &mut self.channel.session, &mut |key, event| {
+            work += 1;
+            handler(key, event);
+        });
+        if self.shutting_down && self.sessions.is_empty() {
+            self.channel.close(now);
+        } else if matches!(self.channel.state(), ClientState::Closed(_)) {
+            self.channel.session.renew_carrier();
+        } else if self.awaits_upgrade() && now >= self.ask_at {
+            self.ask_at = now.plus(self.channel.session.settings.end.heartbeat_ns);
+            self.channel.session.end.probe();
+        }
+        let Client { session, network } = &mut self.channel;
+        self.sessions.send(now, session);
+        work + session.tick(now, network, &mut |_| {})
+    }
+
+    /// Transmits what is queued, without receiving.
+    pub fn flush(&mut self, now: Nanos) {
+        self.sessions.send(now, &mut self.channel.session);
+        self.channel.flush(now);
+    }
+
+    /// Poll by this time, or when a datagram arrives. 0 means now.
+    #[must_use]
+    pub fn deadline(&self) -> Nanos {
+        let ask_at = if self.awaits_upgrade() { self.ask_at } else { Nanos(u64::MAX) };
+        self.channel.deadline().min(ask_at).min(self.sessions.deadline(&self.channel.session))
+    }
+}

@@ -1,0 +1,133 @@
+//! The unanswered requests of one carried session.
+
+use std::collections::VecDeque;
+
+use crate::client::Request;
+use crate::frame::run::LENGTH_BYTES;
+use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT};
+use crate::stream::message::{RequestHeader, RequestKind};
+use crate::stream::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::types::ClientSequence;
+
+/// The leader holds this much of a session's requests, or one longer request.
+const WINDOW_BYTES: usize = LANE_WINDOW_BYTES_DEFAULT as usize;
+const OVERHEAD_BYTES: usize = LANE_MESSAGE_HEADER_BYTES + LANE_MESSAGE_ALIGNMENT;
+
+#[derive(Clone, Copy, Debug)]
+struct Queued {
+    request: Request,
+    kind: RequestKind,
+    /// The range of its payload in `Queue::bytes`.
+    start: usize,
+    end: usize,
+    answered: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    requests: VecDeque<Queued>,
+    /// Each payload after its length, so that consecutive commands already form a run.
+    bytes: Vec<u8>,
+    /// How many of `requests` were sent since the last welcome.
+    sent: usize,
+    unanswered: usize,
+}
+
+impl Queue {
+    pub(super) fn unanswered(&self) -> usize {
+        self.unanswered
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        self.sent < self.requests.len()
+    }
+
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        let overhead = (self.requests.len() + 1) * OVERHEAD_BYTES;
+        self.requests
+            .front()
+            .is_none_or(|first| self.bytes.len() - first.start + bytes + overhead <= WINDOW_BYTES)
+    }
+
+    /// Adds a request of `length` bytes. Only a batch has several `parts`.
+    pub(super) fn push(
+        &mut self,
+        request: Request,
+        kind: RequestKind,
+        length: usize,
+        parts: &[&[u8]],
+    ) {
+        self.bytes.extend_from_slice(&(length as u32).to_le_bytes());
+        let start = self.bytes.len();
+        for part in parts {
+            if kind == RequestKind::Batch {
+                self.bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
+            }
+            self.bytes.extend_from_slice(part);
+        }
+        self.requests.push_back(Queued {
+            request,
+            kind,
+            start,
+            end: start + length,
+            answered: false,
+        });
+        self.unanswered += 1;
+    }
+
+    /// Makes all requests unsent.
+    pub(super) fn rewind(&mut self) {
+        self.sent = 0;
+    }
+
+    /// Takes the next unsent request, and the commands that can form a run with it.
+    pub(super) fn next_message(
+        &mut self,
+        received: ClientSequence,
+    ) -> Option<(RequestHeader, &[u8])> {
+        let first = *self.requests.get(self.sent)?;
+        let (Request::Command(ClientSequence(number)) | Request::Query(number)) = first.request;
+        let mut header = RequestHeader::new(first.kind, ClientSequence(number), received);
+        header.length.set((LANE_MESSAGE_HEADER_BYTES + first.end - first.start) as u32);
+        let joins = |next: &&Queued| {
+            (first.kind, next.kind) == (RequestKind::Command, RequestKind::Command)
+                && next.end - next.start <= PACKED_BYTES_MAX
+                && next.end - first.start <= REQUEST_BYTES_MAX
+        };
+        let further =
+            self.requests.range(self.sent + 1..).take(u8::MAX.into()).take_while(joins).count();
+        let end = self.requests[self.sent + further].end;
+        self.sent += 1 + further;
+        if further > 0 {
+            packed::extend(&mut header, further as u8, end - first.end);
+        }
+        Some((header, &self.bytes[first.start..end]))
+    }
+
+    /// The oldest request without an answer.
+    pub(super) fn oldest(&self) -> Option<Request> {
+        self.requests.front().map(|first| first.request)
+    }
+
+    /// Marks a request as answered. Returns false if it was not waiting.
+    pub(super) fn answer(&mut self, request: Request) -> bool {
+        let awaits = |queued: &&mut Queued| queued.request == request && !queued.answered;
+        let Some(queued) = self.requests.iter_mut().find(awaits) else { return false };
+        queued.answered = true;
+        self.unanswered -= 1;
+        while self.requests.front().is_some_and(|first| first.answered) {
+            self.requests.pop_front();
+            self.sent = self.sent.saturating_sub(1);
+        }
+        let unused =
+            self.requests.front().map_or(self.bytes.len(), |first| first.start - LENGTH_BYTES);
+        if unused > self.bytes.len() / 2 {
+            self.bytes.drain(..unused);
+            self.bytes.shrink_to(2 * WINDOW_BYTES);
+            for queued in &mut self.requests {
+                (queued.start, queued.end) = (queued.start - unused, queued.end - unused);
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,213 @@
+//! A gateway's sessions: routes answers to them, runs their timers, and lets them send in turn.
+
+use std::collections::VecDeque;
+
+use super::carried::{Carried, Link};
+use super::{SessionEvent, SessionKey};
+use crate::client::Obstacle;
+use crate::client::session::Session;
+use crate::limits::SESSIONS_MAX;
+use crate::stream::gateway::{ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE};
+use crate::stream::message::AnswerHeader;
+use crate::types::Nanos;
+
+/// The longest interval between checks of the sessions' timers.
+const CHECK_NS: u64 = 50 * Nanos::MILLISECOND;
+/// The most unanswered hellos. Each costs the leader far more than a command.
+const HELLOS_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    slots: Vec<Option<Carried>>,
+    vacant: Vec<usize>,
+    opened: u64,
+    /// The sessions that have something to send.
+    ready: VecDeque<SessionKey>,
+    /// The requests in flight in all sessions.
+    unanswered: usize,
+    /// The number of the channel to which the sessions are attached.
+    channel: u64,
+    envelope: Option<AnswerHeader>,
+    check_at: Nanos,
+    /// The slot after the last hello. Checks start here, so that every session gets its turn.
+    cursor: usize,
+}
+
+impl Table {
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.len() == self.vacant.len()
+    }
+
+    pub(super) fn insert(&mut self, make: impl FnOnce(SessionKey) -> Carried) -> SessionKey {
+        let slot = self.vacant.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.opened += 1;
+        let key = SessionKey { serial: self.opened, slot };
+        let session = self.slots[slot].insert(make(key));
+        if slot >= SESSIONS_MAX {
+            session.ended = Some(SessionEvent::Refused(Obstacle::SessionsFull));
+        }
+        self.check_at = Nanos(0);
+        key
+    }
+
+    pub(super) fn get(&self, key: SessionKey) -> Option<&Carried> {
+        self.slots.get(key.slot)?.as_ref().filter(|session| session.key == key)
+    }
+
+    /// Changes a session, and schedules what it then has to do.
+    #[inline]
+    pub(super) fn edit<T>(
+        &mut self,
+        key: SessionKey,
+        change: impl FnOnce(&mut Carried) -> T,
+    ) -> Option<T> {
+        let session =
+            self.slots.get_mut(key.slot)?.as_mut().filter(|session| session.key == key)?;
+        let (unanswered, link) = (session.queue.unanswered(), session.link);
+        let result = change(session);
+        self.unanswered = self.unanswered + session.queue.unanswered() - unanswered;
+        if session.has_message() && !core::mem::replace(&mut session.listed, true) {
+            self.ready.push_back(key);
+        }
+        if session.link != link {
+            self.check_at = Nanos(0);
+        }
+        Some(result)
+    }
+
+    pub(super) fn remove(&mut self, key: SessionKey) -> Option<Carried> {
+        let session = self.slots.get_mut(key.slot)?.take_if(|session| session.key == key)?;
+        self.unanswered -= session.queue.unanswered();
+        // Slots beyond the limit are used last.
+        self.vacant.insert(if key.slot < SESSIONS_MAX { self.vacant.len() } else { 0 }, key.slot);
+        Some(session)
+    }
+
+    pub(super) fn close_all(&mut self) {
+        self.slots.iter_mut().flatten().for_each(|session| session.closing = true);
+        self.check_at = Nanos(0);
+    }
+
+    /// As [`Table::edit`], and removes the session if it has ended.
+    fn update<H: FnMut(SessionKey, SessionEvent<'_>)>(
+        &mut self,
+        slot: usize,
+        handler: &mut H,
+        change: impl FnOnce(&mut Carried, &mut H),
+    ) {
+        let Some(&Some(Carried { key, .. })) = self.slots.get(slot) else { return };
+        let ended = self.edit(key, |session| {
+            change(session, handler);
+            session.ended
+        });
+        if let Some(Some(event)) = ended
+            && let Some(mut session) = self.remove(key)
+        {
+            session.give_up(|answer| handler(key, SessionEvent::Answer(answer)));
+            handler(key, event);
+            self.check_at = Nanos(0);
+        }
+    }
+
+    /// Passes the messages that have arrived to their sessions.
+    pub(super) fn receive(
+        &mut self,
+        now: Nanos,
+        channel: &mut Session,
+        handler: &mut impl FnMut(SessionKey, SessionEvent<'_>),
+    ) {
+        if self.channel != channel.counters.lanes {
+            (self.channel, self.envelope, self.check_at) = (channel.counters.lanes, None, now);
+            self.slots.iter_mut().flatten().for_each(|session| session.detach(now));
+        }
+        let before = self.unanswered;
+        channel.take_carried(now, |header, payload| {
+            let slot = header.code.get().into();
+            match (self.envelope.take(), header.outcome) {
+                (Some(envelope), _) => {
+                    self.update(envelope.code.get().into(), handler, |session, handler| {
+                        let key = session.key;
+                        session.on_answer(now, &envelope, (header, payload), &mut |answer| {
+                            handler(key, SessionEvent::Answer(answer));
+                        });
+                    });
+                }
+                (None, ANSWER_ENVELOPE) => self.envelope = Some(*header),
+                (None, ANSWER_HANDSHAKE) => self.update(slot, handler, |session, handler| {
+                    if let Some(id) = session.on_handshake(now, header, payload) {
+                        handler(session.key, SessionEvent::Opened(id));
+                    }
+                }),
+                (None, ANSWER_DETACHED) => self.update(slot, handler, |session, _| {
+                    if session.ticket.epoch == header.sequence.get() {
+                        session.retry(now);
+                    }
+                }),
+                (None, _) => return false,
+            }
+            true
+        });
+        channel.counters.answers += (before - self.unanswered) as u64;
+    }
+
+    /// Runs the timers, and sends the hellos that are due.
+    pub(super) fn check(
+        &mut self,
+        now: Nanos,
+        channel: &mut Session,
+        handler: &mut impl FnMut(SessionKey, SessionEvent<'_>),
+    ) {
+        if now < self.check_at {
+            return;
+        }
+        let is_greeting =
+            |session: &&Carried| matches!(session.link, Link::Greeting(until) if now < until);
+        let mut hellos = self.slots.iter().flatten().filter(is_greeting).count();
+        let (mut next, mut cursor) = (now.plus(CHECK_NS), self.cursor);
+        for slot in (cursor..self.slots.len()).chain(0..cursor) {
+            self.update(slot, handler, |session, _| {
+                session.check_timers(now, &channel.settings);
+                let (Link::Detached(due) | Link::Greeting(due)) = session.link else { return };
+                if now < due {
+                    next = next.min(due);
+                } else if hellos < HELLOS_MAX && session.ended.is_none() {
+                    if channel.can_carry() {
+                        session.greet(now, channel);
+                        (hellos, cursor) = (hellos + 1, slot + 1);
+                    } else if channel.is_open() && channel.packs {
+                        next = next.min(now.plus(Nanos::MILLISECOND));
+                    }
+                }
+            });
+        }
+        (self.check_at, self.cursor) = (next, cursor);
+    }
+
+    /// Moves messages into the channel, one of each ready session in turn.
+    pub(super) fn send(&mut self, now: Nanos, channel: &mut Session) {
+        channel.set_carries_requests(self.unanswered > 0);
+        while channel.can_carry()
+            && let Some(key) = self.ready.pop_front()
+        {
+            self.edit(key, |session| {
+                session.listed = false;
+                if session.has_message() {
+                    session.send_message(now, channel);
+                }
+            });
+        }
+    }
+
+    pub(super) fn deadline(&self, channel: &Session) -> Nanos {
+        if self.is_empty() {
+            Nanos(u64::MAX)
+        } else if !self.ready.is_empty() && channel.can_carry() {
+            Nanos(0)
+        } else {
+            self.check_at
+        }
+    }
+}

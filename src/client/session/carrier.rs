@@ -1,0 +1,77 @@
+//! A gateway's own session, whose channel carries the messages of the others.
+
+use super::{RECORDS_SPARE, Session};
+use crate::client::ClientSettings;
+use crate::client::answers::contiguous;
+use crate::client::outbox::Outbox;
+use crate::limits::LANE_MESSAGE_BYTES_MAX;
+use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
+use crate::stream::message::{AnswerHeader, RequestHeader};
+use crate::types::Nanos;
+
+impl Session {
+    /// Sizes the send buffer so that [`Session::carry`] cannot fail. The session has no requests.
+    pub(in crate::client) fn become_carrier(&mut self) {
+        let window = self.settings.end.window_bytes as usize;
+        let bytes = 2 * window + 3 * LANE_MESSAGE_BYTES_MAX;
+        self.outbox = Outbox::new(bytes, 2 * window / HEADER_BYTES + RECORDS_SPARE);
+        self.search(Nanos(0), self.is_open().then(|| self.end.peer()));
+    }
+
+    /// Replaces a session that has ended. The carried ones do not depend on it.
+    pub(in crate::client) fn renew_carrier(&mut self) {
+        let settings =
+            ClientSettings { seed: self.random.next_u64(), resume: None, ..self.settings.clone() };
+        *self = Self { prover: self.prover, counters: self.counters, ..Self::new(settings) };
+        self.become_carrier();
+    }
+
+    /// Whether the channel takes another message and its envelope. A short queue keeps it fair.
+    pub(in crate::client) fn can_carry(&self) -> bool {
+        self.is_open()
+            && self.packs
+            && self.outbox.tail().since(self.end.acknowledged())
+                < 2 * self.settings.end.window_bytes
+    }
+
+    /// Queues a message for the current channel only.
+    #[inline]
+    pub(in crate::client) fn carry(&mut self, header: RequestHeader, payload: &[u8]) {
+        if !self.carries_requests && self.outbox.tail() == self.end.acknowledged() {
+            self.waits_since = Nanos(u64::MAX);
+        }
+        let place = self.outbox.find_room((HEADER_BYTES + payload.len()) as u32);
+        let place = place.expect("`can_carry` leaves room for the longest message");
+        self.outbox.payload_mut(place).copy_from_slice(payload);
+        self.outbox.push(place, header, None);
+        self.end.set_tail(self.outbox.tail());
+    }
+
+    /// Sets whether an answer is due, so that a silent leader is noticed.
+    pub(in crate::client) fn set_carries_requests(&mut self, waiting: bool) {
+        if waiting && !self.carries_requests {
+            self.waits_since = Nanos(u64::MAX);
+        }
+        self.carries_requests = waiting;
+    }
+
+    /// Passes each complete message to `take`. If that returns false, the channel is replaced.
+    pub(in crate::client) fn take_carried(
+        &mut self,
+        now: Nanos,
+        mut take: impl FnMut(&AnswerHeader, &[u8]) -> bool,
+    ) {
+        while self.is_open() && self.end.has_message() {
+            let mut bytes = 0;
+            let valid = self.end.messages(&self.pool).all(|message| {
+                bytes += message.span();
+                take(&message.answer(), contiguous(message.payload, &mut self.reply))
+            });
+            if valid && bytes > 0 {
+                self.delivered(now, bytes);
+            } else {
+                self.search(now.plus(self.scout.retry_ns()), None);
+            }
+        }
+    }
+}

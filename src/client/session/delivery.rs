@@ -1,0 +1,123 @@
+//! Passes the answers that have arrived to the program.
+
+use super::{Phase, Session};
+use crate::client::answers::{RunAnswers, Verdict, contiguous, judge};
+use crate::client::{Answer, CloseCause, Outcome, Request};
+use crate::stream::message::AnswerKind;
+use crate::stream::packed::ANSWER_RUN;
+use crate::types::{ClientSequence, Nanos};
+
+impl Session {
+    /// Hands out the answers that are whole.
+    #[inline(always)]
+    pub(in crate::client) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
+        while self.is_open() && self.end.has_message() {
+            match self.deliver_singles(now, handler) {
+                // The node breaks the protocol: another lane may do better.
+                None => self.search(now.plus(self.scout.retry_ns()), None),
+                Some(Verdict::Final(_, Outcome::TooLong)) => {
+                    self.end_with(CloseCause::TooLong, handler);
+                }
+                Some(Verdict::Final(..)) => {}
+                Some(Verdict::Run) => self.deliver_packed(now, handler),
+                Some(Verdict::TryAgain { why }) => {
+                    self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
+                    self.hear_of_space(now, why == AnswerKind::NoSpace);
+                    self.search(now.plus(self.scout.retry_ns()), None);
+                }
+                Some(Verdict::AskForSession) => self.search(now, Some(self.end.peer())),
+                Some(Verdict::Nonsense) => self.counters.dropped += 1,
+            }
+        }
+        if matches!(self.phase, Phase::Closed(CloseCause::SessionLost)) {
+            self.end_with(CloseCause::SessionLost, handler);
+        }
+    }
+
+    /// Hands out answers in place, up to and including the first that changes the connection, and
+    /// moves the window once. Returns the verdict on the last one; `None` if there was none.
+    #[inline(never)]
+    fn deliver_singles(
+        &mut self,
+        now: Nanos,
+        handler: &mut impl FnMut(Answer<'_>),
+    ) -> Option<Verdict> {
+        let acknowledged = self.end.acknowledged();
+        let (mut bytes, mut last) = (0, None);
+        for message in self.end.messages(&self.pool) {
+            let header = message.answer();
+            if header.outcome == ANSWER_RUN {
+                last = Some(Verdict::Run);
+                break;
+            }
+            bytes += message.span();
+            let verdict = judge(&header);
+            last = Some(verdict);
+            let Verdict::Final(request, outcome) = verdict else { break };
+            if self.outbox.answer(request) {
+                self.outbox.release(acknowledged);
+                self.counters.answers += 1;
+                if matches!(request, Request::Command(_)) {
+                    self.no_space = None;
+                }
+                let reply = contiguous(message.payload, &mut self.reply);
+                handler(Answer { request, outcome, sequence: header.sequence(), reply });
+            } else {
+                self.counters.duplicates += 1;
+            }
+            if outcome == Outcome::TooLong {
+                break;
+            }
+        }
+        if bytes > 0 {
+            self.delivered(now, bytes);
+        }
+        last
+    }
+
+    /// Hands out the run of replies at the front of the channel.
+    #[inline(never)]
+    fn deliver_packed(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
+        let Some(message) = self.end.messages(&self.pool).next() else { return };
+        let (header, bytes) = (message.answer(), message.span());
+        let mut answers = RunAnswers::new(&header, contiguous(message.payload, &mut self.reply));
+        while let Some(request) = answers.peek() {
+            let awaited = self.outbox.answer_with(request, |waiting| {
+                let mut count = 0;
+                while count < waiting
+                    && let Some(answer) = answers.next()
+                {
+                    handler(answer);
+                    count += 1;
+                }
+                self.counters.answers += count as u64;
+                count
+            });
+            if awaited {
+                self.no_space = None;
+                self.outbox.release(self.end.acknowledged());
+            } else {
+                self.counters.duplicates += 1;
+                answers.next();
+            }
+        }
+        self.delivered(now, bytes);
+    }
+
+    /// Frees `bytes` of answers, and measures the reply time.
+    #[inline(always)]
+    pub(super) fn delivered(&mut self, now: Nanos, bytes: u64) {
+        let waits = self.outbox.first_waiting_command();
+        self.answered_through = ClientSequence(waits.unwrap_or(self.next_command).0 - 1);
+        self.waits_since = now;
+        self.end.consume_run(now, &mut self.pool, bytes);
+        if let Some(asked) = self.asked_at.take() {
+            self.reply_time.sample(now.since(asked));
+            self.end.set_reply_time(self.reply_time);
+        }
+        // No further answer needs the leader's buffer, so the next command can acknowledge this one.
+        if !self.is_waiting() {
+            self.end.delay_status(now, self.reply_time.typical_ns() / 2);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs: consecutive commands of one session that share a frame, from feature level 4.
+//!
+//! A run is a [`Kind::Command`](super::Kind::Command) frame whose `flags` is the number of commands
+//! after the first, and whose `sequence` is the last command's. Its payload is the first command's
+//! [`CommandPrefix`], and then each command after its length, a little-endian `u32`.
+//!
+//! Each command is an entry of its own: the state does not depend on how commands were packed. The
+//! entries of a run share its term, timestamp and checksum. The first has the frame's position, and
+//! the others have the odd *inner positions* that follow it. So positions order all entries.
+
+use zerocopy::FromBytes;
+
+use super::payload::CommandPrefix;
+use super::{FrameHeader, Predecessor};
+use crate::limits::COMMAND_PREFIX_BYTES;
+use crate::types::{Position, Sequence};
+
+/// The size of the length before each command.
+pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
+
+/// Whether `position` can only be that of a command inside a run.
+#[inline]
+#[must_use]
+pub const fn is_inner(position: Position) -> bool {
+    position.0 % 2 == 1
+}
+
+/// The position of entry `index`, counted from 0, of the frame at `frame`.
+#[inline(always)]
+#[must_use]
+pub const fn entry_position(frame: Position, index: u64) -> Position {
+    Position(frame.0.wrapping_add(index.wrapping_mul(2).saturating_sub(1)))
+}
+
+/// The number of entries of the frame at `frame` whose positions are below `position`.
+pub(crate) fn entries_below(frame: Position, header: &FrameHeader, position: Position) -> u64 {
+    if position <= frame { 0 } else { (position.since(frame) / 2 + 1).min(header.entries()) }
+}
+
+/// The index of the entry that has exactly `position`, in the frame at `frame`.
+pub(crate) fn index_at(frame: Position, header: &FrameHeader, position: Position) -> Option<u64> {
+    let index = entries_below(frame, header, position);
+    (index < header.entries() && entry_position(frame, index) == position).then_some(index)
+}
+
+/// The end of entry `sequence` of the frame at `frame`.
+#[inline]
+pub(crate) fn entry_end(frame: Position, header: &FrameHeader, sequence: Sequence) -> Predecessor {
+    let position = if sequence == header.sequence() {
+        frame.plus(header.span())
+    } else {
+        entry_position(frame, sequence.0 + 1 - header.first_sequence().0)
+    };
+    Predecessor { position, sequence, term: header.term(), chain: header.chain() }
+}
+
+/// Iterates over commands that each follow their length. It ends before an impossible length.
+#[derive(Clone, Debug)]
+pub(crate) struct Items<'a>(pub(crate) &'a [u8]);
+
+impl Items<'_> {
+    /// Whether there are `count` commands, and no further bytes.
+    #[inline]
+    pub(crate) fn are_exactly(&self, count: u64) -> bool {
+        let (mut at, mut found) = (0, 0_u64);
+        while let Some(length) = self.0.get(at..at + LENGTH_BYTES).and_then(<[u8]>::first_chunk) {
+            let length = u32::from_le_bytes(*length);
+            (at, found) = (at + LENGTH_BYTES + length as usize, found.wrapping_add(1));
+        }
+        (at, found) == (self.0.len(), count)
+    }
+}
+
+impl<'a> Iterator for Items<'a> {
+    type Item = &'a [u8];
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let (length, rest) = self.0.split_first_chunk()?;
+        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        self.0 = rest;
+        Some(item)
+    }
+}
+
+/// Whether `payload` holds exactly `commands` commands, whose numbers do not overflow.
+#[inline(never)]
+pub(super) fn is_well_formed(payload: &[u8], commands: u64) -> bool {
+    let Ok((prefix, rest)) = CommandPrefix::ref_from_prefix(payload) else { return false };
+
+    prefix.client_sequence.get().checked_add(commands).is_some()
+        && Items(rest).are_exactly(commands)
+}
+
+/// Turns a verified run into the entries that its commands would be on their own.
+#[derive(Debug, Default)]
+pub struct Unpacker {
+    frame: Option<(Position, FrameHeader, CommandPrefix)>,
+    /// A copy of the payload. Each command's prefix overwrites the bytes before the command.
+    bytes: Vec<u8>,
+    offset: usize,
+    index: u64,
+}
+
+impl Unpacker {
+    /// Starts on the run at `position`.
+    pub fn load(&mut self, position: Position, header: &FrameHeader, payload: &[u8]) {
+        let prefix = CommandPrefix::read_from_prefix(payload).ok();
+        self.frame = prefix.map(|(prefix, _)| (position, *header, prefix));
+        payload.clone_into(&mut self.bytes);
+        (self.offset, self.index) = (COMMAND_PREFIX_BYTES, 0);
+    }
+
+    /// Drops the remaining commands.
+    pub fn clear(&mut self) {
+        self.frame = None;
+    }
+
+    /// The end of the last returned command, if more follow.
+    #[inline]
+    #[must_use]
+    pub fn inside(&self) -> Option<Predecessor> {
+        let (position, header, _) = self.frame.as_ref()?;
+        let sequence = Sequence(header.first_sequence().0 + self.index.checked_sub(1)?);
+        Some(entry_end(*position, header, sequence))
+    }
+
+    /// The position, header and payload of the next command.
+    #[inline]
+    pub fn next_entry(&mut self) -> Option<(Position, FrameHeader, &[u8])> {
+        let (frame, run, mut prefix) = self.frame?;
+        let (index, start) = (self.index, self.offset + LENGTH_BYTES);
+        self.offset = start + Items(&self.bytes[self.offset..]).next()?.len();
+        self.index += 1;
+        if self.index == run.entries() {
+            self.frame = None;
+        }
+        let payload = &mut self.bytes[start - COMMAND_PREFIX_BYTES..self.offset];
+        prefix.client_sequence += index;
+        *CommandPrefix::mut_from_prefix(payload).ok()?.0 = prefix;
+        let length = ((size_of::<FrameHeader>() + payload.len()) as u32).into();
+        let sequence = (run.first_sequence().0 + index).into();
+        let header = FrameHeader { length, flags: 0, sequence, ..run };
+        Some((entry_position(frame, index), header, payload))
+    }
+}

@@ -1,0 +1,96 @@
+//! Presents the commands of a run as single entries.
+
+use super::{LogReader, Target};
+use crate::frame::run::{Unpacker, is_inner};
+use crate::frame::{FrameError, FrameHeader, Predecessor};
+use crate::journal::reader::{Cause, Found, Trouble};
+use crate::types::Position;
+
+/// A reader's place inside a run. Its walker has already passed that run.
+#[derive(Debug, Default)]
+pub(super) struct Runs {
+    unpacker: Unpacker,
+    /// The place of a restart inside a run, which the next read must find first.
+    wanted: Option<Predecessor>,
+    pub(super) stay_packed: bool,
+}
+
+impl Runs {
+    #[inline(always)]
+    pub(super) fn inside(&self) -> Option<Predecessor> {
+        self.wanted.or_else(|| self.unpacker.inside())
+    }
+
+    pub(super) fn restart(&mut self, before: Predecessor) {
+        self.unpacker.clear();
+        self.wanted = is_inner(before.position).then_some(before);
+    }
+
+    /// The first entry of a frame.
+    #[inline(always)]
+    pub(super) fn enter<'a>(&'a mut self, frame: Option<Found<'a>>) -> Option<Found<'a>> {
+        let frame = frame?;
+        if !frame.header.is_run() || self.stay_packed {
+            return Some(frame);
+        }
+        self.unpacker.load(frame.position, &frame.header, frame.payload);
+        self.next_entry()
+    }
+
+    fn next_entry(&mut self) -> Option<Found<'_>> {
+        let (position, header, payload) = self.unpacker.next_entry()?;
+        Some(Found { position, header, payload })
+    }
+}
+
+impl LogReader {
+    /// From the next frame on, returns each [run](crate::frame::run) as the one frame that is stored.
+    pub fn keep_runs_packed(&mut self) {
+        self.runs.stay_packed = true;
+    }
+
+    pub(super) fn next_in_run(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+        if let Some(wanted) = self.runs.wanted {
+            let arrived = self.find_again(wanted);
+            if !matches!(arrived, Ok(true)) {
+                self.restart(wanted);
+                return arrived.map(|_| None);
+            }
+        }
+        Ok(self.runs.next_entry())
+    }
+
+    #[cold]
+    fn find_again(&mut self, wanted: Predecessor) -> Result<bool, Trouble> {
+        let position = wanted.position;
+        if let Some(first) = self.walker.source().gone(position) {
+            return Err(Trouble { position, cause: Cause::Gone(first) });
+        }
+        self.learn_of(position);
+        let arrived = self.go_to(Target::Position(position))?;
+        if arrived && self.before() != wanted {
+            let error = FrameError::Chain { found: self.before().chain, computed: wanted.chain };
+            return Err(Trouble { position, cause: Cause::Frame(error) });
+        }
+        Ok(arrived)
+    }
+
+    /// Advances to the first wanted entry. `unwanted` counts the entries of a frame that precede it.
+    pub(super) fn advance_past(
+        &mut self,
+        limit: Position,
+        mut unwanted: impl FnMut(Position, &FrameHeader) -> u64,
+    ) -> Result<bool, Trouble> {
+        let mut skipped = 0;
+        let arrived = self.walker.seek(limit, |at, header| {
+            skipped = unwanted(at, header);
+            skipped < header.entries()
+        })?;
+        if arrived && !self.runs.stay_packed {
+            for _ in 0..skipped {
+                self.next_frame()?;
+            }
+        }
+        Ok(arrived)
+    }
+}

@@ -1,0 +1,195 @@
+//! Writes the replies to applied commands into their channels, in order.
+
+use super::Clients;
+use crate::frame::run::LENGTH_BYTES;
+use crate::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX};
+use crate::service::Service;
+use crate::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
+use crate::stream::lanes::LaneIndex;
+use crate::stream::message::{AnswerHeader, AnswerKind};
+use crate::stream::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
+use crate::types::{ClientSequence, Sequence, SessionId};
+
+impl Clients {
+    /// Answers the client of an applied entry that was not a new command.
+    pub(in crate::replica) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
+        match *outcome {
+            Outcome::Repeated { session, .. } => {
+                if let Some(lane) = self.lanes.find(session) {
+                    self.settle(lane, state);
+                }
+            }
+            Outcome::Refused { session, client_sequence, why } => {
+                if let Some(lane) = self.lanes.find(session) {
+                    let kind = refusal(why);
+                    let header = AnswerHeader::new(kind, client_sequence, state.sequence());
+                    // If the channel is full, the client gets the refusal when it resends.
+                    let _ = self.lanes.answer(lane, header, &[]);
+                }
+            }
+            Outcome::SessionClosed { id, .. } => {
+                if let Some(lane) = self.lanes.find(id) {
+                    self.lanes.close_after_last_word(lane);
+                }
+            }
+            Outcome::None
+            | Outcome::Replied { .. }
+            | Outcome::SessionOpened { .. }
+            | Outcome::SessionsFull { .. }
+            | Outcome::TimerFired
+            | Outcome::Malformed => {}
+        }
+    }
+
+    /// Sends the reply of the command that was just applied, straight from the service's buffer.
+    /// Returns the channel if the reply is now its last message.
+    #[inline(always)]
+    pub(in crate::replica) fn reply<S: Service>(
+        &mut self,
+        state: &State<S>,
+        (session, command, answer): (SessionId, ClientSequence, Answer),
+    ) -> Option<LaneIndex> {
+        let lane = self.lanes.find_again(session)?;
+        let answered = &mut self.ingress[lane.0 as usize].answered;
+        let header = answer_header(answer, command, state.sequence());
+        if *answered == Some(ClientSequence(command.0 - 1))
+            && self.lanes.answer(lane, header, &[state.last_reply()]).is_ok()
+        {
+            *answered = Some(command);
+            return Some(lane);
+        }
+        // Earlier replies are outstanding, as after a run, or the channel is full.
+        self.settle(lane, state);
+        (self.ingress[lane.0 as usize].answered == Some(command)).then_some(lane)
+    }
+
+    /// Writes a channel's outstanding replies in order, as far as there is room.
+    #[inline(never)]
+    pub(in crate::replica) fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
+        let ingress = self.ingress[lane.0 as usize];
+        let Some(info) = state.sessions().info(ingress.session) else { return };
+        let Some(mut answered) = ingress.answered else { return };
+        while answered < info.last {
+            let next = ClientSequence(answered.0 + 1);
+            let packed =
+                if ingress.packs { self.write_run(lane, state.sessions(), next) } else { Some(0) };
+            answered.0 += match packed {
+                Some(0) if self.write_stored(lane, state, next) => 1,
+                Some(0) | None => break,
+                Some(count) => count,
+            };
+        }
+        let slot = &mut self.ingress[lane.0 as usize];
+        slot.answered = Some(answered);
+        let owes = answered < info.last;
+        if owes && !core::mem::replace(&mut slot.owes, owes) {
+            self.owing.push_back(lane);
+        }
+        slot.owes = owes;
+    }
+
+    /// Writes the stored reply to a command. Returns whether there was room.
+    fn write_stored<S: Service>(
+        &mut self,
+        lane: LaneIndex,
+        state: &State<S>,
+        command: ClientSequence,
+    ) -> bool {
+        let session = self.ingress[lane.0 as usize].session;
+        let Some(mut reply) = state.sessions().reply(session, command) else {
+            let header = AnswerHeader::new(AnswerKind::Forgotten, command, Sequence(0));
+            return self.lanes.answer(lane, header, &[]).is_ok();
+        };
+        let header = answer_header(reply.answer, command, reply.sequence);
+        let bytes = if reply.length <= REPLY_CHUNK_BYTES {
+            reply.chunks.next().unwrap_or(&[])
+        } else {
+            let length =
+                reply.copy_to(&mut self.scratch).expect("no reply is longer than any may be");
+            &self.scratch[..length]
+        };
+        self.lanes.answer(lane, header, &[bytes]).is_ok()
+    }
+
+    /// Writes stored replies from `first` on as one run. Returns their number, or `None` without room.
+    #[inline(never)]
+    fn write_run(
+        &mut self,
+        lane: LaneIndex,
+        sessions: &Sessions,
+        first: ClientSequence,
+    ) -> Option<u64> {
+        if self.lanes.is_backlogged(lane, RUN_BYTES_MAX as u64) {
+            return None;
+        }
+        let session = self.ingress[lane.0 as usize].session;
+        let mut replies = sessions.replies_from(session, first.0);
+        let start = replies.first().map_or(0, |kept| kept.sequence);
+        let (mut next, mut bytes) = (start, 0);
+        while !replies.is_empty() {
+            let count;
+            (count, bytes) = pack(replies, next, sessions, &mut self.reply_run, bytes);
+            next += count as u64;
+            if count < replies.len() {
+                break;
+            }
+            replies = sessions.replies_from(session, first.0 + (next - start));
+        }
+        if bytes > 0 {
+            let header = AnswerHeader {
+                outcome: ANSWER_RUN,
+                ..AnswerHeader::new(AnswerKind::Applied, first, Sequence(start))
+            };
+            self.lanes.answer(lane, header, &[&self.reply_run[..bytes]]).ok()?;
+        }
+        Some(next - start)
+    }
+}
+
+#[inline(always)]
+fn answer_header(answer: Answer, command: ClientSequence, sequence: Sequence) -> AnswerHeader {
+    let (kind, code) = match answer {
+        Answer::Applied => (AnswerKind::Applied, 0),
+        Answer::Rejected(rejection) => (AnswerKind::Rejected, rejection.0),
+    };
+    AnswerHeader { code: code.into(), ..AnswerHeader::new(kind, command, sequence) }
+}
+
+/// The answer to a command that consumed nothing.
+fn refusal(why: Verdict) -> AnswerKind {
+    match why {
+        Verdict::Gap { .. } => AnswerKind::Gap,
+        Verdict::Forgotten => AnswerKind::Forgotten,
+        Verdict::UnknownSession => AnswerKind::UnknownSession,
+        Verdict::Apply | Verdict::Stored => unreachable!("these are not refusals"),
+    }
+}
+
+/// Appends replies at `end` while they fit and their sequences count up from `first`. Returns their
+/// number and the new end.
+#[inline(never)]
+fn pack(
+    replies: &[Kept],
+    first: u64,
+    sessions: &Sessions,
+    run: &mut [u8; RUN_BYTES_MAX],
+    mut end: usize,
+) -> (usize, usize) {
+    let mut next = first;
+    for kept in replies {
+        if kept.sequence != next || end > RUN_BYTES_MAX - LENGTH_BYTES - SHORT_BYTES {
+            break;
+        }
+        let (length, start) = (kept.length as usize, end + LENGTH_BYTES);
+        run[end..start].copy_from_slice(&reply_word(kept.length, kept.answer));
+        if kept.is_short() {
+            run[start..start + SHORT_BYTES].copy_from_slice(&kept.short);
+        } else if length <= PACKED_BYTES_MAX && start + length <= RUN_BYTES_MAX {
+            sessions.copy_reply(kept, &mut run[start..]);
+        } else {
+            break;
+        }
+        (next, end) = (next.wrapping_add(1), start + length);
+    }
+    ((next - first) as usize, end)
+}

@@ -1,0 +1,139 @@
+//! Appends a client's [packed](crate::stream::packed) commands as one [frame](crate::frame::run).
+//!
+//! The commands that the log already has are trimmed by number, so a client may cut a resent run
+//! differently. If only part of a run may be appended, the message stays in its channel, and the
+//! same rule finds the rest later.
+
+use zerocopy::IntoBytes;
+
+use super::requests::NotAppended;
+use crate::frame::Kind;
+use crate::frame::levels::LEVEL_4;
+use crate::frame::payload::CommandPrefix;
+use crate::frame::run::{Items, LENGTH_BYTES};
+use crate::journal::SegmentMemory;
+use crate::limits::{COMMAND_PREFIX_BYTES, LOG_MAX};
+use crate::mutants::Mutant;
+use crate::replica::core::{Core, Now};
+use crate::service::{CloseReason, Service};
+use crate::stream::lanes::LaneIndex;
+use crate::stream::message::RequestHeader;
+use crate::stream::network::Network;
+use crate::stream::packed::holds_commands;
+use crate::types::ClientSequence;
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Takes the run at the front of a channel. Returns the number of commands, or `None` if there
+    /// is no room for an answer.
+    #[inline(never)]
+    pub(super) fn take_packed(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        request: &RequestHeader,
+    ) -> Option<usize> {
+        let Some(bytes) = self.load_packed(lane, request) else {
+            return self.close_session(now, lane, CloseReason::Protocol).then_some(1);
+        };
+        if self.has_given_up(lane, request.received_through.get()) {
+            return self.close_session(now, lane, CloseReason::GivenUp).then_some(1);
+        }
+        let first = request.client_sequence.get();
+        let last = first + u64::from(request.flags);
+        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        ingress.packs = true;
+        ingress.answered.get_or_insert(ClientSequence(first - 1));
+        let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
+        let mut start = (ingress.appended.0.max(applied) + 1).clamp(first, last);
+        if start > first {
+            self.clients.settle(lane, &self.state);
+        }
+        let length = (size_of::<RequestHeader>() as u32).into();
+        let next = RequestHeader { length, client_sequence: start.into(), ..*request };
+        let appended = self.admit(now, lane, &next).and_then(|room| {
+            if self.planted(Mutant::RepeatRunPrefix) {
+                start = first;
+            }
+            // A new leader may not have applied the switch to level 4 yet.
+            let room =
+                if self.state.feature_level() < LEVEL_4 { 1 } else { room.min(self.event_room()) };
+            self.append_packed(now, lane, (request, bytes), start, room)
+        });
+        let count = match appended {
+            Ok(count) => count,
+            Err(why) => return self.drop_request(now, lane, &next, why),
+        };
+        if start + count > last {
+            self.clients.lanes.consume(now.at, lane);
+        } else {
+            self.clients.lanes.put_back(lane);
+        }
+        Some(count as usize)
+    }
+
+    /// Copies the commands into `Clients::run`, as a frame holds them. Returns their size, or
+    /// `None` if the request is malformed.
+    fn load_packed(&mut self, lane: LaneIndex, request: &RequestHeader) -> Option<usize> {
+        let payload = self.clients.lanes.messages(lane).next()?.payload;
+        let items = self.clients.run.get_mut(..LENGTH_BYTES + payload.len())?;
+        items[..LENGTH_BYTES].copy_from_slice(&u32::from(request.reserved.get()).to_le_bytes());
+        payload.copy_to(&mut items[LENGTH_BYTES..]);
+        let valid = (1..LOG_MAX).contains(&request.client_sequence.get())
+            && holds_commands(items, u64::from(request.flags) + 1, self.settings.command_bytes_max);
+        valid.then_some(items.len())
+    }
+
+    /// Appends up to `room` of the loaded commands, from number `start` on. Returns how many.
+    fn append_packed(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        (request, bytes): (&RequestHeader, usize),
+        start: u64,
+        room: u64,
+    ) -> Result<u64, NotAppended> {
+        let known = start - request.client_sequence.get();
+        let mut items = Items(&self.clients.run[..bytes]);
+        items.by_ref().take(known as usize).for_each(drop);
+        let (mut count, mut body) = (u64::from(request.flags) + 1 - known, items.0);
+        // The replication window must hold several frames.
+        let bytes_max = self.settings.window_bytes as usize / 4;
+        if count > room || body.len() > bytes_max {
+            (count, body) = first_commands(body, room, bytes_max);
+        }
+        if count == 1 {
+            body = &body[LENGTH_BYTES..];
+        }
+        let prefix = CommandPrefix {
+            session: self.clients.ingress[lane.0 as usize].session.0.into(),
+            client_sequence: start.into(),
+            received_through: request.received_through,
+        };
+        let (before, stamp) = (self.log.tail(), (self.fence.term, self.cluster_time(now)));
+        let length = COMMAND_PREFIX_BYTES + body.len();
+        let appended = self.log.append_run(stamp, length, |frames| {
+            frames.push_packed(Kind::Command, (count - 1) as u8, length, |payload| {
+                let (front, rest) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
+                front.copy_from_slice(prefix.as_bytes());
+                rest.copy_from_slice(body);
+            });
+        });
+        appended.map_err(|_| self.no_room())?;
+        self.frames_joined(before, now);
+        self.clients.ingress[lane.0 as usize].appended = ClientSequence(start + count - 1);
+        Ok(count)
+    }
+}
+
+/// The number and the bytes of the first commands within both limits. There is at least one.
+fn first_commands(items: &[u8], count_max: u64, bytes_max: usize) -> (u64, &[u8]) {
+    let (mut count, mut bytes) = (0, 0);
+    for item in Items(items) {
+        let end = bytes + LENGTH_BYTES + item.len();
+        if count > 0 && (count >= count_max || end > bytes_max) {
+            break;
+        }
+        (count, bytes) = (count + 1, end);
+    }
+    (count, &items[..bytes])
+}

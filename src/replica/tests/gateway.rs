@@ -1,0 +1,111 @@
+//! Many sessions on one channel.
+
+use super::clients::network;
+use super::runs::{LOSSY, client_settings, world};
+use super::{Faults, TestNetwork, World, address};
+use crate::client::{
+    ClientState, CloseCause, Gateway, Outcome, Refusal, SessionEvent, SessionKey, SessionOptions,
+};
+use crate::frame::levels::LEVEL_4;
+use crate::link::ControlToCore;
+use crate::types::Nanos;
+
+struct Rig {
+    world: World,
+    gateway: Gateway<TestNetwork>,
+    replies: Vec<(SessionKey, Vec<u8>)>,
+    closed: Vec<(SessionKey, CloseCause)>,
+}
+
+impl Rig {
+    fn new(world: World) -> Self {
+        let gateway = Gateway::new(client_settings(), network(&world)).unwrap();
+        Self { world, gateway, replies: Vec::new(), closed: Vec::new() }
+    }
+
+    #[track_caller]
+    fn until(&mut self, done: impl Fn(&Self) -> bool) {
+        let end = self.world.now.plus(5 * Nanos::SECOND);
+        while !done(self) {
+            assert!(self.world.now < end, "{} replies", self.replies.len());
+            self.world.now = self.world.now.plus(200 * Nanos::MICROSECOND);
+            self.world.run(1, |_| false);
+            self.gateway.poll(self.world.now, |key, event| match event {
+                SessionEvent::Answer(answer) => {
+                    assert_eq!(answer.outcome, Outcome::Applied);
+                    self.replies.push((key, answer.reply.to_vec()));
+                }
+                SessionEvent::Closed(cause) => self.closed.push((key, cause)),
+                _ => {}
+            });
+        }
+    }
+
+    fn open<const N: usize>(&mut self) -> [SessionKey; N] {
+        let options = SessionOptions { timeout_ns: Nanos::SECOND, ..SessionOptions::default() };
+        let keys = [(); N].map(|()| self.gateway.open(options.clone()).unwrap());
+        self.until(|rig| keys.iter().all(|key| rig.gateway.state(*key) == Some(ClientState::Open)));
+        keys
+    }
+}
+
+#[test]
+fn each_session_gets_its_own_replies_once_after_loss_and_a_failover() {
+    let mut rig = Rig::new(world(LEVEL_4, LOSSY));
+    let keys = rig.open::<200>();
+    let sent: Vec<_> =
+        keys.iter().flat_map(|key| (0..3).map(|n| (*key, vec![key.index() as u8, n]))).collect();
+    for (key, command) in &sent {
+        rig.gateway.send(*key, command).unwrap();
+    }
+    rig.gateway.flush(rig.world.now);
+    rig.world.run(2000, |_| false);
+    rig.world.wire.borrow_mut().flying.clear();
+    rig.world.led_by(1, 2);
+    rig.gateway.shut_down();
+    rig.until(|rig| matches!(rig.gateway.channel_state(), ClientState::Closed(_)));
+    rig.replies.sort_by_key(|(key, _)| *key);
+    assert_eq!(rig.replies, sent);
+    assert_eq!(rig.closed.iter().filter(|(_, cause)| *cause == CloseCause::Asked).count(), 200);
+    rig.until(|rig| rig.world.nodes[1].core.state.sessions().count() == 0);
+    assert_eq!(rig.world.nodes[1].core.state.service().seen().count, 600);
+}
+
+#[test]
+fn abandoned_session_expires_alone() {
+    let mut rig = Rig::new(world(LEVEL_4, Faults::default()));
+    let [idle, gone] = rig.open();
+    let resume = rig.gateway.abandon(gone);
+    rig.until(|rig| rig.world.nodes[0].core.state.sessions().count() == 2);
+    let late = rig.gateway.open(SessionOptions { resume, ..SessionOptions::default() }).unwrap();
+    assert_eq!(rig.gateway.send(gone, b""), Err(Refusal::Closed));
+    rig.gateway.send(idle, b"").unwrap();
+    rig.until(|rig| rig.replies.len() == 1 && rig.closed == [(late, CloseCause::SessionLost)]);
+    assert_eq!(rig.gateway.counters().lanes, 1);
+}
+
+#[test]
+fn session_with_a_full_queue_of_queries_does_not_delay_another() {
+    let mut rig = Rig::new(world(LEVEL_4, Faults::default()));
+    let [slow, quick] = rig.open();
+    // Each query waits for a round of heartbeats.
+    while rig.gateway.query(slow, &[0; 100]).is_ok() {}
+    rig.until(|rig| !rig.replies.is_empty());
+    rig.gateway.send(quick, b"").unwrap();
+    rig.until(|rig| rig.gateway.unanswered(quick) == 0);
+    assert!(rig.replies.len() < 10 && rig.gateway.unanswered(slow) > 400);
+    rig.until(|rig| rig.gateway.unanswered(slow) == 0);
+}
+
+#[test]
+fn gateway_waits_for_level_4_and_works_through_a_follower() {
+    let mut rig = Rig::new(world(3, Faults::default()));
+    rig.world.wire.borrow_mut().parted.push([address(0), address(1000)]);
+    rig.until(|rig| rig.gateway.awaits_upgrade());
+    rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_4));
+    let [key] = rig.open();
+    rig.gateway.send(key, b"a").unwrap();
+    rig.gateway.send(key, b"b").unwrap();
+    rig.until(|rig| rig.replies == [(key, b"a".to_vec()), (key, b"b".to_vec())]);
+    assert!(rig.gateway.counters().forwarded > 0);
+}

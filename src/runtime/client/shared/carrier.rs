@@ -1,0 +1,119 @@
+//! The channel under the sessions of a client thread.
+
+use crate::client::{Answer, ClientState, Refusal, Request, SessionTicket};
+use crate::io::udp::UdpNetwork;
+use crate::runtime::client::file::ClientConfig;
+use crate::runtime::client::session::{ConnectError, HostClient};
+use crate::types::{ClientSequence, Nanos};
+
+/// Identifies a client on its thread. It stays the same when the client opens a new session.
+pub(super) type LineId = u64;
+
+pub(super) const SESSION_ENDED: &str = "the session ended";
+
+pub(super) enum Event<'a> {
+    Answer(Answer<'a>),
+    /// The session has closed or was refused, for this reason. The carrier has forgotten it.
+    Ended(String),
+}
+
+/// Carries at most one session for each line.
+pub(super) trait Carrier: Send {
+    fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError>;
+    /// `None` if the line has no session.
+    fn state(&self, line: LineId) -> Option<ClientState>;
+    fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal>;
+    fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal>;
+    fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
+    fn ticket(&self, line: LineId) -> Option<SessionTicket>;
+    /// Starts to close the session.
+    fn close(&mut self, line: LineId);
+    /// Forgets the session without closing it.
+    fn abandon(&mut self, line: LineId);
+    /// Returns the amount of work done.
+    fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize;
+    /// What to wait for, and when to poll at the latest.
+    fn awaited(&self) -> Option<(&UdpNetwork, Nanos)>;
+    /// Counts the channels that were opened. It changes with the leader.
+    fn channels(&self) -> u64;
+    fn diagnosis(&self, line: LineId) -> Option<String>;
+}
+
+/// One session with a socket of its own.
+#[derive(Default)]
+pub(super) struct Direct {
+    host: Option<HostClient>,
+    line: LineId,
+}
+
+impl Direct {
+    fn host(&mut self) -> Result<&mut HostClient, Refusal> {
+        self.host.as_mut().ok_or(Refusal::Closed)
+    }
+}
+
+impl Carrier for Direct {
+    fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError> {
+        *self = Self { host: Some(config.polled_client()?), line };
+        Ok(())
+    }
+
+    fn state(&self, _: LineId) -> Option<ClientState> {
+        Some(self.host.as_ref()?.client.state())
+    }
+
+    fn send(&mut self, _: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        self.host()?.client.send(command)
+    }
+
+    fn send_batch(&mut self, _: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
+        self.host()?.client.send_batch(commands)
+    }
+
+    fn query(&mut self, _: LineId, query: &[u8]) -> Result<Request, Refusal> {
+        self.host()?.client.query(query)
+    }
+
+    fn ticket(&self, _: LineId) -> Option<SessionTicket> {
+        self.host.as_ref()?.client.ticket()
+    }
+
+    fn close(&mut self, _: LineId) {
+        if let Some(host) = &mut self.host {
+            host.client.close(host.now());
+        }
+    }
+
+    fn abandon(&mut self, _: LineId) {
+        self.host = None;
+    }
+
+    fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
+        let Some(host) = &mut self.host else { return 0 };
+        let work = host.poll(|answer| handler(self.line, Event::Answer(answer)));
+        let reason = if let ClientState::Closed(_) = host.client.state() {
+            SESSION_ENDED.to_owned()
+        } else if host.client.counters().lanes == 0
+            && let Err(refusal) = host.check_credential()
+        {
+            refusal.to_string()
+        } else {
+            return work;
+        };
+        self.host = None;
+        handler(self.line, Event::Ended(reason));
+        work + 1
+    }
+
+    fn awaited(&self) -> Option<(&UdpNetwork, Nanos)> {
+        self.host.as_ref().map(|host| (host.client.network(), host.client.deadline()))
+    }
+
+    fn channels(&self) -> u64 {
+        self.host.as_ref().map_or(0, |host| host.client.counters().lanes)
+    }
+
+    fn diagnosis(&self, _: LineId) -> Option<String> {
+        self.host.as_ref()?.diagnosis()
+    }
+}

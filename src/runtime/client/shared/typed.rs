@@ -1,0 +1,90 @@
+//! The requests of a client whose messages are those of a [`Machine`].
+
+use super::{Client, ClientError, Completion, Operation, Pending, Response};
+use crate::client::{Demand, Lag};
+use crate::service::batch_items;
+use crate::typed::{MACHINE_ERROR, Machine, Message, schema};
+use crate::types::Sequence;
+
+/// A queued request, or why it was not queued.
+type Submitted = Result<oneshot::Receiver<Completion>, String>;
+
+impl<M: Machine> Client<M> {
+    /// Sends a command. An error of the machine arrives as [`ClientError::Service`].
+    pub fn execute(&self, command: &M::Command) -> Pending<M::Reply, M::Error> {
+        pending(self.send(Operation::Command, command), M::Error::decode, |_, bytes| {
+            M::Reply::decode(bytes)
+        })
+    }
+
+    /// Like `execute`, and also returns the sequence number of the command's log entry. Pass it as
+    /// [`Demand::at_least`] to read your own write.
+    pub fn execute_at(&self, command: &M::Command) -> Pending<(Sequence, M::Reply), M::Error> {
+        pending(self.send(Operation::Command, command), M::Error::decode, |(entry, _), bytes| {
+            Some((entry, M::Reply::decode(bytes)?))
+        })
+    }
+
+    /// Sends commands as one transaction. The first error rolls all of them back.
+    pub fn execute_batch(&self, commands: &[M::Command]) -> Pending<Vec<M::Reply>, M::Error> {
+        let encoded: Result<_, _> = commands.iter().map(|command| self.encode(command)).collect();
+        let submitted = encoded.map(|batch| self.start(Operation::Batch(batch)));
+        pending(submitted, M::Error::decode, |_, bytes| {
+            batch_items(bytes).map(|item| M::Reply::decode(item.ok()?)).collect()
+        })
+    }
+
+    /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.
+    pub fn query(&self, query: &M::Query) -> Pending<M::Answer> {
+        pending(self.send(Operation::Query, query), |_| None, |_, bytes| M::Answer::decode(bytes))
+    }
+
+    /// Like `query`, but an error of [`Machine::query_with`] arrives as [`ClientError::Service`].
+    pub fn try_query(&self, query: &M::Query) -> Pending<M::Answer, M::Error> {
+        pending(self.send(Operation::Query, query), M::Error::decode, |_, bytes| {
+            M::Answer::decode(bytes)
+        })
+    }
+
+    /// Reads one node's own state, which works without a leader. The service sees no identity.
+    ///
+    /// The client starts with the first member of its file, and moves on when a member is silent or
+    /// cannot meet `demand`. If all fail, the error is [`ClientError::Unanswered`]. Up to 4,096 reads
+    /// may be queued.
+    pub fn query_local(
+        &self,
+        query: &M::Query,
+        demand: Demand,
+    ) -> Pending<(Lag, M::Answer), M::Error> {
+        let submitted = self.send(|query| Operation::LocalQuery(query, demand), query);
+        pending(submitted, M::Error::decode, |(_, lag), bytes| lag.zip(M::Answer::decode(bytes)))
+    }
+
+    fn send(&self, wrap: impl FnOnce(Vec<u8>) -> Operation, request: &impl Message) -> Submitted {
+        Ok(self.start(wrap(self.encode(request)?)))
+    }
+
+    fn encode(&self, request: &impl Message) -> Result<Vec<u8>, String> {
+        self.link.require(schema::<M>).encode_request(request)
+    }
+}
+
+fn pending<T, E: Send + 'static>(
+    submitted: Submitted,
+    error: fn(&[u8]) -> Option<E>,
+    decode: impl FnOnce((Sequence, Option<Lag>), &[u8]) -> Option<T> + Send + 'static,
+) -> Pending<T, E> {
+    let response = match submitted {
+        Ok(response) => response,
+        Err(why) => return Pending::failed(ClientError::NotSent(why)),
+    };
+    Pending::new(response, move |ended| {
+        if let Err(ClientError::Rejected(MACHINE_ERROR, bytes)) = &ended
+            && let Some(error) = error(bytes)
+        {
+            return Err(ClientError::Service(error));
+        }
+        let Response { bytes, sequence, lag } = ended.map_err(ClientError::widen)?;
+        decode((sequence, lag.map(|lag| *lag)), &bytes).ok_or(ClientError::Undecodable(bytes))
+    })
+}

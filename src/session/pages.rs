@@ -1,0 +1,64 @@
+//! Reply descriptors, in pages that sessions take as their pipelines deepen.
+
+use super::replies::Kept;
+
+/// Descriptors in a page. A command's page is its number divided by this.
+const PAGE_REPLIES: u64 = 32;
+type Page = [Kept; PAGE_REPLIES as usize];
+const PAGE_WORDS: usize = size_of::<Page>() / size_of::<u64>();
+
+/// A pool of pages. The operating system provides a page's memory when it is first used.
+#[derive(Clone, Debug)]
+pub(super) struct Pages {
+    words: Box<[u64]>,
+    /// The last freed page is used first, because it is still in the cache.
+    free: Vec<u32>,
+}
+
+/// The most pages of a session that keeps `replies`. It always has the page of its next reply.
+pub(super) const fn pages_for(replies: usize) -> usize {
+    replies.div_ceil(PAGE_REPLIES as usize) + 2
+}
+
+/// A command's index in its session's page table, whose length is a power of two.
+#[inline(always)]
+fn place(table: &[u32], command: u64) -> usize {
+    (command / PAGE_REPLIES) as usize & table.len().wrapping_sub(1)
+}
+
+impl Pages {
+    pub(super) fn new(count: usize) -> Self {
+        Self { words: vec![0; count * PAGE_WORDS].into(), free: (0..count as u32).rev().collect() }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.free.clear();
+        self.free.extend((0..(self.words.len() / PAGE_WORDS) as u32).rev());
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self, table: &mut [u32], command: u64) {
+        table[place(table, command)] = self.free.pop().expect("the limits bound the pages");
+    }
+
+    #[inline]
+    pub(super) fn give_back(&mut self, table: &[u32], command: u64) {
+        self.free.push(table[place(table, command)]);
+    }
+
+    /// The descriptors from `command` to the end of its page.
+    #[inline(always)]
+    pub(super) fn starting_at(&self, table: &[u32], command: u64) -> &[Kept] {
+        let words = &self.words.as_chunks::<PAGE_WORDS>().0[table[place(table, command)] as usize];
+        let page: &Page = zerocopy::transmute_ref!(words);
+        &page[(command % PAGE_REPLIES) as usize..]
+    }
+
+    #[inline(always)]
+    pub(super) fn starting_at_mut(&mut self, table: &[u32], command: u64) -> &mut [Kept] {
+        let pages = self.words.as_chunks_mut::<PAGE_WORDS>().0;
+        let page: &mut Page =
+            zerocopy::transmute_mut!(&mut pages[table[place(table, command)] as usize]);
+        &mut page[(command % PAGE_REPLIES) as usize..]
+    }
+}
