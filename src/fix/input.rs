@@ -1,0 +1,141 @@
+//! The commands that a gateway sends to the session layer. Logs store them, so variants may only be
+//! appended.
+
+use serde::{Deserialize, Serialize};
+
+use super::dictionary::Dictionary;
+use super::message::{Fields, Message};
+use super::tag;
+use crate::types::{Nanos, Timestamp};
+
+/// How far `SendingTime` may be from the gateway's clock.
+const CLOCK_DIFFERENCE_NS_MAX: u64 = 120 * Nanos::SECOND;
+
+/// A command from a gateway. Give it a variant in the service's command type, and pass it to
+/// [`apply`](super::apply).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Input(pub(crate) Request);
+
+impl Input {
+    /// Makes the command for a message, for a test without a gateway. `body` has the fields from
+    /// `MsgType` up to the checksum. Returns `None` if it is garbled. The values of `SendingTime`
+    /// and the `CompID` fields are not compared, and a Logon enables cancel on disconnect.
+    #[must_use]
+    pub fn from_body(dictionary: &Dictionary, body: &[u8]) -> Option<Self> {
+        let received = dictionary.validate(body)?.0;
+        let policy = Policy { cancel_on_disconnect: true, ..Policy::default() };
+        Some(Self(match received.message().kind() {
+            "A" => Request::Logon(received, policy),
+            _ => Request::Message(received),
+        }))
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[allow(clippy::enum_variant_names)] // TestRequest is the message's name
+pub(crate) enum Request {
+    /// The first message of a connection.
+    Logon(Received, Policy),
+    Message(Received),
+    /// The command with this application message was rolled back.
+    Failed(Received),
+    Heartbeat,
+    TestRequest,
+    /// The daily reset is due by the gateway's clock.
+    CheckSchedule,
+    Logout(String),
+    Disconnect,
+}
+
+/// The settings of a counterparty that the session layer needs.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Policy {
+    pub(crate) cancel_on_disconnect: bool,
+    pub(crate) reset_on_logon: bool,
+    /// Consecutive daily resets around the gateway's time. Cluster time selects the next one.
+    pub(crate) resets: [Option<Timestamp>; 4],
+}
+
+/// A message with the gateway's verdict.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Received {
+    pub(super) fields: Fields,
+    pub(super) fault: Option<Fault>,
+}
+
+impl Received {
+    pub(crate) fn message(&self) -> Message<'_> {
+        self.fields.message()
+    }
+
+    /// Compares the header with the connection. These faults outrank the dictionary's.
+    pub(crate) fn check_header(&mut self, sender: &str, target: &str, now: Timestamp) {
+        let message = self.fields.message();
+        let differs = |tag, id: &str| {
+            message.get(tag).is_some_and(|found| !found.is_empty() && found != id.as_bytes())
+        };
+        let sent = message.time(tag::SENDING_TIME);
+        if differs(tag::SENDER_COMP_ID, sender) || differs(tag::TARGET_COMP_ID, target) {
+            self.fault = Some(Fault { reason: Reason::CompId, tag: None });
+        } else if sent.is_some_and(|sent| sent.0.abs_diff(now.0) > CLOCK_DIFFERENCE_NS_MAX) {
+            self.fault = Some(Reason::SendingTime.at(tag::SENDING_TIME));
+        }
+    }
+}
+
+/// The cause of a Reject.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Fault {
+    pub(super) reason: Reason,
+    pub(super) tag: Option<i64>,
+}
+
+/// The discriminants are the values of `SessionRejectReason`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Reason {
+    UnknownTag = 0,
+    Missing = 1,
+    NotInMessage = 2,
+    Empty = 4,
+    Value = 5,
+    Format = 6,
+    CompId = 9,
+    SendingTime = 10,
+    MessageType = 11,
+    Repeated = 13,
+    Order = 14,
+    GroupOrder = 15,
+    GroupCount = 16,
+}
+
+impl Reason {
+    pub(super) fn at(self, tag: impl Into<i64>) -> Fault {
+        Fault { reason: self, tag: Some(tag.into()) }
+    }
+}
+
+impl Fault {
+    pub(super) fn text(self) -> impl super::FieldValue + Copy {
+        let text = match self.reason {
+            Reason::UnknownTag => "Unknown tag",
+            Reason::Missing => "A required field is missing",
+            Reason::NotInMessage => "The field does not belong to this message type",
+            Reason::Empty => "The field has no value",
+            Reason::Value => "The value is not allowed",
+            Reason::Format => "The value has the wrong format",
+            Reason::CompId => "SenderCompID or TargetCompID differs from the Logon",
+            Reason::SendingTime => "The sending time is inaccurate",
+            Reason::MessageType => "Unknown message type",
+            Reason::Repeated => "The field is repeated",
+            Reason::Order => "The field is out of order",
+            Reason::GroupOrder => "The field is out of order in its repeating group",
+            Reason::GroupCount => "The repeating group has another number of entries",
+        };
+        (text, self.tag.map(|tag| (": tag ", tag)))
+    }
+}
+
+/// Whether the session layer handles this `MsgType` itself.
+pub(crate) fn is_session_message(kind: &[u8]) -> bool {
+    matches!(kind, [b'0'..=b'5' | b'A'])
+}

@@ -1,0 +1,194 @@
+//! Puts a connection's messages in sequence, and handles each once.
+
+use core::cmp::Ordering;
+use core::time::Duration;
+
+use super::turn::{Turn, too_low};
+use super::{Application, BusinessReject, Gap, Party, PlantedBug, is_planted};
+use crate::fix::input::{Fault, Reason, Received, is_session_message};
+use crate::fix::record::Instruction;
+use crate::fix::{Message, Outgoing, tag};
+
+/// Limits on the messages that wait behind a gap. Others are dropped, and arrive again by the resend.
+const EARLY_MESSAGES_MAX: usize = 128;
+const EARLY_MESSAGE_BYTES_MAX: usize = 2048;
+/// A ResendRequest is repeated after this long without progress.
+const GAP_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl<A: Application> Turn<'_, '_, A> {
+    pub(super) fn receive(&mut self, received: &Received, party: &Party) {
+        let (message, expected) = (received.message(), party.received + 1);
+        let Some(number) = message.number(tag::MSG_SEQ_NUM) else {
+            return self.log_out("MsgSeqNum is missing or invalid");
+        };
+        let predates = |reset| message.time(tag::ORIG_SENDING_TIME).is_some_and(|at| at < reset);
+        match (message.kind(), received.fault, number.cmp(&expected)) {
+            (_, Some(fault @ Fault { reason: Reason::CompId | Reason::SendingTime, .. }), _) => {
+                self.consume(number);
+                self.reject(message, fault);
+                self.log_out(fault.text());
+            }
+            ("5", ..) => {
+                self.consume(number);
+                self.update(|party| {
+                    party.delivery.flushed();
+                    party.skipped = party.skipped.max(number.saturating_sub(1));
+                });
+                self.send(&Outgoing::new("5"));
+                let text = message.get(tag::TEXT).map(|text| (": ", &text[..text.len().min(200)]));
+                self.close(("The counterparty logged out", text));
+            }
+            ("A", ..)
+                if message.flag(tag::RESET_SEQ_NUM_FLAG) && !message.flag(tag::POSS_DUP_FLAG) =>
+            {
+                self.log_on_again(received);
+            }
+            // It may have been applied under the previous numbers.
+            (kind, ..)
+                if party.unconfirmed_reset.is_some_and(predates)
+                    && !is_session_message(kind.as_bytes()) =>
+            {
+                self.log_out(
+                    "A resent message is older than the last reset. Log on with ResetSeqNumFlag=Y",
+                );
+            }
+            ("4", None, _) if !message.flag(tag::GAP_FILL_FLAG) => self.skip(message),
+            (.., Ordering::Equal) => self.handle(number, received),
+            (.., Ordering::Less) if !message.flag(tag::POSS_DUP_FLAG) => {
+                self.log_out(too_low(expected, number));
+            }
+            (.., Ordering::Less) if is_planted::<A>(PlantedBug::DeliverDuplicates) => {
+                self.handle(number, received);
+            }
+            (_, fault, Ordering::Less) => {
+                let undated = Reason::Missing.at(tag::ORIG_SENDING_TIME);
+                if fault == Some(undated) {
+                    self.reject(message, undated);
+                }
+            }
+            // If both sides have a gap, neither may wait for the other.
+            ("2", None, Ordering::Greater) => {
+                self.resend(message);
+                self.hold(number, None);
+            }
+            _ if is_planted::<A>(PlantedBug::IgnoreGaps) => self.handle(number, received),
+            _ => self.hold(number, Some(received)),
+        }
+        self.release();
+    }
+
+    /// Uses the number of a message whose transaction was rolled back. Otherwise the counterparty
+    /// would resend that message for ever.
+    pub(super) fn reject_failed(&mut self, message: Message<'_>) {
+        let Party { received, gap, .. } = self.party();
+        if message.number(tag::MSG_SEQ_NUM) == Some(received + 1) {
+            self.consume(received + 1);
+            let text = "The service could not apply the message, so it had no effect";
+            self.reject_business(message, BusinessReject::new(0, text));
+            // A waiting message may fail too, so each needs a transaction of its own.
+            self.forget_gap();
+            if let Some(gap) = gap {
+                self.request_through(gap.last.max(received + 2));
+            }
+        }
+    }
+
+    fn handle(&mut self, number: u64, received: &Received) {
+        let message = received.message();
+        self.consume(number);
+        if let Some(fault) = received.fault {
+            return self.reject(message, fault);
+        }
+        match message.kind() {
+            "A" if !message.flag(tag::POSS_DUP_FLAG) => self.log_out("Already logged on"),
+            "0" | "3" | "A" => {}
+            "1" => {
+                let id = message.get(tag::TEST_REQ_ID);
+                self.send(Outgoing::new("0").field(tag::TEST_REQ_ID, id));
+            }
+            "2" => self.resend(message),
+            "4" => self.skip(message),
+            _ => {
+                if let Err(reject) = self.service.message(self.cx, self.name, message) {
+                    self.reject_business(message, reject);
+                }
+            }
+        }
+    }
+
+    /// Counts the number as received, if it is the expected one.
+    fn consume(&mut self, number: u64) {
+        let progress_at = self.cx.time;
+        self.update(|party| {
+            if number == party.received + 1 {
+                party.received = number;
+                party.delivery.heard(progress_at);
+                let open = party.gap.filter(|gap| gap.last > number);
+                party.gap = open.map(|gap| Gap { progress_at, ..gap });
+            }
+        });
+    }
+
+    /// Applies a SequenceReset, which may not go back.
+    fn skip(&mut self, message: Message<'_>) {
+        match message.number(tag::NEW_SEQ_NO) {
+            Some(next) if next > self.party().received => self.update(|party| {
+                party.received = next - 1;
+                party.gap.take_if(|gap| gap.last < next);
+            }),
+            _ => self.reject(message, Reason::Value.at(tag::NEW_SEQ_NO)),
+        }
+    }
+
+    fn resend(&mut self, request: Message<'_>) {
+        let Party { base, sent, .. } = self.party();
+        let first = request.number(tag::BEGIN_SEQ_NO).unwrap_or_default();
+        let last = request.number(tag::END_SEQ_NO).filter(|last| (1..sent).contains(last));
+        let last = last.unwrap_or(sent);
+        if (1..=last).contains(&first) {
+            let now = self.cx.time;
+            self.update(|party| party.delivery.resent_through(last, now));
+            self.instruct(Instruction::Resend { base, first, last });
+        } else {
+            self.reject(request, Reason::Value.at(tag::BEGIN_SEQ_NO));
+        }
+    }
+
+    /// Keeps a message that arrived after a gap, and requests the missing ones.
+    pub(super) fn hold(&mut self, number: u64, received: Option<&Received>) {
+        self.update(|party| party.skipped = party.skipped.max(number - 1));
+        let keys = self.early_keys();
+        let early = &mut self.service.sessions().early;
+        if early.range(keys).count() < EARLY_MESSAGES_MAX
+            && received.is_none_or(|received| received.fields.0.len() <= EARLY_MESSAGE_BYTES_MAX)
+        {
+            early.insert((self.name, number), received.cloned());
+        }
+        self.request_through(number - 1);
+    }
+
+    fn request_through(&mut self, last: u64) {
+        let (party, now) = (self.party(), self.cx.time);
+        if party.gap.is_none_or(|gap| gap.progress_at + GAP_TIMEOUT <= now) {
+            self.update(|party| party.gap = Some(Gap { last, progress_at: now }));
+            let mut request = Outgoing::new("2");
+            self.send(
+                request.field(tag::BEGIN_SEQ_NO, party.received + 1).field(tag::END_SEQ_NO, 0),
+            );
+        }
+    }
+
+    /// Handles the waiting messages that are now in sequence.
+    fn release(&mut self) {
+        while let Some(number) = self.first_early() {
+            let expected = self.party().received + 1;
+            if number > expected {
+                return self.request_through(number - 1);
+            }
+            match self.service.sessions().early.remove(&(self.name, number)).flatten() {
+                Some(received) if number == expected => self.handle(number, &received),
+                _ => self.consume(number),
+            }
+        }
+    }
+}

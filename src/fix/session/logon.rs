@@ -1,0 +1,163 @@
+//! Logon: fencing, sequence resets, and the notices of lost messages.
+
+use super::turn::{Turn, too_low};
+use super::{Application, Connection, Gap, Party};
+use crate::fix::input::{Policy, Received};
+use crate::fix::liveness::INTERVAL_S_MAX;
+use crate::fix::record::Instruction;
+use crate::fix::value::{Buffer, to_buffer};
+use crate::fix::{Message, Outgoing, tag};
+
+const RECOVERED: &str =
+    "Orders and reports may have been lost in a recovery of the cluster. Reconcile your orders";
+const DISCARDED: &str =
+    "Orders or reports may have been lost in a sequence reset. Reconcile your orders";
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Handles the first message of a connection.
+    pub(super) fn log_on(&mut self, received: &Received, policy: &Policy) {
+        let (logon, mut party, now) = (received.message(), self.party(), self.cx.time);
+        if policy.reset_on_logon {
+            // Such a counterparty expects no inbound message to be recovered after its connection.
+            party.skipped = 0;
+        }
+        if party.is_reset_due(now) {
+            party.reset(self.cx, self.name);
+        } else if policy.reset_on_logon && party.connection.is_none() {
+            let is_unconfirmed = party.received > 0 || party.unconfirmed_reset.is_some();
+            party.reset(self.cx, self.name);
+            party.unconfirmed_reset = is_unconfirmed.then_some(now);
+        }
+        let (since, refusal) = (logon.time(tag::SENDING_TIME), refusal(received, &party));
+        let is_recovered = party.generation != self.cx.stream_generation();
+        // A bad Logon, or one that a stalled gateway has delayed, must not disturb a working connection.
+        if let Some(current) = party.connection.filter(|_| !is_recovered)
+            && (refusal.is_some() || since < current.since)
+        {
+            let reason = refusal.as_deref().unwrap_or(b"The current connection's Logon is newer");
+            return self.instruct(Instruction::Busy(reason));
+        }
+        let must_cancel = self.detach("A new Logon has replaced the connection");
+
+        let starts_anew = logon.flag(tag::RESET_SEQ_NUM_FLAG)
+            || party.received == 0 && logon.number(tag::MSG_SEQ_NUM) == Some(1);
+        let needs_reset = is_recovered && !starts_anew;
+        let is_accepted = refusal.is_none() && !needs_reset;
+        let (session, cancels_orders) =
+            (self.cx.session, is_accepted && policy.cancel_on_disconnect);
+        let connection =
+            Connection { session, since, cancels_orders, resets_on_logon: policy.reset_on_logon };
+        (party.connection, party.gap) = (Some(connection), None);
+        party.reset_at = policy.resets.into_iter().flatten().find(|&due| due > now);
+        self.service.sessions().parties.insert(self.name, party);
+        self.service.sessions().owners.insert(session, self.name);
+        self.instruct(Instruction::Open { reset_at: party.reset_at });
+        match refusal {
+            _ if needs_reset => self.log_out_after_recovery(),
+            Some(reason) => self.log_out(&reason[..]),
+            None => self.accept(logon),
+        }
+        // Only now, so that a reset cannot discard the reports.
+        if must_cancel {
+            self.service.cancel_orders(self.cx, self.name);
+        }
+        if is_accepted {
+            self.service.logged_on(self.cx, self.name);
+        }
+    }
+
+    /// Handles a Logon with `ResetSeqNumFlag` on an established connection.
+    pub(super) fn log_on_again(&mut self, received: &Received) {
+        if let Some(reason) = refusal(received, &self.party()) {
+            return self.log_out(&reason[..]);
+        }
+        self.update(|party| party.delivery.flushed());
+        self.accept(received.message());
+    }
+
+    /// After a recovery, a number that the counterparty has seen may belong to another message.
+    pub(super) fn log_out_after_recovery(&mut self) {
+        let text = to_buffer((RECOVERED, ", then log on with ResetSeqNumFlag=Y"));
+        self.instruct(Instruction::Lost(&text));
+        self.log_out(&text[..]);
+    }
+
+    fn accept(&mut self, logon: Message<'_>) {
+        self.forget_gap();
+        let (mut party, resets) = (self.party(), logon.flag(tag::RESET_SEQ_NUM_FLAG));
+        if resets {
+            party.reset(self.cx, self.name);
+        }
+        let number = logon.number(tag::MSG_SEQ_NUM).unwrap_or_default();
+        let wanted = logon.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM);
+        if number == party.received + 1 {
+            party.received = number;
+        } else if wanted.is_some() {
+            // The answer's `NextExpectedMsgSeqNum` takes the place of a ResendRequest.
+            party.gap = Some(Gap { last: number - 1, progress_at: self.cx.time });
+        }
+        if number == 1 {
+            party.unconfirmed_reset = None;
+        }
+        match wanted {
+            Some(first) if first > party.sent => party.delivery.confirmed(),
+            Some(_) => party.delivery.resent_through(party.sent, self.cx.time),
+            None => party.delivery.reconnected(self.cx.time),
+        }
+        let is_lost = core::mem::take(&mut party.delivery.is_lost);
+        let generation = self.cx.stream_generation();
+        self.update(|stored| *stored = Party { generation, ..party });
+        self.send(
+            Outgoing::new("A")
+                .field(tag::ENCRYPT_METHOD, 0)
+                .field(tag::HEART_BT_INT, logon.number(tag::HEART_BT_INT))
+                .field(tag::RESET_SEQ_NUM_FLAG, resets.then_some("Y"))
+                .field(tag::NEXT_EXPECTED_MSG_SEQ_NUM, wanted.map(|_| party.received + 1)),
+        );
+        if let Some(first) = wanted.filter(|&first| first <= party.sent) {
+            self.instruct(Instruction::Resend { base: party.base, first, last: party.sent + 1 });
+        }
+        if number > party.received {
+            self.hold(number, None);
+        }
+        if party.generation != generation {
+            self.announce_loss(RECOVERED);
+        } else if is_lost {
+            self.announce_loss(DISCARDED);
+        }
+    }
+
+    /// Sends News, because a FIX 4.4 Logon has no text.
+    fn announce_loss(&mut self, text: &str) {
+        // Another reset can discard the notice too.
+        let now = self.cx.time;
+        self.update(|party| party.delivery.sent(now));
+        self.instruct(Instruction::Lost(text.as_bytes()));
+        let mut news = Outgoing::new("B");
+        news.field(tag::HEADLINE, "Messages lost").field(tag::LINES_OF_TEXT, 1);
+        self.send(news.field(tag::TEXT, text));
+    }
+}
+
+fn refusal(received: &Received, party: &Party) -> Option<Buffer> {
+    let logon = received.message();
+    let number = logon.number(tag::MSG_SEQ_NUM).unwrap_or_default();
+    let resets = logon.flag(tag::RESET_SEQ_NUM_FLAG);
+    let wanted = logon.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM).unwrap_or(1);
+    Some(if let Some(fault) = received.fault {
+        to_buffer(("Invalid Logon. ", fault.text()))
+    } else if logon.number(tag::HEART_BT_INT).is_none_or(|seconds| seconds > INTERVAL_S_MAX) {
+        to_buffer(("HeartBtInt must be from 0 to ", INTERVAL_S_MAX))
+    } else if logon.number(tag::ENCRYPT_METHOD) > Some(0) {
+        to_buffer("EncryptMethod must be 0")
+    } else if resets && number != 1 {
+        to_buffer("MsgSeqNum must be 1 with ResetSeqNumFlag")
+    } else if !resets && number <= party.received {
+        to_buffer(too_low(party.received + 1, number))
+    } else if wanted == 0 || !resets && wanted > party.sent + 1 {
+        let text = (("NextExpectedMsgSeqNum is ", wanted), ", but the last message sent was ");
+        to_buffer((text, party.sent))
+    } else {
+        return None;
+    })
+}

@@ -1,0 +1,240 @@
+//! The replicated session layer: its state, and its interface to the service.
+//!
+//! What this module publishes is part of the state hash, including its texts. A change of behaviour
+//! therefore needs a new variant of `Request`.
+
+mod delivery;
+mod inbound;
+mod logon;
+mod turn;
+
+use serde::{Deserialize, Serialize};
+
+use self::delivery::Delivery;
+use self::turn::Turn;
+use super::input::{Input, Received, Request, is_session_message};
+use super::record::Stored;
+use super::{Message, Outgoing, tag};
+use crate::service::{Context, IdentityName, StreamName};
+use crate::typed::{Cx, Machine, Map, OrderedMap};
+use crate::types::{SessionId, Timestamp};
+
+/// A service that accepts FIX sessions. Each counterparty is a client identity.
+pub trait Application: Machine {
+    #[doc(hidden)]
+    const PLANTED_BUG: Option<PlantedBug> = None;
+
+    /// Wraps a gateway's input in the service's command type.
+    fn command(input: Input) -> Self::Command;
+
+    /// Returns the field of the state that holds the sessions.
+    fn sessions(&mut self) -> &mut Sessions;
+
+    /// Handles a valid application message: once, in sequence, and in the transaction that consumes
+    /// its number. A message with `PossResend` has a new number, so check its id yourself.
+    ///
+    /// # Errors
+    /// An error is sent as a BusinessMessageReject. It does not roll anything back.
+    fn message(
+        &mut self,
+        cx: &mut Cx<'_, Self>,
+        from: IdentityName,
+        message: Message<'_>,
+    ) -> Result<(), BusinessReject>;
+
+    /// Called after the Logon of a new connection has been answered.
+    fn logged_on(&mut self, _cx: &mut Cx<'_, Self>, _party: IdentityName) {}
+
+    /// Called when a connection of a counterparty with `cancel_on_disconnect` ends for any reason,
+    /// including a Logout and a newer Logon.
+    fn cancel_orders(&mut self, _cx: &mut Cx<'_, Self>, _party: IdentityName) {}
+}
+
+/// A rule that a test disables, to show that its checks notice. It needs the feature `sim`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum PlantedBug {
+    DeliverDuplicates,
+    IgnoreGaps,
+    IgnoreFence,
+}
+
+fn is_planted<A: Application>(bug: PlantedBug) -> bool {
+    cfg!(feature = "sim") && A::PLANTED_BUG == Some(bug)
+}
+
+/// Why the service refuses an application message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BusinessReject {
+    reason: u32,
+    text: &'static str,
+}
+
+impl BusinessReject {
+    /// The service does not handle this message type.
+    pub const UNSUPPORTED: Self = Self::new(3, "Unsupported Message Type");
+
+    /// Takes the values of `BusinessRejectReason` and `Text`.
+    #[must_use]
+    pub const fn new(reason: u32, text: &'static str) -> Self {
+        Self { reason, text }
+    }
+}
+
+crate::state! {
+    /// The sequence numbers and connections of all counterparties.
+    pub struct Sessions {
+        parties: Map<IdentityName, Party>,
+        /// A revoked identity's session no longer has a name when it closes.
+        owners: Map<SessionId, IdentityName>,
+        /// Messages that arrived after a gap. `None` has been handled, and only uses its number.
+        early: OrderedMap<(IdentityName, u64), Option<Received>>,
+    }
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Party {
+    /// The last sequence numbers in each direction.
+    received: u64,
+    sent: u64,
+    /// The highest inbound number that is known to have been skipped.
+    skipped: u64,
+    /// The private stream's last number when the sequence numbers were reset.
+    base: u64,
+    /// The streams' generation at the last Logon.
+    generation: u64,
+    reset_at: Option<Timestamp>,
+    /// The last reset that the counterparty did not ask for, until it logs on with number 1.
+    unconfirmed_reset: Option<Timestamp>,
+    delivery: Delivery,
+    connection: Option<Connection>,
+    gap: Option<Gap>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Connection {
+    /// Only this client session may act for the counterparty.
+    session: SessionId,
+    /// The `SendingTime` of the Logon.
+    since: Option<Timestamp>,
+    cancels_orders: bool,
+    resets_on_logon: bool,
+}
+
+/// Inbound messages that have been requested again.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Gap {
+    last: u64,
+    progress_at: Timestamp,
+}
+
+impl Party {
+    fn is_reset_due(&self, now: Timestamp) -> bool {
+        self.reset_at.is_some_and(|due| due <= now)
+    }
+
+    fn reset(&mut self, cx: &Context<'_>, name: IdentityName) {
+        self.delivery.is_lost |= self.skipped > self.received;
+        (self.received, self.sent, self.skipped, self.gap) = (0, 0, 0, None);
+        self.base = cx.last_published(StreamName::private(name));
+        self.delivery.reset();
+        self.unconfirmed_reset = self.reset_at.take_if(|due| *due <= cx.time);
+    }
+
+    fn new(cx: &Context<'_>, name: IdentityName) -> Self {
+        let base = cx.last_published(StreamName::private(name));
+        // A recovery may have lost every trace of a counterparty, which then looks like a new one.
+        let generation = cx.earlier_stream_generation().unwrap_or_else(|| cx.stream_generation());
+        Self { base, generation, ..Self::default() }
+    }
+}
+
+impl Sessions {
+    /// Sends an application message as part of the current transaction. A counterparty that is not
+    /// connected gets it by a resend after its next Logon. The limits of [`Cx::publish`] apply.
+    pub fn send<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, message: &Outgoing) {
+        let count = |party: &mut Party| {
+            if party.connection.is_none() && party.is_reset_due(cx.time) {
+                party.reset(cx, to);
+            }
+            party.sent += 1;
+            match party.connection {
+                None => party.delivery.stored(party.sent),
+                Some(current) if current.session != cx.session => party.delivery.sent(cx.time),
+                Some(_) if is_session_message(message.kind()) => {}
+                Some(_) => party.delivery.answered(cx.time),
+            }
+            party.sent
+        };
+        let number = self.parties.update(&to, count).unwrap_or_else(|| {
+            let mut party = Party::new(cx, to);
+            let number = count(&mut party);
+            self.parties.insert(to, party);
+            number
+        });
+        publish(cx, to, &Stored::encode(message, number, cx.time));
+    }
+
+    /// Returns whether the counterparty has a connection.
+    #[must_use]
+    pub fn is_logged_on(&self, party: IdentityName) -> bool {
+        self.parties.get(&party).is_some_and(|party| party.connection.is_some())
+    }
+
+    /// Returns the `MsgSeqNum` that is expected next from the counterparty.
+    #[must_use]
+    pub fn next_inbound(&self, party: IdentityName) -> u64 {
+        self.parties.get(&party).map_or(0, |party| party.received) + 1
+    }
+
+    /// Returns the `MsgSeqNum` of the next message to the counterparty.
+    #[must_use]
+    pub fn next_outbound(&self, party: IdentityName) -> u64 {
+        self.parties.get(&party).map_or(0, |party| party.sent) + 1
+    }
+}
+
+fn publish<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, record: &[u8]) {
+    let published = Context::publish(cx, StreamName::private(to), record);
+    cx.record(published);
+}
+
+/// Applies a gateway's command. Call it from [`Machine::apply`]. Commands from anonymous clients and
+/// from replaced connections have no effect.
+///
+/// If the transaction is rolled back, the gateway answers an application message with a
+/// BusinessMessageReject. For any other message, including a Logon, it closes the connection.
+pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input) {
+    let Some(name) = cx.identity() else { return };
+    let mut turn = Turn { service, cx, name };
+    let party = turn.party();
+    let is_current = party.connection.is_some_and(|current| current.session == turn.cx.session);
+    match &input.0 {
+        Request::Logon(received, policy) if !is_current => turn.log_on(received, policy),
+        _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
+        _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),
+        _ if party.is_reset_due(turn.cx.time) => turn.log_out("Daily reset of sequence numbers"),
+        Request::Logon(received, _) | Request::Message(received) => turn.receive(received, &party),
+        Request::Failed(received) => turn.reject_failed(received.message()),
+        Request::Heartbeat => turn.send(&Outgoing::new("0")),
+        Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
+        Request::CheckSchedule => {}
+        Request::Logout(text) => turn.log_out(text),
+        Request::Disconnect => turn.close("The connection has ended"),
+    }
+    // Such a counterparty has no later chance to confirm answers, and many close without a Logout.
+    if is_current
+        && party.connection.is_some_and(|connection| connection.resets_on_logon)
+        && turn.party().connection.is_none()
+    {
+        turn.update(|party| party.delivery.answers_transmitted());
+    }
+}
+
+/// Ends the connection of a gateway that has died. Call it from [`Machine::session_closed`].
+pub fn session_closed<A: Application>(service: &mut A, cx: &mut Cx<'_, A>) {
+    if let Some(&name) = service.sessions().owners.get(&cx.session) {
+        Turn { service, cx, name }.close("The gateway's session with the cluster has ended");
+    }
+}

@@ -1,0 +1,124 @@
+//! One command of one counterparty, and the answers that all kinds of command share.
+
+use core::ops::RangeInclusive;
+
+use super::{Application, BusinessReject, Party, publish};
+use crate::fix::input::Fault;
+use crate::fix::record::Instruction;
+use crate::fix::value::to_buffer;
+use crate::fix::{FieldValue, Message, Outgoing, tag};
+use crate::service::IdentityName;
+use crate::typed::Cx;
+
+/// Each routing field of a reject, and the field of the rejected message that it repeats.
+const REVERSE_ROUTE: [(u32, u32); 10] = [
+    (50, 57),
+    (57, 50),
+    (115, 128),
+    (116, 129),
+    (128, 115),
+    (129, 116),
+    (142, 143),
+    (143, 142),
+    (144, 145),
+    (145, 144),
+];
+
+pub(super) struct Turn<'a, 'c, A> {
+    pub(super) service: &'a mut A,
+    pub(super) cx: &'a mut Cx<'c, A>,
+    pub(super) name: IdentityName,
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    pub(super) fn party(&mut self) -> Party {
+        let known = self.service.sessions().parties.get(&self.name).copied();
+        known.unwrap_or_else(|| Party::new(self.cx, self.name))
+    }
+
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut Party)) {
+        self.service.sessions().parties.update(&self.name, change);
+    }
+
+    pub(super) fn send(&mut self, message: &Outgoing) {
+        self.service.sessions().send(self.cx, self.name, message);
+    }
+
+    pub(super) fn instruct(&mut self, instruction: Instruction<'_>) {
+        publish(self.cx, self.name, &instruction.encode(self.cx.session));
+    }
+
+    pub(super) fn reject(&mut self, message: Message<'_>, fault: Fault) {
+        self.send(
+            rejection("3", message)
+                .field(tag::TEXT, fault.text())
+                .field(tag::REF_TAG_ID, fault.tag)
+                .field(tag::REF_MSG_TYPE, message.kind())
+                .field(tag::SESSION_REJECT_REASON, fault.reason as u32),
+        );
+    }
+
+    pub(super) fn reject_business(&mut self, message: Message<'_>, reject: BusinessReject) {
+        // Two sides that do not support rejects would exchange them for ever.
+        if message.kind() != "j" {
+            self.send(
+                rejection("j", message)
+                    .field(tag::TEXT, reject.text)
+                    .field(tag::REF_MSG_TYPE, message.kind())
+                    .field(tag::BUSINESS_REJECT_REF_ID, message.get(tag::CL_ORD_ID))
+                    .field(tag::BUSINESS_REJECT_REASON, reject.reason),
+            );
+        }
+    }
+
+    pub(super) fn log_out(&mut self, text: impl FieldValue) {
+        self.send(Outgoing::new("5").field(tag::TEXT, &text));
+        self.close(text);
+    }
+
+    pub(super) fn close(&mut self, reason: impl FieldValue) {
+        if self.detach(reason) {
+            self.service.cancel_orders(self.cx, self.name);
+        }
+    }
+
+    /// Ends the current connection, if any. Returns whether the orders must be canceled.
+    pub(super) fn detach(&mut self, reason: impl FieldValue) -> bool {
+        let Some(connection) = self.party().connection else { return false };
+        let close = Instruction::Close(&to_buffer(reason)).encode(connection.session);
+        publish(self.cx, self.name, &close);
+        self.service.sessions().owners.remove(&connection.session);
+        self.update(|party| party.connection = None);
+        self.forget_gap();
+        connection.cancels_orders
+    }
+
+    pub(super) fn forget_gap(&mut self) {
+        while let Some(number) = self.first_early() {
+            self.service.sessions().early.remove(&(self.name, number));
+        }
+        self.update(|party| party.gap = None);
+    }
+
+    pub(super) fn early_keys(&self) -> RangeInclusive<(IdentityName, u64)> {
+        (self.name, 0)..=(self.name, u64::MAX)
+    }
+
+    pub(super) fn first_early(&mut self) -> Option<u64> {
+        let keys = self.early_keys();
+        self.service.sessions().early.range(keys).next().map(|(&(_, number), _)| number)
+    }
+}
+
+fn rejection(kind: &str, message: Message<'_>) -> Outgoing {
+    let mut answer = Outgoing::new(kind);
+    for (own, theirs) in REVERSE_ROUTE {
+        answer.field(own, message.get(theirs));
+    }
+    answer.field(tag::REF_SEQ_NUM, message.number(tag::MSG_SEQ_NUM));
+    answer
+}
+
+pub(super) fn too_low(expected: u64, number: u64) -> impl FieldValue {
+    (("MsgSeqNum too low, expecting ", expected), (" but received ", number))
+}

@@ -1,0 +1,197 @@
+//! Splits a message into fields, and checks them against the dictionary.
+
+use smallvec::SmallVec;
+
+use super::dictionary::{Definition, Dictionary, Format, Layout, is_framing};
+use super::input::{Fault, Reason, Received};
+use super::message::{DATA, Fields, GROUP, IN_BODY, Message};
+use super::tag;
+use super::value::{self, split_once};
+use super::wire::{BODY_BYTES_MAX, SOH};
+
+/// The fields of a Logon that must not reach the log.
+const SECRETS: [u32; 3] = [tag::PASSWORD, tag::NEW_PASSWORD, tag::RAW_DATA];
+
+#[derive(Clone, Copy)]
+struct Token<'a> {
+    tag: i64,
+    value: &'a [u8],
+    definition: Option<&'a Definition>,
+    flags: u8,
+    depth: u8,
+}
+
+impl Dictionary {
+    /// Returns the message with its first fault, and a Logon's password. Returns `None` if the
+    /// header is garbled.
+    pub(crate) fn validate<'a>(&'a self, body: &'a [u8]) -> Option<(Received, &'a [u8])> {
+        if body.len() > BODY_BYTES_MAX || !body.starts_with(b"35=") {
+            return None;
+        }
+        let mut walk = Walk { tokens: Vec::with_capacity(32), next: 0 };
+        let split = self.split(body, &mut walk.tokens);
+        let in_header = |token: &Token<'_>| self.header.members.contains_key(&token.tag);
+        if split.is_err_and(|fault| fault.tag.is_none()) && walk.tokens.iter().all(in_header) {
+            return None;
+        }
+        let kind = walk.tokens.first()?.value;
+        let checked = split.and_then(|()| walk.message(self, kind));
+        let (mut fields, mut password) = (Fields::default(), &[][..]);
+        for Token { tag, value, flags, depth, .. } in walk.tokens {
+            match u32::try_from(tag) {
+                Ok(tag::PASSWORD) if kind == b"A" => password = value,
+                Ok(tag) if kind != b"A" || !SECRETS.contains(&tag) => {
+                    fields.push(tag, value, flags, depth);
+                }
+                _ => {}
+            }
+        }
+        let fault = checked.and_then(|()| check_duplicate(fields.message())).err();
+        Some((Received { fields, fault }, password))
+    }
+
+    fn split<'a>(&'a self, mut body: &'a [u8], tokens: &mut Vec<Token<'a>>) -> Result<(), Fault> {
+        let garbled = Fault { reason: Reason::UnknownTag, tag: None };
+        while !body.is_empty() {
+            let (tag, rest) = split_once(body, b'=').ok_or(garbled)?;
+            // Engines read `RefTagID` as a 32-bit number.
+            let tag = value::integer(tag).filter(|&tag| i32::try_from(tag).is_ok());
+            let tag = tag.ok_or(garbled)?;
+            let definition = self.fields.get(&tag);
+            let is_data = definition.is_some_and(|field| field.format == Format::Data);
+            let value;
+            (value, body) = if is_data {
+                let length = tokens.last().and_then(|before| value::number(before.value));
+                match rest.split_at_checked(length.ok_or(Reason::Order.at(tag))? as usize) {
+                    Some((value, [SOH, rest @ ..])) => (value, rest),
+                    _ => return Err(Reason::Format.at(tag)),
+                }
+            } else {
+                split_once(rest, SOH).ok_or(garbled)?
+            };
+            let flags = if is_data { DATA } else { 0 };
+            tokens.push(Token { tag, value, definition, flags, depth: 0 });
+        }
+        Ok(())
+    }
+}
+
+/// A possible duplicate states when it was first sent. Engines omit that in a gap fill.
+fn check_duplicate(message: Message<'_>) -> Result<(), Fault> {
+    if !message.flag(tag::POSS_DUP_FLAG) || message.kind() == "4" {
+        return Ok(());
+    }
+    match message.time(tag::ORIG_SENDING_TIME) {
+        None => Err(Reason::Missing.at(tag::ORIG_SENDING_TIME)),
+        first if first > message.time(tag::SENDING_TIME) => {
+            Err(Reason::SendingTime.at(tag::ORIG_SENDING_TIME))
+        }
+        _ => Ok(()),
+    }
+}
+
+type Seen = SmallVec<[i64; 32]>;
+
+/// Assigns each token to its section and group.
+struct Walk<'a> {
+    tokens: Vec<Token<'a>>,
+    next: usize,
+}
+
+impl Walk<'_> {
+    fn message(&mut self, dictionary: &Dictionary, kind: &[u8]) -> Result<(), Fault> {
+        let body = dictionary.messages.get(kind).ok_or(Reason::MessageType.at(tag::MSG_TYPE))?;
+        let sections = [(&dictionary.header, 0), (body, IN_BODY), (&dictionary.trailer, 0)];
+        let mut seen = Seen::new();
+        for (layout, flags) in sections {
+            while let Some(tag) = self.peek()?
+                && let Some(member) = layout.members.get(&tag)
+            {
+                if seen.contains(&tag) {
+                    return Err(Reason::Repeated.at(tag));
+                }
+                seen.push(tag);
+                self.field(member.group.as_ref(), flags, 0)?;
+            }
+        }
+        match self.peek()? {
+            Some(tag) if seen.contains(&tag) || is_framing(tag) => Err(Reason::Repeated.at(tag)),
+            Some(tag) if sections.iter().any(|(layout, _)| layout.members.contains_key(&tag)) => {
+                Err(Reason::Order.at(tag))
+            }
+            Some(tag) => Err(Reason::NotInMessage.at(tag)),
+            None => sections.iter().try_for_each(|(layout, _)| require(layout, &seen)),
+        }
+    }
+
+    fn peek(&self) -> Result<Option<i64>, Fault> {
+        match self.tokens.get(self.next) {
+            Some(Token { tag, definition: None, .. }) => Err(Reason::UnknownTag.at(*tag)),
+            token => Ok(token.map(|token| token.tag)),
+        }
+    }
+
+    /// Takes the next field, and the entries of its group.
+    fn field(&mut self, group: Option<&Layout>, flags: u8, depth: u8) -> Result<(), Fault> {
+        let token = &mut self.tokens[self.next];
+        self.next += 1;
+        token.flags |= flags | group.map_or(0, |_| GROUP);
+        token.depth = depth;
+        let Token { tag, value, definition, .. } = *token;
+        definition.map_or(Ok(()), |field| field.check(value)).map_err(|reason| reason.at(tag))?;
+        let Some(layout) = group else { return Ok(()) };
+        let mut entries = 0;
+        while self.entry(layout, flags, depth + 1)? {
+            entries += 1;
+        }
+        if value::number(value) == Some(entries) { Ok(()) } else { Err(Reason::GroupCount.at(tag)) }
+    }
+
+    /// Takes one entry of a group. Returns false at the end of the group.
+    fn entry(&mut self, layout: &Layout, flags: u8, depth: u8) -> Result<bool, Fault> {
+        let (mut seen, mut previous) = (Seen::new(), None);
+        while let Some(tag) = self.peek()?
+            && let Some(member) = layout.members.get(&tag)
+        {
+            match (previous.replace(member.place), member.place) {
+                (Some(_), 0) => break,
+                (None, 0) => {}
+                (Some(before), place) if before < place => {}
+                _ => return Err(Reason::GroupOrder.at(tag)),
+            }
+            seen.push(tag);
+            self.field(member.group.as_ref(), flags, depth)?;
+        }
+        if seen.is_empty() { Ok(false) } else { require(layout, &seen).map(|()| true) }
+    }
+}
+
+fn require(layout: &Layout, seen: &[i64]) -> Result<(), Fault> {
+    let missing = layout.required.iter().find(|tag| !seen.contains(tag));
+    missing.map_or(Ok(()), |&tag| Err(Reason::Missing.at(tag)))
+}
+
+impl Definition {
+    fn check(&self, text: &[u8]) -> Result<(), Reason> {
+        let is_well_formed = match self.format {
+            _ if text.is_empty() => return Err(Reason::Empty),
+            Format::Text | Format::Words | Format::Data => true,
+            Format::Character => text.len() == 1,
+            Format::Boolean => matches!(text, b"Y" | b"N"),
+            Format::Integer => value::integer(text).is_some(),
+            Format::Unsigned => value::number(text).is_some(),
+            Format::Float => value::float(text).is_some(),
+            Format::Timestamp => value::timestamp(text).is_some(),
+            Format::Date => value::date(text).is_some(),
+            Format::Time => value::time(text).is_some(),
+        };
+        let mut words = text.split(|&byte| byte == b' ' && self.format == Format::Words);
+        if !is_well_formed {
+            Err(Reason::Format)
+        } else if self.values.is_empty() || words.all(|word| self.values.contains(word)) {
+            Ok(())
+        } else {
+            Err(Reason::Value)
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! A gateway's settings, and their file.
+
+use core::fmt::Display;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::ToSpan;
+use jiff::civil::Time;
+use jiff::tz::TimeZone;
+use serde::Deserialize;
+
+use crate::fix::Dictionary;
+use crate::fix::input::Policy;
+use crate::runtime::client::file::ClientConfig;
+use crate::runtime::config::paths;
+use crate::runtime::security::credential::Credential;
+use crate::text::escape;
+use crate::types::{NodeId, Timestamp};
+
+const FILE_BYTES_MAX: usize = 16 << 20;
+const COUNTERPARTIES_MAX: usize = 1024;
+const COMP_ID_BYTES_MAX: usize = 64;
+const CLUSTER_TIMEOUT_S: u64 = 5;
+
+/// Why a gateway cannot start.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct GatewayError(String);
+
+impl GatewayError {
+    pub(super) fn new(place: impl Display, reason: impl Display) -> Self {
+        Self(format!("{place}: {reason}"))
+    }
+}
+
+/// The settings of a [`Gateway`](super::Gateway).
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct GatewayConfig {
+    /// The cluster. Counterparties are disconnected when it has not served for `client.timeout`.
+    pub client: ClientConfig,
+    /// The `SenderCompID` of outbound messages.
+    pub comp_id: String,
+    /// Validates inbound messages.
+    pub dictionary: Dictionary,
+    /// Who may log on; at most 1,024.
+    pub counterparties: Vec<Counterparty>,
+    /// A PEM file with a certificate chain and its key. With it, the gateway requires TLS 1.3.
+    pub certificate: Option<PathBuf>,
+    /// Where to serve `/metrics` over HTTP.
+    pub metrics: Option<SocketAddr>,
+    /// The node from which to read outbound messages while it is up.
+    pub node: Option<NodeId>,
+}
+
+/// One FIX session.
+#[derive(Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Counterparty {
+    /// The `SenderCompID` of its messages.
+    pub comp_id: String,
+    /// The credential file of its identity, which is read at each Logon.
+    pub credential: PathBuf,
+    /// The `Password` of its Logon. The default is the credential's `soup_password`.
+    pub password: Option<String>,
+    /// Accepts its Logon from anybody who can connect.
+    #[serde(default)]
+    pub no_password: bool,
+    /// Enables [`Application::cancel_orders`](crate::fix::Application::cancel_orders).
+    #[serde(default)]
+    pub cancel_on_disconnect: bool,
+    /// Starts both sequences at 1 for each connection, so that nothing is resent.
+    #[serde(default)]
+    pub reset_on_logon: bool,
+    /// When both sequences start again at 1: `17:00` in UTC, or `17:00 America/New_York`.
+    pub daily_reset: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    client: PathBuf,
+    comp_id: String,
+    dictionary: PathBuf,
+    certificate: Option<PathBuf>,
+    cluster_timeout_s: Option<u64>,
+    counterparty: Vec<Counterparty>,
+}
+
+impl GatewayConfig {
+    /// Creates settings without counterparties, TLS or metrics.
+    #[must_use]
+    pub fn new(client: ClientConfig, comp_id: &str, dictionary: Dictionary) -> Self {
+        let (comp_id, counterparties) = (comp_id.to_owned(), Vec::new());
+        let (certificate, metrics, node) = (None, None, None);
+        Self { client, comp_id, dictionary, counterparties, certificate, metrics, node }
+    }
+
+    /// Reads a gateway's TOML file, and the client file and dictionary that it names. Paths are
+    /// relative to the file.
+    ///
+    /// # Errors
+    /// A file is unreadable, larger than 16 MiB or invalid.
+    pub fn load(path: impl AsRef<Path>) -> Result<Self, GatewayError> {
+        let path = path.as_ref();
+        let wrong = |reason: String| GatewayError::new(escape::path(path), reason);
+        let text = read(path, crate::text::read_to_string)?;
+        let mut fields: Fields = toml::from_str(&text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let message: String = escape::text(error.message()).chars().take(300).collect();
+            wrong(format!("line {}: {message}", before.matches('\n').count() + 1))
+        })?;
+        let absolute = std::path::absolute(path).map_err(|error| wrong(error.to_string()))?;
+        let files = [&mut fields.client, &mut fields.dictionary].into_iter();
+        let credentials = fields.counterparty.iter_mut().map(|party| &mut party.credential);
+        for file in files.chain(&mut fields.certificate).chain(credentials) {
+            let (folder, name) = (absolute.parent().unwrap_or(path), file.to_string_lossy());
+            let resolved = paths::resolve(folder, &name, |name| std::env::var_os(name));
+            *file = resolved.map_err(|why| wrong(format!("{}: {why}", escape::path(file))))?;
+        }
+        let client = ClientConfig::load(fields.client);
+        let mut client = client.map_err(|error| wrong(format!("client: {error}")))?;
+        client.timeout = match fields.cluster_timeout_s.unwrap_or(CLUSTER_TIMEOUT_S) {
+            seconds @ 1..=600 => Duration::from_secs(seconds),
+            other => return Err(wrong(format!("cluster_timeout_s is {other}; expected 1 to 600"))),
+        };
+        let config = Self::new(client, &fields.comp_id, Dictionary::load(fields.dictionary)?);
+        Ok(Self { counterparties: fields.counterparty, certificate: fields.certificate, ..config })
+    }
+
+    /// Finds at the start what would otherwise fail at a Logon.
+    pub(super) fn check(&self) -> Result<(), GatewayError> {
+        check_comp_id(&self.comp_id)?;
+        let count = self.counterparties.len();
+        if !(1..=COUNTERPARTIES_MAX).contains(&count) {
+            let reason = format!("expected 1 to {COUNTERPARTIES_MAX} entries, found {count}");
+            return Err(GatewayError::new("counterparty", reason));
+        }
+        if self.client.outputs.is_empty() {
+            let reason = "no node has an output address; set members.*.output";
+            return Err(GatewayError::new("client", reason));
+        }
+        self.client.polled_client().map_err(|error| GatewayError::new("client", error))?;
+        let (mut ids, mut identities) = (BTreeSet::new(), BTreeSet::new());
+        for party in &self.counterparties {
+            check_comp_id(&party.comp_id)?;
+            let place = format!("counterparty {}", party.comp_id);
+            let wrong = |reason: &dyn Display| GatewayError::new(&place, reason);
+            let credential = Credential::load(&party.credential).map_err(|error| wrong(&error))?;
+            if !ids.insert(&party.comp_id) || !identities.insert(credential.name()) {
+                return Err(wrong(&"an earlier counterparty has the same comp_id or identity"));
+            }
+            if party.password.as_ref().is_some_and(|text| text.is_empty() || party.no_password) {
+                return Err(wrong(&"password must not be empty, or be set with no_password"));
+            }
+            party.policy().map_err(|error| wrong(&error))?;
+        }
+        Ok(())
+    }
+}
+
+impl Counterparty {
+    /// Creates a counterparty with the default options.
+    #[must_use]
+    pub fn new(comp_id: &str, credential: impl Into<PathBuf>) -> Self {
+        Self { comp_id: comp_id.to_owned(), credential: credential.into(), ..Self::default() }
+    }
+
+    pub(super) fn policy(&self) -> Result<Policy, String> {
+        let resets = self.daily_reset.as_ref().map(|text| {
+            resets_around(text, jiff::Timestamp::now()).ok_or_else(|| {
+                let expected = "a time and a known zone, such as \"17:00 America/New_York\"";
+                format!("daily_reset is {}; expected {expected}", escape::quoted(text))
+            })
+        });
+        Ok(Policy {
+            cancel_on_disconnect: self.cancel_on_disconnect,
+            reset_on_logon: self.reset_on_logon,
+            resets: resets.transpose()?.unwrap_or_default(),
+        })
+    }
+}
+
+/// A time that daylight saving skips comes an hour later, and a repeated time counts once.
+fn resets_around(text: &str, now: jiff::Timestamp) -> Option<[Option<Timestamp>; 4]> {
+    let (time, zone) = text.trim().split_once(' ').unwrap_or((text.trim(), "UTC"));
+    let time = ["%H:%M:%S", "%H:%M"].iter().find_map(|form| Time::strptime(form, time).ok())?;
+    let zone = if zone == "UTC" { TimeZone::UTC } else { TimeZone::get(zone.trim()).ok()? };
+    Some([-1, 0, 1, 2].map(|offset: i32| {
+        let day = zone.to_datetime(now).date().checked_add(offset.days()).ok()?;
+        let due = zone.to_timestamp(day.to_datetime(time)).ok()?;
+        due.as_nanosecond().try_into().ok().map(Timestamp)
+    }))
+}
+
+impl Dictionary {
+    /// Reads a file of at most 16 MiB. See [`Dictionary::parse`].
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid.
+    pub fn load(path: impl AsRef<Path>) -> Result<Self, GatewayError> {
+        // Descriptions and comments are often in Latin-1.
+        let xml = read(path.as_ref(), crate::text::read_to_string_lossy)?;
+        Self::parse(&xml).map_err(|error| GatewayError::new(escape::path(path.as_ref()), error))
+    }
+}
+
+fn read(
+    path: &Path,
+    decode: fn(File, usize) -> std::io::Result<String>,
+) -> Result<String, GatewayError> {
+    let text = File::open(path).and_then(|file| decode(file, FILE_BYTES_MAX));
+    text.map_err(|error| GatewayError::new(escape::path(path), error))
+}
+
+fn check_comp_id(id: &str) -> Result<(), GatewayError> {
+    let is_printable = id.bytes().all(|byte| matches!(byte, b' '..=b'~')) && id == id.trim();
+    if is_printable && (1..=COMP_ID_BYTES_MAX).contains(&id.len()) {
+        return Ok(());
+    }
+    let reason =
+        format!("expected 1 to {COMP_ID_BYTES_MAX} ASCII characters, without outer spaces");
+    Err(GatewayError::new(format!("comp_id {}", escape::quoted(id)), reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::resets_around;
+
+    #[test]
+    fn daily_reset_follows_daylight_saving() {
+        let now = "2026-03-08T12:00:00Z".parse().unwrap();
+        let hours = |text| {
+            resets_around(text, now)
+                .map(|all| all.map(|due| due.unwrap().0 / 3_600_000_000_000 % 24))
+        };
+        assert_eq!(hours("17:00 America/New_York"), Some([22, 21, 21, 21]));
+        assert_eq!(hours("2:00 America/New_York"), Some([7, 7, 6, 6]));
+        assert_eq!(hours("17:00:30"), Some([17; 4]));
+        for wrong in ["17:00+02:00", "5:00 PM", "24:00", "17", "17:00 Nowhere"] {
+            assert_eq!(hours(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The life of one connection: authentication, its two threads, and its end.
+
+use core::fmt::{self, Display};
+use std::io;
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ring::digest::{SHA256, digest};
+use rustls::ServerConfig;
+
+use super::config::{Counterparty, GatewayConfig};
+use super::inbound::Inbound;
+use super::outbound::Outbound;
+use super::reader::Reader;
+use super::report::{Counters, Report};
+use super::socket::Socket;
+use super::{Result, TICK, wall_time};
+use crate::fix::input::Received;
+use crate::fix::wire::VERSION;
+use crate::fix::{BODY_BYTES_MAX, Frame, Input, tag};
+use crate::io::wake::parking;
+use crate::runtime::client::file::ClientConfig;
+use crate::runtime::security::credential::Credential;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::service::StreamName;
+use crate::text::escape::quoted;
+use crate::types::Timestamp;
+
+/// For the TLS handshake and the whole Logon together.
+const LOGON_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECTIONS_PER_COUNTERPARTY_MAX: u64 = 16;
+
+/// What all connections share.
+pub(super) struct Shared {
+    pub(super) config: GatewayConfig,
+    pub(super) report: Report,
+    pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
+    pub(super) describe_error: fn(&[u8]) -> Option<String>,
+}
+
+/// A connection that has not authenticated. The listener may close it while this value exists.
+pub(super) struct Stranger {
+    pub(super) tcp: Arc<TcpStream>,
+    pub(super) peer: SocketAddr,
+    pub(super) is_evicted: AtomicBool,
+}
+
+/// What the two threads of an authenticated connection share.
+pub(super) struct Link<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) party: &'a Counterparty,
+    pub(super) counters: &'a Counters,
+    pub(super) client: ClientConfig,
+    pub(super) stream: StreamName,
+    pub(super) state: State,
+    peer: SocketAddr,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// Set when the Logon is accepted, to the time of the next daily reset.
+    pub(super) accepted: OnceLock<Option<Timestamp>>,
+    /// Another connection has kept the Logon out, so it must be sent again.
+    pub(super) retries_logon: AtomicBool,
+    /// The text of a Logout that the outbound thread needs.
+    pub(super) logout: OnceLock<String>,
+    /// The first reason for ending the connection.
+    reason: OnceLock<String>,
+    /// One thread has ended, so the other must end too.
+    pub(super) has_ended: AtomicBool,
+    /// On the monotonic clock.
+    pub(super) written_at_ns: AtomicU64,
+}
+
+impl State {
+    pub(super) fn record(&self, result: Result) {
+        if let Err(error) = result {
+            self.reason.get_or_init(|| error.to_string());
+        }
+    }
+}
+
+impl Display for Link<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.party.comp_id, self.peer)
+    }
+}
+
+/// A stranger gets no Logout, because only the cluster may assign a sequence number.
+pub(super) fn serve(
+    shared: &Shared,
+    stranger: Arc<Stranger>,
+    tls: Option<Arc<ServerConfig>>,
+    stop: &AtomicBool,
+) {
+    let peer = stranger.peer;
+    let served = Socket::new(Arc::clone(&stranger.tcp), tls).and_then(|socket| {
+        let mut reader = Reader::new(&socket, parking()?.0);
+        let first = first_message(&mut reader, stop);
+        if stranger.is_evicted.load(Relaxed) {
+            return Err("too many connections have not logged on".into());
+        }
+        let (link, logon) = authenticate(shared, peer, &first?)?;
+        drop(stranger);
+        if link.counters.connections.increment() > CONNECTIONS_PER_COUNTERPARTY_MAX {
+            link.counters.connections.decrement();
+            return Err(format!("{} has too many connections", link.party.comp_id).into());
+        }
+        link.state.record(link.relay(&mut reader, &logon, stop));
+        link.report_end();
+        socket.close();
+        link.counters.connections.decrement();
+        Ok(())
+    });
+    if let Err(reason) = served {
+        shared.report.refusal(peer, reason);
+    }
+}
+
+fn first_message(reader: &mut Reader<'_>, stop: &AtomicBool) -> Result<Vec<u8>> {
+    let began = Instant::now();
+    let reason = loop {
+        match reader.frame() {
+            Frame::Message { version: VERSION, body, .. } => return Ok(body.to_vec()),
+            Frame::Message { version, .. } => break wrong_version(version),
+            Frame::Garbled(_) => break "the first bytes are not a valid FIX message".to_owned(),
+            Frame::Oversize(length) => break oversize(length),
+            Frame::Incomplete if stop.load(Relaxed) => break "the gateway is stopping".to_owned(),
+            Frame::Incomplete if began.elapsed() > LOGON_TIMEOUT => {
+                break format!("no Logon within {LOGON_TIMEOUT:?}");
+            }
+            Frame::Incomplete => reader.fill(4 * TICK)?,
+        }
+    };
+    Err(reason.into())
+}
+
+pub(super) fn wrong_version(version: &[u8]) -> String {
+    format!("Incorrect BeginString {}; expected FIX.4.4", version.escape_ascii())
+}
+
+pub(super) fn oversize(length: u64) -> String {
+    format!("BodyLength is {length}; the limit is {BODY_BYTES_MAX}")
+}
+
+fn authenticate<'a>(
+    shared: &'a Shared,
+    peer: SocketAddr,
+    body: &[u8],
+) -> Result<(Link<'a>, Received)> {
+    let config = &shared.config;
+    let first = config.dictionary.validate(body).filter(|(first, _)| first.message().kind() == "A");
+    let (mut logon, password) = first.ok_or("the first message is not a Logon")?;
+    let [sender, target] = [tag::SENDER_COMP_ID, tag::TARGET_COMP_ID]
+        .map(|tag| logon.message().get(tag).unwrap_or_default());
+    let mut parties = config.counterparties.iter().zip(&shared.report.parties);
+    let (party, counters) = parties
+        .find(|(party, _)| party.comp_id.as_bytes() == sender)
+        .filter(|_| config.comp_id.as_bytes() == target)
+        .ok_or_else(|| format!("no session from {} to {}", quoted(sender), quoted(target)))?;
+    let credential = Credential::load(&party.credential)?;
+    let expected = party.password.as_deref().unwrap_or(credential.soup_password());
+    // The time to compare digests does not show where the passwords differ.
+    let [given, expected] = [password, expected.as_bytes()].map(|text| digest(&SHA256, text));
+    if !party.no_password && given.as_ref() != expected.as_ref() {
+        return Err(format!("wrong or missing Password for {}", party.comp_id).into());
+    }
+    logon.check_header(&party.comp_id, &config.comp_id, wall_time());
+    let mut client = config.client.clone();
+    client.credential_file = Some(party.credential.clone());
+    let (stream, state) = (StreamName::private(credential.name()), State::default());
+    Ok((Link { shared, party, counters, client, stream, state, peer }, logon))
+}
+
+impl Link<'_> {
+    fn relay(&self, reader: &mut Reader<'_>, logon: &Received, stop: &AtomicBool) -> Result {
+        let (mut inbound, session) = Inbound::connect(self)?;
+        let (socket, state) = (reader.socket, &self.state);
+        let outbound = Outbound::new(self, socket, session);
+        thread::scope(|scope| {
+            let mut relay = || {
+                let subscriber = outbound.subscribe(|| inbound.poll(Duration::ZERO))?;
+                let outbound = &outbound;
+                let thread = thread::Builder::new().name("fix-outbound".to_owned());
+                thread.spawn_scoped(scope, move || {
+                    state.record(outbound.run(subscriber));
+                    state.has_ended.store(true, Relaxed);
+                    let _ = socket.tcp.shutdown(Shutdown::Write);
+                })?;
+                inbound.run(reader, logon, stop)
+            };
+            state.record(relay());
+            state.has_ended.store(true, Relaxed);
+            let _ = socket.tcp.shutdown(Shutdown::Write);
+            inbound.close();
+        });
+        Ok(())
+    }
+
+    fn report_end(&self) {
+        let reason = self.state.reason.get().map_or("closed", String::as_str);
+        if self.state.accepted.get().is_some() {
+            self.counters.logged_on.decrement();
+            self.event(EventCode::FIX_DISCONNECTED, reason);
+        } else {
+            self.shared.report.refused.increment();
+            self.event(EventCode::FIX_REFUSED, reason);
+        }
+    }
+
+    pub(super) fn event(&self, code: EventCode, text: impl Display) {
+        self.shared.report.event(code, self, text);
+    }
+}

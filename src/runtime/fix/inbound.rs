@@ -1,0 +1,269 @@
+//! Sends a connection's messages to the leader, and watches the counterparty and the cluster.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use super::connection::{Link, oversize, wrong_version};
+use super::reader::Reader;
+use super::{Result, TICK, wall_time};
+use crate::client::{Answer, ClientState, Outcome, Refusal};
+use crate::fix::input::{Input, Received, Request, is_session_message};
+use crate::fix::liveness::{Due, Liveness};
+use crate::fix::wire::VERSION;
+use crate::fix::{Frame, tag};
+use crate::runtime::client::session::HostClient;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::service::Rejection;
+use crate::text::escape::quoted;
+use crate::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
+use crate::types::{Nanos, SessionId};
+
+/// While commands are unanswered, the client is polled this often, so that it can resend them.
+const POLL: Duration = Duration::from_millis(1);
+/// From the first byte of a message to its last.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two valid messages.
+const GARBLED_BYTES_MAX: usize = 64 * 1024;
+/// Per connection. Further rejects are only counted.
+const REJECT_EVENTS_MAX: u32 = 100;
+
+pub(super) struct Inbound<'a> {
+    link: &'a Link<'a>,
+    host: HostClient,
+    encoded: Vec<u8>,
+    /// For each unanswered command, its application message if it has one.
+    in_flight: VecDeque<Option<Received>>,
+    /// Application messages whose commands were rolled back, with the cause.
+    failed: VecDeque<(Received, String)>,
+    /// When the cluster last answered, or was connected with no answer due.
+    served_at: Instant,
+    reject_events: u32,
+}
+
+impl<'a> Inbound<'a> {
+    pub(super) fn connect(link: &'a Link<'a>) -> Result<(Self, SessionId)> {
+        let mut host = link.client.polled_client()?;
+        if let Err(error) = host.connect(link.client.timeout.as_nanos() as u64) {
+            return Err(host.diagnosis().unwrap_or_else(|| error.to_string()).into());
+        }
+        let session = host.client.session().ok_or("the cluster opened no session")?;
+        let (encoded, in_flight, failed) = Default::default();
+        let served_at = Instant::now();
+        Ok((Self { link, host, encoded, in_flight, failed, served_at, reject_events: 0 }, session))
+    }
+
+    pub(super) fn run(
+        &mut self,
+        reader: &mut Reader<'_>,
+        logon: &Received,
+        stop: &AtomicBool,
+    ) -> Result {
+        let state = &self.link.state;
+        let request = Request::Logon(logon.clone(), self.link.party.policy()?);
+        self.link.counters.received.increment();
+        while state.accepted.get().is_none() {
+            self.send(request.clone())?;
+            self.wait(|| {
+                state.accepted.get().is_some() || state.retries_logon.swap(false, Relaxed)
+            })?;
+        }
+        let last = self.forward(reader, logon, stop)?;
+        self.send(last)?;
+        // The outbound thread ends the connection, after the answers to all earlier messages.
+        self.wait(|| false)
+    }
+
+    pub(super) fn close(&mut self) {
+        self.host.close(Nanos::SECOND);
+    }
+
+    fn wait(&mut self, is_done: impl Fn() -> bool) -> Result {
+        let (began, timeout) = (Instant::now(), 2 * self.link.client.timeout);
+        while !is_done() {
+            self.poll(POLL)?;
+            if began.elapsed() > timeout {
+                return Err(format!("no answer from the session layer within {timeout:?}").into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the request that ends the connection.
+    fn forward(
+        &mut self,
+        reader: &mut Reader<'_>,
+        logon: &Received,
+        stop: &AtomicBool,
+    ) -> Result<Request> {
+        let Link { state, shared, counters, .. } = self.link;
+        let mut liveness = self.liveness(logon);
+        let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), Instant::now());
+        let logout = loop {
+            let (valid, bytes) = match reader.frame() {
+                Frame::Message { version: VERSION, body, bytes } => {
+                    (shared.config.dictionary.validate(body), bytes)
+                }
+                Frame::Message { version, .. } => break wrong_version(version),
+                Frame::Oversize(length) => break oversize(length),
+                Frame::Garbled(bytes) => (None, bytes),
+                Frame::Incomplete => {
+                    self.poll(Duration::ZERO)?;
+                    if checked_at.elapsed() >= TICK / 2 || !self.failed.is_empty() {
+                        checked_at = Instant::now();
+                        if let Some(last) = self.check(&mut liveness, stop)? {
+                            return Ok(last);
+                        }
+                    }
+                    if reader.is_empty() {
+                        complete_at = Instant::now();
+                    } else if complete_at.elapsed() > MESSAGE_TIMEOUT {
+                        break format!("A message was incomplete for {MESSAGE_TIMEOUT:?}");
+                    }
+                    let read = reader.fill(if self.in_flight.is_empty() { TICK } else { POLL });
+                    if read.is_err() {
+                        state.record(read);
+                        return Ok(Request::Disconnect);
+                    }
+                    continue;
+                }
+            };
+            if let Some((received, _)) = valid {
+                if received.message().kind() == "A" {
+                    liveness = self.liveness(&received);
+                }
+                self.submit(received)?;
+                liveness.heard(self.host.now());
+                (garbled, complete_at) = (0, Instant::now());
+            } else {
+                if garbled == 0 {
+                    counters.garbled.increment();
+                }
+                garbled += bytes;
+                if garbled > GARBLED_BYTES_MAX {
+                    break format!("More than {GARBLED_BYTES_MAX} bytes were garbled");
+                }
+            }
+        };
+        Ok(Request::Logout(logout))
+    }
+
+    fn liveness(&self, logon: &Received) -> Liveness {
+        Liveness::new(logon.message().number(tag::HEART_BT_INT).unwrap_or(0), self.host.now())
+    }
+
+    fn submit(&mut self, mut received: Received) -> Result {
+        let Link { shared, party, counters, .. } = self.link;
+        counters.received.increment();
+        received.check_header(&party.comp_id, &shared.config.comp_id, wall_time());
+        let message = received.message();
+        if matches!(message.kind(), "3" | "j") {
+            counters.rejects_received.increment();
+            let number = message.number(tag::REF_SEQ_NUM).unwrap_or(0);
+            let text = quoted(message.get(tag::TEXT).unwrap_or_default());
+            self.report_reject(&format!("the counterparty rejected message {number}: {text}"));
+        }
+        self.send(Request::Message(received))
+    }
+
+    fn report_reject(&mut self, text: &str) {
+        if self.reject_events < REJECT_EVENTS_MAX {
+            self.reject_events += 1;
+            self.link.event(EventCode::FIX_MESSAGE_REJECTED, text);
+        }
+    }
+
+    /// Sends what is due. Returns a request if the connection must end.
+    fn check(&mut self, liveness: &mut Liveness, stop: &AtomicBool) -> Result<Option<Request>> {
+        let (state, now) = (&self.link.state, self.host.now());
+        let stopping = stop.load(Relaxed).then(|| "The gateway is stopping".to_owned());
+        if let Some(text) = state.logout.get().cloned().or(stopping) {
+            return Ok(Some(Request::Logout(text)));
+        }
+        while let Some((received, cause)) = self.failed.pop_front() {
+            let number = received.message().number(tag::MSG_SEQ_NUM).unwrap_or(0);
+            self.report_reject(&format!("inbound message {number} was rolled back: {cause}"));
+            self.send(Request::Failed(received))?;
+        }
+        if !self.in_flight.is_empty() {
+            liveness.delayed(now);
+        }
+        if state.accepted.get().copied().flatten().is_some_and(|due| due <= wall_time()) {
+            self.send(Request::CheckSchedule)?;
+        }
+        match liveness.due(Nanos(state.written_at_ns.load(Relaxed)), now) {
+            Some(Due::Heartbeat) => self.send(Request::Heartbeat)?,
+            Some(Due::TestRequest) => self.send(Request::TestRequest)?,
+            Some(Due::Disconnect) => {
+                state.record(Err("the counterparty did not answer a TestRequest".into()));
+                return Ok(Some(Request::Disconnect));
+            }
+            None => {}
+        }
+        Ok(None)
+    }
+
+    /// Queues a command, and waits while too many are in flight or the cluster has no leader.
+    fn send(&mut self, request: Request) -> Result {
+        let application = match &request {
+            Request::Message(it) if !is_session_message(it.message().kind().as_bytes()) => {
+                Some(it.clone())
+            }
+            _ => None,
+        };
+        self.encoded.clear();
+        (self.link.shared.encode)(Input(request), &mut self.encoded)?;
+        while let Err(refusal) = self.host.client.send(&self.encoded) {
+            if matches!(refusal, Refusal::TooLong { .. }) {
+                return Err(refusal.into());
+            }
+            self.poll(POLL)?;
+        }
+        self.in_flight.push_back(application);
+        Ok(())
+    }
+
+    /// Transmits, and takes the replies. Fails if the connection has ended or the cluster is gone.
+    pub(super) fn poll(&mut self, wait: Duration) -> Result {
+        let Self { link, host, in_flight, failed, .. } = self;
+        let (unanswered, mut failure) = (in_flight.len(), None);
+        let handler = |answer: Answer<'_>| match (in_flight.pop_front().flatten(), answer.outcome) {
+            (_, Outcome::Applied) => {}
+            (Some(message), Outcome::Rejected { .. }) => {
+                failed.push_back((message, cause(link, &answer)));
+            }
+            _ => failure = Some(cause(link, &answer)),
+        };
+        match wait.as_nanos() as u64 {
+            0 => host.poll(handler),
+            wait_ns => host.turn_within(wait_ns, handler),
+        };
+        let (state, timeout) = (host.client.state(), link.client.timeout);
+        if in_flight.len() < unanswered || unanswered == 0 && state == ClientState::Open {
+            self.served_at = Instant::now();
+        }
+        Err(match state {
+            _ if link.state.has_ended.load(Relaxed) => "the connection has ended".into(),
+            ClientState::Closed(_) => "the cluster has closed the gateway's session".into(),
+            _ if self.served_at.elapsed() <= timeout => {
+                return failure.map_or(Ok(()), |cause| Err(cause.into()));
+            }
+            ClientState::NoSpace => Refusal::NoSpace.into(),
+            _ => format!("no leader with a quorum has answered for {timeout:?}").into(),
+        })
+    }
+}
+
+fn cause(link: &Link<'_>, answer: &Answer<'_>) -> String {
+    match answer.outcome {
+        Outcome::Rejected { code } if code == MACHINE_ERROR.0 => {
+            let error = (link.shared.describe_error)(answer.reply).unwrap_or_default();
+            format!("the service returned the error {error}")
+        }
+        Outcome::Rejected { code } if code == UNKNOWN_MESSAGE.0 => {
+            "the cluster's service does not accept FIX; check its build and service-version".into()
+        }
+        Outcome::Rejected { code } => Rejection(code).to_string(),
+        outcome => format!("the command's outcome is: {outcome}"),
+    }
+}

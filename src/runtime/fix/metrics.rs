@@ -1,0 +1,99 @@
+//! Serves a gateway's counters to Prometheus.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::TICK;
+use super::connection::Shared;
+use super::report::{Counter, Counters};
+use crate::runtime::http::exposition::Page;
+
+/// One more connection ends the oldest.
+const CONNECTIONS_MAX: usize = 16;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+pub(super) struct Server(TcpListener, Runtime);
+
+impl Server {
+    pub(super) fn new(listener: std::net::TcpListener) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let listener = {
+            let _entered = runtime.enter();
+            TcpListener::from_std(listener)?
+        };
+        Ok(Self(listener, runtime))
+    }
+
+    pub(super) fn run(self, shared: &Arc<Shared>, stop: &AtomicBool) {
+        let mut open = VecDeque::<JoinHandle<_>>::new();
+        self.1.block_on(async {
+            while !stop.load(Relaxed) {
+                let Ok(accepted) = timeout(TICK, self.0.accept()).await else { continue };
+                let Ok((stream, _)) = accepted else {
+                    sleep(TICK).await; // the process may be out of file descriptors
+                    continue;
+                };
+                let shared = Arc::clone(shared);
+                let service = service_fn(move |request| {
+                    std::future::ready(Ok::<_, Infallible>(answer(&shared, request.uri().path())))
+                });
+                let mut builder = http1::Builder::new();
+                builder.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
+                let connection = builder.serve_connection(TokioIo::new(stream), service);
+                open.retain(|task| !task.is_finished());
+                open.push_front(tokio::spawn(timeout(REQUEST_TIMEOUT, connection)));
+                open.drain(open.len().min(CONNECTIONS_MAX)..).for_each(|task| task.abort());
+            }
+        });
+    }
+}
+
+fn answer(shared: &Shared, path: &str) -> Response<String> {
+    let mut response = Response::new("only /metrics exists\n".to_owned());
+    if path == "/metrics" {
+        *response.body_mut() = page(shared);
+    } else {
+        *response.status_mut() = StatusCode::NOT_FOUND;
+    }
+    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response
+}
+
+fn page(Shared { config, report, .. }: &Shared) -> String {
+    let mut page = Page::default();
+    page.metric("fix_refused_total", "Connections that ended without logging on.")
+        .value(report.refused.get());
+    page.metric("fix_events_dropped_total", "Events that stderr did not accept.")
+        .value(report.stderr.dropped());
+    let mut each = |name, help, counter: fn(&Counters) -> &Counter| {
+        let ids = config.counterparties.iter().map(|party| party.comp_id.as_str());
+        let values = report.parties.iter().map(|party| counter(party).get());
+        page.metric(name, help).by("counterparty", ids.zip(values));
+    };
+    each("fix_logged_on", "Connections that are logged on.", |it| &it.logged_on);
+    each("fix_logons_total", "Accepted Logons.", |it| &it.logons);
+    each("fix_received_total", "Messages received.", |it| &it.received);
+    each("fix_sent_total", "Messages sent, without resends.", |it| &it.sent);
+    each("fix_garbled_total", "Runs of garbled input that were ignored.", |it| &it.garbled);
+    each("fix_rejects_sent_total", "Session and business rejects sent.", |it| &it.rejects_sent);
+    each("fix_rejects_received_total", "Such rejects received.", |it| &it.rejects_received);
+    each("fix_resends_total", "Ranges of messages requested again.", |it| &it.resends);
+    each("fix_losses_total", "Reports of lost messages (Q-1543).", |it| &it.losses);
+    page.text
+}

@@ -1,0 +1,189 @@
+//! Copies a counterparty's private stream to its connection, and follows the stream's instructions.
+
+use core::fmt::Display;
+use core::ops::{Range, RangeInclusive};
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
+
+use super::connection::Link;
+use super::socket::Socket;
+use super::{Result, TICK, wall_time};
+use crate::fix::record::{Instruction, Route, Stored};
+use crate::fix::resend::Resend;
+use crate::io::clock::HostClock;
+use crate::runtime::subscription::subscriber::Subscriber;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::subscription::client::SubscribeError;
+use crate::subscription::history::Start;
+use crate::types::{Generation, SessionId, Timestamp};
+
+const BATCH_BYTES: usize = 32 * 1024;
+/// The end of the previous connection may still be on its way to the cluster, so a Logon that it
+/// keeps out is repeated this often, once per tick.
+const LOGON_RETRIES: u32 = 10;
+
+pub(super) struct Outbound<'a> {
+    link: &'a Link<'a>,
+    socket: &'a Socket,
+    session: SessionId,
+    route: Route<'a>,
+}
+
+impl<'a> Outbound<'a> {
+    pub(super) fn new(link: &'a Link<'a>, socket: &'a Socket, session: SessionId) -> Self {
+        let route = Route { sender: &link.shared.config.comp_id, target: &link.party.comp_id };
+        Self { link, socket, session, route }
+    }
+
+    /// Returns once the subscription's start is fixed, so that it cannot miss the Logon's answer.
+    pub(super) fn subscribe(&self, mut keep_alive: impl FnMut() -> Result) -> Result<Subscriber> {
+        let mut subscriber = self.subscriber(Start::New)?;
+        while subscriber.position().is_none() {
+            subscriber.recv(Duration::from_millis(1))?;
+            keep_alive()?;
+        }
+        Ok(subscriber)
+    }
+
+    fn subscriber(&self, start: Start) -> Result<Subscriber> {
+        let subscriber = Subscriber::begin(&self.link.client, self.link.stream, start)?;
+        Ok(self.link.shared.config.node.into_iter().fold(subscriber, Subscriber::prefer))
+    }
+
+    pub(super) fn run(&self, mut subscriber: Subscriber) -> Result {
+        let Link { state, counters, .. } = self.link;
+        let (mut out, mut opened, mut retries) = (Vec::new(), None, 0);
+        while !state.has_ended.load(Relaxed) {
+            let next = if out.is_empty() { subscriber.recv(TICK) } else { subscriber.poll() };
+            let Some(record) = next? else {
+                self.flush(&mut out)?;
+                continue;
+            };
+            if let Some((generation, reset_at)) = opened {
+                if generation != record.generation {
+                    // The next Logon is told of the loss.
+                    return Err("a recovery of the cluster has started a new generation".into());
+                }
+                if let Some(message) = Stored::read(record.bytes) {
+                    self.count(message, reset_at);
+                    message.write(self.route, wall_time(), false, &mut out);
+                    if out.len() >= BATCH_BYTES {
+                        self.flush(&mut out)?;
+                    }
+                }
+            }
+            let own = Instruction::read(record.bytes).filter(|(to, _)| *to == self.session);
+            match own.map(|(_, instruction)| instruction) {
+                None => {}
+                Some(Instruction::Open { reset_at }) => {
+                    opened = Some((record.generation, reset_at));
+                }
+                Some(Instruction::Busy(reason)) if retries == LOGON_RETRIES => {
+                    let reason = String::from_utf8_lossy(reason);
+                    return Err(format!("already logged on by another connection. {reason}").into());
+                }
+                Some(Instruction::Busy(_)) => {
+                    retries += 1;
+                    thread::sleep(TICK);
+                    state.retries_logon.store(true, Relaxed);
+                }
+                Some(Instruction::Resend { base, first, last }) => {
+                    counters.resends.increment();
+                    self.flush(&mut out)?;
+                    let resend = Resend::new(self.route, first, last);
+                    let records = base + first..record.number;
+                    if let Some(lost) = self.resend(resend, records, record.generation, &mut out)? {
+                        self.log_out_for(lost);
+                    }
+                }
+                Some(Instruction::Lost(text)) => self.report_loss(String::from_utf8_lossy(text)),
+                Some(Instruction::Close(reason)) => {
+                    state.record(Err(String::from_utf8_lossy(reason).into()));
+                    return self.flush(&mut out);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&self, message: Stored<'_>, reset_at: Option<Timestamp>) {
+        let Link { state, counters, .. } = self.link;
+        counters.sent.increment();
+        if matches!(message.kind, b"3" | b"j") {
+            counters.rejects_sent.increment();
+        } else if message.kind == b"A" && state.accepted.set(reset_at).is_ok() {
+            counters.logons.increment();
+            counters.logged_on.increment();
+            let text = format!("logged on at outbound message {}", message.number);
+            self.link.event(EventCode::FIX_LOGGED_ON, text);
+        }
+    }
+
+    /// Resends from `records` of the stream. Returns the first messages that no node has any more.
+    fn resend(
+        &self,
+        mut resend: Resend<'_>,
+        records: Range<u64>,
+        generation: Generation,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<RangeInclusive<u64>>> {
+        let from = |number: u64| -> Result<_> {
+            Ok(self.subscriber(Start::At(number.min(records.end)))?.in_generation(generation))
+        };
+        let mut history = from(records.start)?;
+        while !resend.remaining().is_empty() && !self.link.state.has_ended.load(Relaxed) {
+            match history.recv(TICK) {
+                Ok(None) => self.flush(out)?,
+                Ok(Some(record)) if record.number < records.end => {
+                    let Some(message) = Stored::read(record.bytes) else { continue };
+                    if let Err(lost) = resend.take(message, wall_time(), out) {
+                        return Ok(Some(lost));
+                    }
+                }
+                // The missing records may be only instructions or earlier messages.
+                Err(SubscribeError::TooOld { oldest, .. }) if oldest < records.end => {
+                    history = from(oldest)?;
+                }
+                Ok(Some(_)) | Err(SubscribeError::TooOld { .. }) => {
+                    return Ok(Some(resend.remaining()));
+                }
+                Err(error) => {
+                    let text = "The requested messages are unavailable now; log on again later";
+                    self.link.state.record(Err(format!("cannot resend: {error}").into()));
+                    self.link.state.logout.get_or_init(|| text.to_owned());
+                    break;
+                }
+            }
+            if out.len() >= BATCH_BYTES {
+                self.flush(out)?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn log_out_for(&self, missing: RangeInclusive<u64>) {
+        let (first, last) = missing.into_inner();
+        let text = format!(
+            "Messages {first} to {last} are no longer stored and cannot be resent. Reconcile your \
+             orders, then expect message {} or log on with ResetSeqNumFlag=Y",
+            last + 1
+        );
+        self.report_loss(&text);
+        self.link.state.logout.get_or_init(|| text);
+    }
+
+    fn report_loss(&self, text: impl Display) {
+        self.link.counters.losses.increment();
+        self.link.event(EventCode::FIX_MESSAGES_LOST, text);
+    }
+
+    fn flush(&self, out: &mut Vec<u8>) -> Result {
+        if !out.is_empty() {
+            self.socket.write(out)?;
+            self.link.state.written_at_ns.store(HostClock.now().0, Relaxed);
+            out.clear();
+        }
+        Ok(())
+    }
+}

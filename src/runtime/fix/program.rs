@@ -1,0 +1,63 @@
+//! The command line of a gateway.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::Parser;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::listener::cannot_start;
+use super::{Gateway, GatewayConfig, GatewayError};
+use crate::fix::Application;
+use crate::types::NodeId;
+
+/// Accept FIX 4.4 sessions, and print the listening addresses
+#[derive(Parser, Debug)]
+pub struct GatewayArgs {
+    /// Gateway file, which names the cluster, the dictionary and the counterparties
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// IP address and TCP port for counterparties
+    #[arg(long, value_name = "ADDRESS")]
+    listen: SocketAddr,
+    /// Serve /metrics over HTTP on this IP address and port
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<SocketAddr>,
+    /// Read outbound messages from this node while it is up
+    #[arg(long, value_name = "ID")]
+    node: Option<u16>,
+}
+
+impl GatewayArgs {
+    /// Runs a gateway for the service `A` until SIGINT or SIGTERM.
+    ///
+    /// # Errors
+    /// The gateway cannot start.
+    pub fn run<A: Application>(&self) -> Result<(), GatewayError> {
+        let mut config = GatewayConfig::load(&self.config)?;
+        (config.metrics, config.node) = (self.metrics, self.node.map(NodeId));
+        let (gateway, stop) = (Gateway::bind::<A>(self.listen, config)?, Arc::default());
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(cannot_start)?;
+        }
+        for address in [gateway.address()].into_iter().chain(gateway.metrics_address()) {
+            // A gateway also works with a closed stdout.
+            let _ = writeln!(std::io::stdout(), "{address}");
+        }
+        gateway.run(&stop)
+    }
+}
+
+/// Runs a gateway if the program's first argument is `fix-gateway`, and returns its exit code.
+#[must_use]
+pub fn gateway_main<A: Application>() -> Option<ExitCode> {
+    std::env::args_os().nth(1).filter(|first| first == "fix-gateway")?;
+    let Err(error) = GatewayArgs::parse_from(std::env::args_os().skip(1)).run::<A>() else {
+        return Some(ExitCode::SUCCESS);
+    };
+    let _ = writeln!(std::io::stderr(), "error: {error}");
+    Some(ExitCode::FAILURE)
+}
