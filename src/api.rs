@@ -60,7 +60,9 @@ pub mod locations {
 /// Reading a node's log from another process, while the node runs or after it has stopped.
 pub mod log {
     pub use crate::frame::{FrameHeader, Kind};
-    pub use crate::io::log_reader::{LogReader, OpenError, ReadOptions, Repeats, Target, Tiers};
+    pub use crate::io::log_reader::{
+        Ignored, IgnoredCommands, LogReader, OpenError, ReadOptions, Repeats, Target, Tiers,
+    };
     pub use crate::journal::reader::{Found, Trouble};
 }
 
@@ -70,6 +72,7 @@ pub mod subscribe {
     pub use crate::runtime::{AsyncSubscriber, Message, Subscriber};
     pub use crate::subscription::client::SubscribeError;
     pub use crate::subscription::history::Start;
+    pub use crate::subscription::position::{PositionError, StreamPosition};
 
     /// The SoupBinTCP codec, for a gateway or a client of your own.
     pub mod soup {

@@ -30,8 +30,9 @@
 //! | `typed` | yes | The typed service layer alone; `io` includes it. |
 //! | `http` | yes | `io`, and a node's HTTP server: metrics, health probes, remote administration and the web console. |
 //! | `cli` | yes | `http`, `quorate::main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
+//! | `fix` | no | `http`, and FIX 4.4 sessions with their gateway. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
-//! | `sim` | no | The deterministic simulator and `quorate simulate`. |
+//! | `sim` | no | `typed`, and the deterministic simulator: `testing::Simulation` and `quorate simulate`. |
 //!
 //! Without features the crate contains only code that does no I/O.
 
@@ -44,7 +45,11 @@ extern crate self as quorate;
 
 pub mod client;
 pub mod conformance;
+#[cfg(feature = "fix")]
+pub mod fix;
 pub mod service;
+#[cfg(feature = "typed")]
+pub mod testing;
 #[cfg(feature = "typed")]
 pub mod typed;
 pub mod types;
@@ -101,7 +106,7 @@ pub mod text;
 pub use api::{admin, config, environment, events, locations, log, subscribe};
 #[cfg(feature = "cli")]
 #[doc(inline)]
-pub use cli::main;
+pub use cli::{custom::Program, main};
 #[doc(no_inline)]
 pub use client::Outcome;
 #[cfg(feature = "io")]
@@ -113,6 +118,8 @@ pub use runtime::{
     NodeError,
 };
 #[doc(no_inline)]
-pub use service::{CloseReason, Context, Fingerprint, Rejection, Reply, Role, Service};
+pub use service::{
+    CloseReason, Context, Fingerprint, QueryContext, Rejection, Reply, Role, Service,
+};
 #[doc(no_inline)]
 pub use types::{Nanos, Sequence, SessionId, Timestamp};

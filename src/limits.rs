@@ -67,6 +67,8 @@ pub const REPAIRS_MAX: usize = 1024;
 pub const WINDOW_BYTES_DEFAULT: u64 = 4 * 1024 * 1024;
 /// Bytes kept of the name of a person who gave an order: what the host allows for one.
 pub const WHO_BYTES_MAX: usize = 32;
+/// The largest schema of a typed service, as JSON.
+pub const SCHEMA_BYTES_MAX: usize = 512 * 1024;
 /// Of two voters one may go on alone when the other has been gone for so many seconds: the default, and the most.
 pub const SOLO_WAIT_S_DEFAULT: u16 = 5;
 /// See [`SOLO_WAIT_S_DEFAULT`].
@@ -79,6 +81,10 @@ pub const LISTED_MAX: usize = 2 * NODES_MAX;
 pub const MEMBER_NAME_BYTES_MAX: usize = 64;
 /// Longest DNS name of a member, in bytes: one record of the member list holds it.
 pub const HOST_NAME_BYTES_MAX: usize = 136;
+/// Sites of one group.
+pub(crate) const SITES_MAX: usize = 4;
+/// Length of a site's name.
+pub(crate) const SITE_NAME_BYTES_MAX: usize = 32;
 /// Locations, systems and modules of one group, together.
 pub const LOCATION_RECORDS_MAX: usize = 1024;
 /// The settings of one module as compact JSON, bytes.
@@ -93,8 +99,17 @@ pub const LOCATION_REVOKED_MAX: usize = 24;
 pub const LOCATION_SPANS_MAX: usize = 10;
 /// Sessions open at once in one group, at most.
 pub const SESSIONS_MAX: usize = 16_384;
-/// Commands of one session that may be unanswered at once, at most.
+/// The largest `group.session_in_flight_max`, and the default depth of a client's pipeline.
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
+/// The deepest pipeline of a client, in commands. A group grants it from feature level 4, unless
+/// `group.session_in_flight_max` is below [`SESSION_IN_FLIGHT_MAX`].
+pub const PIPELINE_MAX: usize = 8192;
+/// The most options, variants, lists and maps that a typed command or query may nest.
+pub const NESTING_MAX: usize = 256;
+/// The most commands in a run.
+pub const RUN_COMMANDS_MAX: usize = 256;
+/// The most bytes of a run's commands or replies, with their lengths.
+pub const RUN_BYTES_MAX: usize = 16 * 1024;
 /// Default of how many sessions may be open at once.
 pub const SESSIONS_DEFAULT: usize = 2048;
 /// The most client identities that have a credential at once.
@@ -105,6 +120,8 @@ pub const GRANTS_MAX: usize = 16_384;
 pub const REPLY_CHUNK_BYTES: usize = 64;
 /// Default of the bytes of replies kept for all sessions together. A group constant: all nodes run out at the same command.
 pub const REPLY_SPACE_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
+/// The largest `group.reply_bytes_total`.
+pub const REPLY_SPACE_BYTES_MAX: usize = 1 << 34;
 /// Default of the bytes of replies kept for one session. A group constant too.
 pub const SESSION_REPLY_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
 
@@ -140,6 +157,10 @@ pub const LOCAL_QUERIES_MAX: usize = 256;
 pub const TIMERS_MAX: usize = 16 * 1024;
 /// Timers that one command, or one batch, may change: so many can be undone.
 pub const UNIT_TIMERS_MAX: usize = 4096;
+/// Replaces [`TIMERS_MAX`] from feature level 4.
+pub(crate) const RAISED_TIMERS_MAX: usize = 256 * 1024;
+/// Replaces [`UNIT_TIMERS_MAX`] from feature level 4: enough to cancel and replace every timer.
+pub(crate) const RAISED_UNIT_TIMERS_MAX: usize = 2 * RAISED_TIMERS_MAX;
 /// Events of a service that may wait for delivery; beyond, the command that would emit another is rejected.
 pub const EVENTS_MAX: usize = 4096;
 /// Largest event of a service, in bytes.

@@ -67,6 +67,9 @@ pub enum ControlToCore {
     Fence(Leadership),
     /// Become leader: append a term start, then accept commands.
     Lead(Leadership),
+    /// This node has won an election in which a whole quorum had lost state, so its log may lack
+    /// committed entries. Its next term start says so.
+    MayLackCommitted,
     /// Follow `leader`: find the match point, truncate any conflicting suffix, then accept its stream.
     Follow {
         /// The leadership to enter, which must equal the fence.
@@ -113,6 +116,15 @@ pub enum ControlToCore {
     /// Stop the cluster: pause commands, append a stop entry, and send [`CoreToControl::GroupStops`] once
     /// every member has it. [`ControlToCore::KeepLead`] cancels the stop.
     StopGroup(Who),
+    /// The cluster stop in progress does not wait for this member.
+    StopWithout(NodeId),
+    /// As [`ControlToCore::Set`], but dropped if it would lower a level that is in force or pending.
+    RaiseDurability {
+        /// The new policy.
+        to: Durability,
+        /// The operator.
+        by: Who,
+    },
     /// A leader appends a skip or resume record.
     Propose {
         /// The record.

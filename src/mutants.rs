@@ -181,10 +181,34 @@ pub enum Mutant {
     SwitchUnasked,
     /// A member whose release is below the log's feature level is not excluded.
     AdmitOldRelease,
+    /// A leader appends the whole of a resent run whose first commands are in the log.
+    RepeatRunPrefix,
+    /// Skipping one command of a run skips all of them.
+    SkipWholeRun,
+    /// A node does not stop inside a run to hash its state.
+    HashAfterRun,
+    /// The output of a partly applied run counts as that of the whole run.
+    MarkWholeRun,
+    /// A leader overlooks the unapplied commands of a session that a gateway resumes.
+    ForgetCarriedCommands,
     /// A leader does not close the sessions of a revoked credential.
     KeepRevokedSessions,
     /// A node takes the messages before its oldest output segment for purged.
     OverlookOutputHole,
+    /// Only the leader that was asked for a site switch continues it.
+    ForgetSiteSwitch,
+    /// A site switch demotes voters before a majority of the target votes.
+    DemoteSiteEarly,
+    /// A subscriber resumes without a check of its position or session.
+    ResumeUnchecked,
+    /// Retention deletes the log of messages that could not be stored.
+    TrimUnstoredLog,
+    /// A node that is not current keeps its subscribers, and sends them heartbeats.
+    ServeStale,
+    /// Messages are sent while a change of the identities is not checked yet.
+    ServeUnsettledRights,
+    /// A recycled file gets its new name before its old header is durably erased.
+    RecycleUnsynced,
 }
 
 impl Mutant {
@@ -259,6 +283,7 @@ impl Mutant {
         (Self::FreshUnapplied, "fresh-unapplied", &["local_lag"]),
         (Self::IgnoreDemand, "ignore-demand", &["local_demand"]),
         (Self::TrimUncovered, "trim-uncovered", &["recovery", "liveness", "assertion"]),
+        (Self::RecycleUnsynced, "recycle-unsynced", &["recovery"]),
         (Self::AnyTag, "any-tag", &["keyed"]),
         (Self::TakeReplays, "take-replays", &["keyed"]),
         (Self::UpgradeUnasked, "upgrade-unasked", &["service_version"]),
@@ -273,9 +298,20 @@ impl Mutant {
         (Self::OverwriteAgain, "overwrite-again", &["overwrite"]),
         (Self::IgnoreBacklog, "ignore-backlog", &["backlog"]),
         (Self::KeepBacklogLimit, "keep-backlog-limit", &["backlog"]),
+        (Self::ForgetSiteSwitch, "forget-site-switch", &["liveness"]),
+        (Self::DemoteSiteEarly, "demote-site-early", &["site_switch"]),
         (Self::SwitchUnasked, "switch-unasked", &["feature_level"]),
         (Self::AdmitOldRelease, "admit-old-release", &["feature_level"]),
+        (Self::RepeatRunPrefix, "repeat-run-prefix", &["logged_twice"]),
+        (Self::SkipWholeRun, "skip-whole-run", &["skip"]),
+        (Self::HashAfterRun, "hash-after-run", &["hash_interval"]),
+        (Self::MarkWholeRun, "mark-whole-run", &["output"]),
+        (Self::ForgetCarriedCommands, "forget-carried-commands", &["logged_twice"]),
         (Self::KeepRevokedSessions, "keep-revoked-sessions", &["revoked"]),
+        (Self::ResumeUnchecked, "resume-unchecked", &["stream_resume", "liveness"]),
+        (Self::TrimUnstoredLog, "trim-unstored-log", &["stream_history"]),
+        (Self::ServeStale, "serve-stale", &["stream_current"]),
+        (Self::ServeUnsettledRights, "serve-unsettled-rights", &["stream_access"]),
         (Self::OverlookOutputHole, "overlook-output-hole", &["output"]),
     ];
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use quorate::client::{Client, ClientSettings, ClientState};
 use quorate::frame::Predecessor;
+use quorate::frame::levels::LEVEL_4;
 use quorate::limits::{
     COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES, SEGMENT_BYTES_DEFAULT,
     SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
@@ -196,8 +197,12 @@ impl Group {
             } else {
                 ControlToCore::Follow { leadership, leader: NodeId(0) }
             };
-            for order in [ControlToCore::Fence(leadership), ControlToCore::MayAckMemory(true), role]
-            {
+            for order in [
+                ControlToCore::FoundingLevel(LEVEL_4),
+                ControlToCore::Fence(leadership),
+                ControlToCore::MayAckMemory(true),
+                role,
+            ] {
                 node.control.to_core.try_send(order).expect("room in the mailbox");
             }
         }

@@ -7,11 +7,10 @@ use std::time::Duration;
 use quorate::runtime::admin::channel::AdminChannel;
 pub(crate) use quorate::runtime::admin::client::AdminClient as Admin;
 use quorate::runtime::admin::operator_file::OperatorFile;
-use quorate::runtime::admin::remote::RemoteNode;
+use quorate::runtime::admin::{health_socket, remote_list};
 use quorate::runtime::config::Settings;
-use quorate::runtime::status::Status;
+use quorate::runtime::status::Health;
 use quorate::runtime::{AdminError, LocationCaller};
-use serde_json::Value;
 
 use super::failure::Failure;
 use super::flags::{ConfigFlags, directory};
@@ -21,9 +20,9 @@ use super::flags::{ConfigFlags, directory};
 pub(crate) struct NodeFlags {
     #[command(flatten)]
     pub(crate) config: ConfigFlags,
-    /// Talk to the node with this HTTP address, over TLS [default: `QUORATE_REMOTE`, unless --config is given]
+    /// HTTP addresses of nodes, comma-separated; one is used [default: `QUORATE_REMOTE`, unless --config is given]
     #[arg(long, value_name = "HOST:PORT", global = true)]
-    remote: Option<String>,
+    remote: Vec<String>,
     /// Credential for --remote, from `quorate operator issue` [default: `QUORATE_OPERATOR`]
     #[arg(long, value_name = "FILE", global = true, value_parser = directory())]
     operator: Option<PathBuf>,
@@ -39,12 +38,13 @@ impl NodeFlags {
     pub(crate) fn target(&self) -> Result<Target, Failure> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let is_local = self.config.is_given();
-        if is_local && self.remote.is_some() {
+        if is_local && !self.remote.is_empty() {
             return Err(Failure::usage("--remote cannot be used with --config or --set"));
         }
         let default = variable("QUORATE_REMOTE").filter(|_| !is_local);
         let default = default.map(|address| address.to_string_lossy().into_owned());
-        let Some(address) = self.remote.clone().or(default) else {
+        let given = (!self.remote.is_empty()).then(|| self.remote.join(","));
+        let Some(address) = given.or(default) else {
             if self.operator.is_some() {
                 return Err(Failure::usage("--operator needs --remote HOST:PORT"));
             }
@@ -60,15 +60,25 @@ impl NodeFlags {
             )
         })?;
         let operator = OperatorFile::read(&file).map_err(Failure::usage)?;
-        let node = RemoteNode::new(&address, operator)
+        let channel = remote_list::open(&address, operator)
             .map_err(|why| Failure::usage(format!("--remote {why}")))?;
-        Ok(Target { channel: Arc::new(node), settings: None })
+        Ok(Target { channel, settings: None })
     }
 }
 
 impl Target {
     pub(crate) fn admin(&self) -> Admin<'_> {
         Admin(&*self.channel)
+    }
+
+    /// The health of a node that runs but cannot answer commands.
+    pub(crate) fn outage(&self) -> Option<Health> {
+        match &self.settings {
+            Some(settings) => health_socket::outage(settings),
+            None => {
+                serde_json::from_value(self.channel.ask("outage").ok()?.get("health")?.clone()).ok()
+            }
+        }
     }
 
     /// The socket's path or the server's URL, for messages.
@@ -107,10 +117,4 @@ impl From<AdminError> for Failure {
             AdminError::Unreachable { .. } | AdminError::Answer(_) => Self::failed(error),
         }
     }
-}
-
-/// Decodes the reply to the command `status`.
-pub(crate) fn status(reply: Value) -> Result<Status, Failure> {
-    serde_json::from_value(reply)
-        .map_err(|error| Failure::failed(format!("cannot decode the node's status: {error}")))
 }

@@ -19,7 +19,7 @@ pub(crate) fn print_line(result: impl Display) -> u8 {
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: u8,
-    message: String,
+    pub(crate) message: String,
 }
 
 impl Failure {

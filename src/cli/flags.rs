@@ -13,7 +13,7 @@ pub(crate) struct ConfigFlags {
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     #[command(flatten)]
-    set: SetFlags,
+    pub(crate) set: SetFlags,
 }
 
 #[derive(clap::Args, Default)]
@@ -53,7 +53,7 @@ impl ConfigFlags {
 }
 
 impl SetFlags {
-    fn apply(&self, layers: Layers) -> Layers {
+    pub(crate) fn apply(&self, layers: Layers) -> Layers {
         self.set.iter().fold(layers, |layers, (key, text)| layers.flag("--set", key, text))
     }
     pub(crate) fn pairs(&self) -> &[(String, String)] {

@@ -2,6 +2,7 @@
 
 mod admin;
 mod cluster;
+pub(crate) mod custom;
 mod data;
 mod demo;
 mod edge;
@@ -19,11 +20,13 @@ use quorate::runtime::config::GroupSettings;
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
 use quorate::service::Service;
 
+use self::cluster::service_events::NewHandler;
 use self::cluster::{
-    config, doctor, health, init, members, node, readdress, recover, set, skip, status, stop,
+    config, doctor, health, init, members, node, readdress, recover, set, site, skip, status, stop,
     transfer,
 };
-use self::data::{backup, events, query, replay, restore, send, snapshot, subscribe, tail};
+use self::data::codec::Codec;
+use self::data::{backup, events, query, replay, restore, schema, send, snapshot, subscribe, tail};
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::{Exit, Failure};
 use self::program::Program;
@@ -31,9 +34,9 @@ use self::security::{cert, identity, key, operator};
 
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
-    ("Send and read data", &["send", "query", "subscribe", "tail", "replay"]),
+    ("Send and read data", &["send", "query", "subscribe", "tail", "replay", "schema"]),
     ("Monitor", &["status", "health", "members", "events", "doctor"]),
-    ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
+    ("Operate", &["transfer", "step-down", "set", "member", "site", "readdress", "stop"]),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
     ("Secure", &["key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
@@ -71,11 +74,13 @@ enum Command {
     Subscribe(subscribe::Args),
     Tail(tail::Args),
     Replay(replay::Args),
+    Schema(schema::Args),
     Transfer(transfer::TransferArgs),
     StepDown(transfer::StepDownArgs),
     Set(set::Args),
     Members(members::Args),
     Member(members::ChangeArgs),
+    Site(site::Args),
     Readdress(readdress::Args),
     Location(location::Args),
     Edge(agent::Args),
@@ -104,7 +109,8 @@ enum Command {
 /// `factory` creates the service in its initial state. The subcommand `node` runs it, handles
 /// signals, and restarts the node for a snapshot install or a solo takeover. `recover` and `replay`
 /// apply the log to it, and `send`, `query` and `tail` use its [`Service::text_form`]. The
-/// configuration key `group.service` is ignored.
+/// configuration key `group.service` is ignored. To handle service events, use
+/// [`Program`](crate::Program).
 ///
 /// ```no_run
 /// # use quorate::service::Echo as Ledger;
@@ -114,8 +120,7 @@ enum Command {
 /// ```
 #[must_use = "return it from `main`"]
 pub fn main<S: Service + Clone + 'static>(factory: impl Fn() -> S) -> ExitCode {
-    program::set_custom();
-    run(&|_: &GroupSettings| factory())
+    custom::Program::new(factory).main()
 }
 
 /// Like [`main`], for the service that `group.service` selects. It is generic so that only the
@@ -124,11 +129,15 @@ pub fn main<S: Service + Clone + 'static>(factory: impl Fn() -> S) -> ExitCode {
 pub fn built_in_main<S: Service + Clone + 'static>(
     factory: impl Fn(&GroupSettings) -> S,
 ) -> ExitCode {
-    run(&factory)
+    run(&factory, None, &|| None)
 }
 
-/// Runs the subcommand that the command line names.
-fn run(program: &dyn Program) -> ExitCode {
+/// Runs the subcommand that the command line names. `own_service` needs no configuration.
+fn run(
+    program: &dyn Program,
+    handler: Option<NewHandler>,
+    own_service: &dyn Fn() -> Option<Codec>,
+) -> ExitCode {
     let code = match help::parse::<Cli>(GROUPS).command {
         Command::Init(args) => init::run(&args).exit_code(),
         Command::Demo(_) if program::is_custom() => {
@@ -136,15 +145,16 @@ fn run(program: &dyn Program) -> ExitCode {
                 .exit_code()
         }
         Command::Demo(args) => demo::run(&args).exit_code(),
-        Command::Node(args) => program.node(&args),
+        Command::Node(args) => program.node(&args, handler),
         Command::Send(args) => send::run(&args, program).exit_code(),
         Command::Query(args) => query::run(args, program).exit_code(),
         Command::Subscribe(args) => subscribe::run(&args, program).exit_code(),
         Command::Tail(args) => tail::run(&args, program).exit_code(),
         Command::Replay(args) => program.replay(&args).exit_code(),
+        Command::Schema(args) => schema::run(&args, own_service()).exit_code(),
         Command::Snapshot(args) => snapshot::run(&args).exit_code(),
-        Command::Backup(args) => backup::run(&args).exit_code(),
-        Command::Restore(args) => restore::run(&args).exit_code(),
+        Command::Backup(args) => backup::run(&args, program).exit_code(),
+        Command::Restore(args) => restore::run(&args, program).exit_code(),
         Command::Recover(args) => program.recover(&args).exit_code(),
         Command::Status(args) => status::run(&args).exit_code(),
         Command::Health(args) => health::run(&args).exit_code(),
@@ -157,6 +167,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Set(args) => set::run(&args).exit_code(),
         Command::Members(args) => members::run(&args).exit_code(),
         Command::Member(args) => members::run_change(&args).exit_code(),
+        Command::Site(args) => site::run(&args).exit_code(),
         Command::Readdress(args) => readdress::run(&args).exit_code(),
         Command::Location(args) => location::run(&args).exit_code(),
         Command::Edge(args) => agent::run(&args).exit_code(),

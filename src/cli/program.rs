@@ -4,12 +4,14 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use quorate::runtime::config::GroupSettings;
+use quorate::io::beside::BesideDisk;
+use quorate::runtime::config::{GroupSettings, Settings};
 use quorate::service::Service;
 
+use super::cluster::service_events::NewHandler;
 use super::cluster::{node, recover};
 use super::data::codec::Codec;
-use super::data::replay;
+use super::data::{replay, restore_check};
 use super::failure::Outcome;
 
 /// The name of the executable, if it runs a service of its own. It is global because clap builds
@@ -36,15 +38,16 @@ pub(super) fn name() -> &'static str {
 /// The subcommands that need the service. Implemented by a function that creates the service in
 /// its initial state.
 pub(crate) trait Program {
-    fn node(&self, args: &node::Args) -> u8;
+    fn node(&self, args: &node::Args, handler: Option<NewHandler>) -> u8;
     fn recover(&self, args: &recover::Args) -> Outcome;
     fn replay(&self, args: &replay::Args) -> Outcome;
+    fn check_backup(&self, backup: &BesideDisk, settings: &Settings) -> Result<(), String>;
     fn codec(&self, group: &GroupSettings) -> Codec;
 }
 
 impl<S: Service + Clone + 'static, F: Fn(&GroupSettings) -> S> Program for F {
-    fn node(&self, args: &node::Args) -> u8 {
-        node::run(args, self)
+    fn node(&self, args: &node::Args, handler: Option<NewHandler>) -> u8 {
+        node::run(args, self, handler)
     }
 
     fn recover(&self, args: &recover::Args) -> Outcome {
@@ -53,6 +56,10 @@ impl<S: Service + Clone + 'static, F: Fn(&GroupSettings) -> S> Program for F {
 
     fn replay(&self, args: &replay::Args) -> Outcome {
         replay::run(args, self)
+    }
+
+    fn check_backup(&self, backup: &BesideDisk, settings: &Settings) -> Result<(), String> {
+        restore_check::check(backup, settings, self(&settings.group))
     }
 
     fn codec(&self, group: &GroupSettings) -> Codec {

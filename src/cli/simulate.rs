@@ -1,6 +1,7 @@
 //! `quorate simulate`: runs seeded simulations until one violates an invariant.
 
 use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -8,15 +9,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::io::random::random_u64;
 use quorate::mutants::Mutant;
 use quorate::sim::{
     Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HOST_STATES, Outcome, Plan,
-    STATES, Story, TAKE_LONG, UPGRADE_STATES, run, run_edges,
+    SITE_STATES, STATES, STREAM_STATES, Story, TAKE_LONG, UPGRADE_STATES, run, run_edges,
 };
 use serde_json::json;
 
-/// Run the deterministic simulator: inject faults into simulated clusters and check invariants after every step.
+/// Inject faults into simulated clusters, and check invariants after every step
 ///
 /// Exit codes: 0 if every invariant held and every coverage point was reached, 1 otherwise.
 #[derive(clap::Args)]
@@ -52,6 +52,13 @@ pub(super) struct Args {
     /// Also upgrade the service: restart each node with a new build, then raise the service version.
     #[arg(long, conflicts_with = "edges")]
     upgrade: bool,
+    /// Put half of the nodes (6 by default) at a distant standby site, and switch back and forth.
+    #[arg(long, conflicts_with_all = ["edges", "upgrade", "host_faults", "lose_quorum", "story"])]
+    sites: bool,
+    /// Follow output streams through pairs of disasters, such as a power loss and a restore.
+    #[arg(long, conflicts_with_all = ["edges", "short", "story", "nodes", "faults"])]
+    #[arg(conflicts_with_all = ["lose_quorum", "odd_network", "host_faults", "upgrade", "sites"])]
+    streams: bool,
     /// Inject only these kinds of faults (comma-separated names).
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
@@ -132,6 +139,11 @@ impl Args {
     fn plan(&self, seed: u64) -> Plan {
         let nodes = self.nodes.map(usize::from);
         let mutant = self.mutant.as_deref().and_then(Mutant::named);
+        let has_sites = self.sites || mutant.is_some_and(Mutant::needs_sites);
+        let nodes = nodes.or(has_sites.then_some(6));
+        if self.streams || mutant.is_some_and(Plan::needs_streams) {
+            return Plan { mutant, ..Plan::for_streams(seed) };
+        }
         let ordinary = self.short || nodes.is_some();
         let story = self.story.or_else(|| mutant.filter(|_| !ordinary).and_then(Story::about));
         let mut plan = match story {
@@ -143,6 +155,9 @@ impl Args {
         plan.loses_quorum = self.lose_quorum || plan.needs_quorum_loss();
         if !self.faults.is_empty() {
             plan.only(&self.faults);
+        }
+        if has_sites {
+            plan = plan.with_sites();
         }
         if self.host_faults {
             plan = plan.with_host_faults();
@@ -158,6 +173,7 @@ impl Args {
         let short = match (self.short, self.edges) {
             (true, _) => " --short",
             (_, true) => " --edges",
+            _ if self.streams => " --streams",
             _ => "",
         };
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}")).unwrap_or_default();
@@ -169,8 +185,9 @@ impl Args {
         let odd = if self.odd_network { " --odd-network" } else { "" };
         let host = if self.host_faults { " --host-faults" } else { "" };
         let upgrade = if self.upgrade { " --upgrade" } else { "" };
+        let sites = if self.sites { " --sites" } else { "" };
         let story = story.unwrap_or_default();
-        short.to_owned() + &story + &nodes + &faults + lose + odd + host + upgrade
+        short.to_owned() + &story + &nodes + &faults + lose + odd + host + upgrade + sites
     }
 }
 
@@ -216,7 +233,7 @@ pub(super) fn run_campaign(args: &Args) -> u8 {
             return EXIT_USAGE;
         }
     }
-    let from = args.from.unwrap_or_else(|| random_u64() >> 24);
+    let from = args.from.unwrap_or_else(|| RandomState::new().hash_one(()) >> 24);
     if args.trace {
         return trace(&args.simulation(from));
     }
@@ -390,6 +407,12 @@ impl Totals {
 fn wanted(args: &Args) -> Vec<&'static str> {
     if args.edges {
         return [EDGE_FAULTS, EDGE_STATES].concat();
+    }
+    if args.sites {
+        return SITE_STATES.to_vec();
+    }
+    if args.streams {
+        return STREAM_STATES.to_vec();
     }
     if args.upgrade {
         return UPGRADE_STATES.to_vec();

@@ -17,8 +17,8 @@ const BATCHES_MAX: usize = 8;
 /// A polled client session over the network `N`. See the [module documentation](crate::client).
 #[derive(Debug)]
 pub struct Client<N> {
-    network: N,
-    session: Session,
+    pub(super) network: N,
+    pub(super) session: Session,
 }
 
 impl<N: Network> Client<N> {
@@ -109,6 +109,7 @@ impl<N: Network> Client<N> {
     ///
     /// # Errors
     /// A [`Refusal`]; nothing was reserved.
+    #[inline(always)]
     pub fn try_claim(&mut self, bytes: usize) -> Result<Claim<'_>, Refusal> {
         self.session.claim(bytes, RequestKind::Command)
     }
@@ -117,7 +118,16 @@ impl<N: Network> Client<N> {
     ///
     /// # Errors
     /// A [`Refusal`]; nothing was queued.
+    #[inline]
     pub fn send(&mut self, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        let Some(place) = self.session.room_in_run(command.len()) else {
+            return self.send_first(command);
+        };
+        self.session.outbox.payload_mut(place).copy_from_slice(command);
+        Ok(self.session.join(place))
+    }
+    #[inline(never)]
+    fn send_first(&mut self, command: &[u8]) -> Result<ClientSequence, Refusal> {
         let mut claim = self.try_claim(command.len())?;
         claim.copy_from_slice(command);
         Ok(claim.commit())
@@ -156,6 +166,13 @@ impl<N: Network> Client<N> {
     ///
     /// `now` is a monotonic time. Returns the amount of work done; 0 means idle.
     pub fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) -> usize {
+        self.session.seal();
+        let work = self.receive(now, |session| session.deliver(now, &mut handler));
+        work + self.session.tick(now, &mut self.network, &mut handler)
+    }
+    /// Receives datagrams, and calls `deliver` after each batch. Returns their number.
+    #[inline(always)]
+    pub(super) fn receive(&mut self, now: Nanos, mut deliver: impl FnMut(&mut Session)) -> usize {
         let mut work = 0;
         for _ in 0..BATCHES_MAX {
             let count = self.network.poll();
@@ -167,15 +184,16 @@ impl<N: Network> Client<N> {
                 }
             }
             work += count;
-            self.session.deliver(now, &mut handler);
+            deliver(&mut self.session);
             if count == 0 {
                 break;
             }
         }
-        work + self.session.tick(now, &mut self.network, &mut handler)
+        work
     }
     /// Transmits what is due without receiving.
     pub fn flush(&mut self, now: Nanos) {
+        self.session.seal();
         self.session.transmit(now, &mut self.network);
     }
     /// Returns the time of the next retransmission or keep-alive. Poll by then, or when a datagram
@@ -188,12 +206,14 @@ impl<N: Network> Client<N> {
     /// Stops accepting requests, and closes the session once all are answered. Keep polling until
     /// [`ClientState::Closed`].
     pub fn close(&mut self, now: Nanos) {
+        self.session.seal();
         self.session.closing.get_or_insert(now);
     }
     /// Ends every unanswered request as [`Outcome::Unknown`](super::Outcome::Unknown) and closes
     /// the client. The group keeps the session until it expires; until then another client can
     /// resume it with [`Client::ticket`].
     pub fn give_up(&mut self, mut handler: impl FnMut(Answer<'_>)) {
+        self.session.seal();
         self.session.end_with(CloseCause::GaveUp, &mut handler);
     }
 }
@@ -204,11 +224,12 @@ impl<N: Network> Client<N> {
 pub struct Claim<'a> {
     session: &'a mut Session,
     place: Place,
-    kind: RequestKind,
+    /// `None` for a command that joins a run.
+    kind: Option<RequestKind>,
 }
 
 impl<'a> Claim<'a> {
-    pub(super) fn new(session: &'a mut Session, place: Place, kind: RequestKind) -> Self {
+    pub(super) fn new(session: &'a mut Session, place: Place, kind: Option<RequestKind>) -> Self {
         Self { session, place, kind }
     }
     /// Assigns the command its sequence number. The next [`Client::poll`] or [`Client::flush`]
@@ -224,7 +245,10 @@ impl<'a> Claim<'a> {
     #[inline]
     fn put(self) -> Request {
         let Self { session, place, kind } = self;
-        session.put(place, kind)
+        match kind {
+            Some(kind) => session.put(place, kind),
+            None => Request::Command(session.join(place)),
+        }
     }
 }
 

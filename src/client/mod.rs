@@ -11,11 +11,16 @@
 //! if the session is lost or the program gives up. While the group keeps the session, a new client
 //! with the old one's [`SessionTicket`] can resend those commands and learn their results.
 //!
+//! Commands that are queued between two polls travel as one run, which is much cheaper. A
+//! [`Gateway`] carries many sessions on one channel.
+//!
 //! `HostReader` queries one node without a session. The answer may be stale, and reports by how
 //! much.
 
+mod answers;
 mod connect;
 mod core;
+mod gateway;
 mod obstacle;
 mod outbox;
 mod reader;
@@ -25,6 +30,7 @@ mod settings;
 mod ticket;
 
 pub use self::core::{Claim, Client};
+pub use gateway::{Gateway, SessionEvent, SessionKey, SessionOptions};
 pub use obstacle::Obstacle;
 #[doc(hidden)]
 pub use reader::ReaderCounters;
@@ -36,9 +42,16 @@ pub use settings::{
 pub use ticket::{BadTicket, SessionTicket};
 
 #[cfg(feature = "io")]
+pub use crate::runtime::client::{
+    exit::finish,
+    polled::PolledClient,
+    shared::{Collector, Completion, Operation, Response, SharedGateway, yield_until},
+};
+#[cfg(feature = "io")]
 pub use crate::runtime::{
     ClientConfig, ClientError, ClientFileError, ConnectError, ConnectOptions, Credential,
-    CredentialError, HostClient, HostReader, Pending, Read, ReadError, Untyped, idle::IdleKind,
+    CredentialError, HostClient, HostGateway, HostReader, Pending, Read, ReadError, Untyped,
+    idle::IdleKind,
 };
 use crate::types::{ClientSequence, Sequence};
 
@@ -139,6 +152,20 @@ pub enum ClientState {
     Closing,
     /// The session has ended. This state is final.
     Closed(CloseCause),
+}
+
+impl ClientState {
+    /// Whether a client in this state takes requests.
+    #[inline(always)]
+    fn accepts(self) -> Result<(), Refusal> {
+        match self {
+            Self::Open => Ok(()),
+            Self::Connecting => Err(Refusal::NotConnected),
+            Self::NoQuorum => Err(Refusal::NoQuorum),
+            Self::NoSpace => Err(Refusal::NoSpace),
+            Self::Closing | Self::Closed(_) => Err(Refusal::Closed),
+        }
+    }
 }
 
 /// Why a client's session ended.

@@ -76,8 +76,8 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::WrongKey => f.write_str(
-                "the nodes are running but do not accept this client's key: check that keys.file \
-                 has the group's current client key",
+                "the nodes are running but do not accept this client's key: it was removed, or is \
+                 another group's. Replace keys.file or key_file with `quorate key clients`",
             ),
             Self::BadCredential => f.write_str(
                 "the leader does not accept this credential: it was revoked, replaced or altered; \

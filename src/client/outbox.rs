@@ -3,12 +3,16 @@
 
 use std::collections::VecDeque;
 
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use super::Request;
+use crate::frame::run::LENGTH_BYTES;
+use crate::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
 use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
+use crate::limits::RUN_COMMANDS_MAX;
 use crate::stream::endpoint::Outgoing;
 use crate::stream::message::{RequestHeader, message_span};
+use crate::stream::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::stream::room::Room;
 use crate::types::{ClientSequence, Position};
 
@@ -25,16 +29,16 @@ struct Record {
     offset: usize,
     /// Bytes it takes in both.
     span: usize,
-    /// What it asks; `None` for messages without an answer.
+    /// Its first request without an answer; `None` for messages without an answer.
     request: Option<Request>,
-    /// It was answered (or has none).
-    answered: bool,
+    /// Its requests without an answer.
+    waiting: usize,
 }
 
 impl Record {
     #[inline(always)]
     fn awaits(&self, request: Request) -> bool {
-        !self.answered && self.request == Some(request)
+        self.waiting > 0 && self.request == Some(request)
     }
     fn end(&self) -> Position {
         self.start.plus(self.span as u64)
@@ -51,13 +55,26 @@ pub(crate) struct Outbox {
     unanswered: usize,
     /// Where the next lane byte is: the end of the last record, also when there is none.
     tail: Position,
+    run: OpenRun,
+}
+
+/// The commands that join the last message, which has not been transmitted yet.
+#[derive(Clone, Copy, Debug, Default)]
+struct OpenRun {
+    /// How many commands may still join, and how many have.
+    room: usize,
+    joined: usize,
+    /// The end of the commands in the ring, and how far they may extend.
+    end: usize,
+    limit: usize,
 }
 
 /// Where a message may be written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Place {
-    offset: usize,
-    length: u32,
+    /// The range of its payload in the ring.
+    start: usize,
+    end: usize,
 }
 
 impl Outbox {
@@ -69,6 +86,7 @@ impl Outbox {
             records_max,
             unanswered: 0,
             tail: Position(0),
+            run: OpenRun::default(),
         }
     }
     /// Room for a message of `length` bytes, header included, in one piece.
@@ -91,30 +109,101 @@ impl Outbox {
         };
         let offset = offset.ok_or(OutboxFull)?;
         self.memory.part(offset..offset + span); // from now on it can be read
-        Ok(Place { offset, length })
+        Ok(Place { start: offset + HEADER_BYTES, end: offset + length as usize })
+    }
+    /// Lets more commands join the one that was just pushed at `place`, until [`Outbox::seal`].
+    #[inline(always)]
+    pub(crate) fn offer_run(&mut self, place: Place) {
+        self.run.end = place.end;
+    }
+    /// Sets the bounds of an offered run, once a second command wants to join it.
+    pub(crate) fn open_run(&mut self, in_flight_max: usize) {
+        let (Some(first), Some(last)) = (self.records.front(), self.records.back()) else { return };
+        if self.run.limit != 0 {
+            return;
+        }
+        let free_end = if first.offset > last.offset {
+            first.offset
+        } else {
+            self.memory.size() / ALIGNMENT * ALIGNMENT
+        };
+        self.run.limit = free_end.min(last.offset + HEADER_BYTES + REQUEST_BYTES_MAX);
+        self.run.room = in_flight_max.saturating_sub(self.unanswered).min(RUN_COMMANDS_MAX - 1);
+        self.memory.part(0..self.run.limit.next_multiple_of(ALIGNMENT));
+    }
+    /// Whether a run is offered or open.
+    #[inline(always)]
+    pub(crate) fn has_run(&self) -> bool {
+        self.run.end != 0
+    }
+    /// Room for a command of `bytes` in the open run.
+    #[inline(always)]
+    pub(crate) fn room_in_run(&self, bytes: usize) -> Option<Place> {
+        let start = self.run.end.wrapping_add(LENGTH_BYTES);
+        let end = start.wrapping_add(bytes);
+        (self.run.room > 0 && bytes <= PACKED_BYTES_MAX && end <= self.run.limit)
+            .then_some(Place { start, end })
+    }
+    /// Adds the command at `place` to the open run.
+    #[inline(always)]
+    pub(crate) fn join(&mut self, Place { start, end }: Place) {
+        let length = end.wrapping_sub(start) as u32;
+        self.memory.part(start - LENGTH_BYTES..start).copy_from_slice(&length.to_le_bytes());
+        self.run.end = end;
+        self.run.room = self.run.room.wrapping_sub(1);
+        self.run.joined = self.run.joined.wrapping_add(1);
+        self.unanswered = self.unanswered.wrapping_add(1);
+    }
+    /// Ends the run. It must precede any other use of the last message. Returns whether that has grown.
+    #[inline(always)]
+    pub(crate) fn seal(&mut self) -> bool {
+        let is_open = self.run.limit != 0;
+        if is_open {
+            self.seal_open_run();
+        }
+        self.run.end = 0;
+        is_open
+    }
+    #[inline(never)]
+    fn seal_open_run(&mut self) {
+        let OpenRun { joined, end, .. } = core::mem::take(&mut self.run);
+        let Some(record) = self.records.back_mut() else { return };
+        let length = end - record.offset;
+        record.span = message_span(length as u32) as usize;
+        record.waiting += joined;
+        self.tail = record.end();
+        let message = self.memory.part(record.offset..record.offset + record.span);
+        message[length..].fill(0);
+        if joined > 0
+            && let Ok((header, _)) = RequestHeader::mut_from_prefix(message)
+        {
+            packed::extend(header, joined as u8, length - header.length.get() as usize);
+        }
     }
     /// The payload bytes of a place.
     pub(crate) fn payload(&self, place: Place) -> &[u8] {
-        &self.memory[place.offset + HEADER_BYTES..place.offset + place.length as usize]
+        &self.memory[place.start..place.end]
     }
     /// The payload bytes of a place, to be written.
     #[inline(always)]
     pub(crate) fn payload_mut(&mut self, place: Place) -> &mut [u8] {
-        self.memory.part(place.offset + HEADER_BYTES..place.offset + place.length as usize)
+        self.memory.part(place.start..place.end)
     }
     /// The message at `place` is complete but for its header, and is the next one of the lane.
     #[inline(always)]
     pub(crate) fn push(&mut self, place: Place, header: RequestHeader, request: Option<Request>) {
-        let header = RequestHeader { length: place.length.into(), ..header };
-        let span = message_span(place.length) as usize;
-        let message = self.memory.part(place.offset..place.offset + span);
+        let offset = place.start - HEADER_BYTES;
+        let length = (place.end - offset) as u32;
+        let header = RequestHeader { length: length.into(), ..header };
+        let span = message_span(length) as usize;
+        let message = self.memory.part(offset..offset + span);
         message[..HEADER_BYTES].copy_from_slice(header.as_bytes());
-        if span > place.length as usize {
-            message[place.length as usize..].fill(0);
+        if span > length as usize {
+            message[length as usize..].fill(0);
         }
-        let (start, offset, answered) = (self.tail, place.offset, request.is_none());
-        self.records.push_back(Record { start, offset, span, request, answered });
-        self.unanswered += usize::from(!answered);
+        let (start, waiting) = (self.tail, usize::from(request.is_some()));
+        self.records.push_back(Record { start, offset, span, request, waiting });
+        self.unanswered += waiting;
         self.tail = self.tail.plus(span as u64);
     }
     /// End of the lane.
@@ -128,20 +217,36 @@ impl Outbox {
     /// Marks a request as answered; false if it was not waiting.
     #[inline(always)]
     pub(crate) fn answer(&mut self, request: Request) -> bool {
+        self.answer_with(request, |_| 1)
+    }
+    /// If `request` is waiting, passes `take` the number of requests from it to the end of its
+    /// message, and marks as many as answered as `take` returns.
+    #[inline(always)]
+    pub(crate) fn answer_with(
+        &mut self,
+        request: Request,
+        take: impl FnOnce(usize) -> usize,
+    ) -> bool {
         // Answers come in order, except those to queries.
         let record = match self.records.front_mut() {
             Some(first) if first.awaits(request) => Some(first),
             _ => self.records.iter_mut().find(|record| record.awaits(request)),
         };
         let Some(record) = record else { return false };
-        record.answered = true;
-        self.unanswered -= 1;
+        let count = take(record.waiting);
+        record.waiting -= count;
+        self.unanswered -= count;
+        if record.waiting > 0
+            && let Some(Request::Command(next)) = &mut record.request
+        {
+            next.0 += count as u64;
+        }
         true
     }
     /// The first command without an answer.
     pub(crate) fn first_waiting_command(&self) -> Option<ClientSequence> {
         self.records.iter().find_map(|record| match record.request {
-            Some(Request::Command(sequence)) if !record.answered => Some(sequence),
+            Some(Request::Command(sequence)) if record.waiting > 0 => Some(sequence),
             _ => None,
         })
     }
@@ -149,7 +254,7 @@ impl Outbox {
     #[inline(always)]
     pub(crate) fn release(&mut self, acknowledged: Position) {
         while let Some(record) = self.records.front() {
-            if !record.answered || record.end() > acknowledged {
+            if record.waiting > 0 || record.end() > acknowledged {
                 break;
             }
             self.records.pop_front();
@@ -167,15 +272,17 @@ impl Outbox {
     }
     /// Takes out the oldest request without an answer.
     pub(crate) fn give_up_first(&mut self) -> Option<Request> {
-        let record = self.records.iter_mut().find(|record| !record.answered)?;
-        record.answered = true;
-        self.unanswered -= 1;
-        record.request
+        self.release(Position(u64::MAX));
+        let request = self.records.front()?.request?;
+        self.answer(request).then_some(request)
     }
 }
 
 impl Outgoing for Outbox {
     fn bytes(&mut self, from: Position, to: Position) -> &[u8] {
+        if let Some(last) = self.records.back().filter(|last| last.start == from) {
+            return &self.memory[last.offset..][..to.since(from) as usize];
+        }
         let index = self.records.partition_point(|record| record.end() <= from);
         let record = self.records[index];
         let offset = record.offset + from.since(record.start) as usize;

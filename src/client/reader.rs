@@ -9,8 +9,9 @@ use core::net::SocketAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::Obstacle;
 use crate::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX};
-use crate::stream::datagram::{DatagramHeader, DatagramKind, parse};
+use crate::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, parse};
 use crate::stream::local::{ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQueryBody};
 use crate::stream::network::{Destination, Network};
 use crate::types::{GroupId, Leadership, Nanos, NodeId, Position, Sequence, Term};
@@ -164,6 +165,7 @@ pub struct Reader<N> {
     /// What questions need that wait no longer.
     spare: Vec<Parts>,
     counters: ReaderCounters,
+    obstacle: Option<Obstacle>,
 }
 
 /// A question that waits.
@@ -191,6 +193,7 @@ impl<N: Network> Reader<N> {
             asked: Vec::with_capacity(READS_MAX),
             spare: (0..READS_MAX).map(|_| Parts::new()).collect(),
             counters: ReaderCounters::default(),
+            obstacle: None,
         }
     }
     /// The network, to change its settings.
@@ -268,6 +271,11 @@ impl<N: Network> Reader<N> {
     pub fn network(&self) -> &N {
         &self.network
     }
+    /// Why a node has refused this reader since the last answer, if one has.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle
+    }
 
     fn send_due(&mut self, now: Nanos) -> usize {
         let mut sent = 0;
@@ -300,9 +308,15 @@ impl<N: Network> Reader<N> {
             Some((self.asked.iter().position(ours)?, part))
         });
         let Some((at, part)) = found else {
+            if let Ok((_, DatagramKind::Refuse, body)) = parse(bytes, self.group)
+                && let Ok((refusal, _)) = RefuseBody::ref_from_prefix(body)
+            {
+                self.obstacle = Obstacle::of(refusal);
+            }
             self.counters.dropped += 1;
             return;
         };
+        self.obstacle = None;
         if !self.asked[at].parts.take(&part) {
             return;
         }

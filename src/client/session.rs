@@ -1,5 +1,8 @@
 //! What a client knows and does, but for its network and its public face.
 
+mod carrier;
+mod delivery;
+
 use core::net::SocketAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
@@ -12,20 +15,19 @@ use super::scout::Scout;
 use super::settings::ClientSettings;
 use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Outcome, Refusal, Request};
-use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};
+use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::stream::LaneEnd;
 use crate::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, LaneHeader, RefuseBody,
-    RefuseReason, WelcomeBody, parse,
+    DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
+    RefuseBody, RefuseReason, WelcomeBody, parse,
 };
-use crate::stream::message::{
-    AnswerHeader, AnswerKind, RequestHeader, RequestKind, message_length,
-};
+use crate::stream::message::{RequestHeader, RequestKind, message_length};
 use crate::stream::network::{Destination, Network};
 use crate::stream::pool::Pool;
 use crate::stream::prng::Prng;
 use crate::stream::proof::Prover;
 use crate::stream::redirect::parse_redirect;
+use crate::stream::reply_time::ReplyTime;
 use crate::stream::room::Room;
 use crate::types::{ClientSequence, Leadership, Nanos, Sequence, SessionId};
 
@@ -54,8 +56,9 @@ struct Probes {
 
 /// Everything but the network.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Session {
-    settings: ClientSettings,
+    pub(super) settings: ClientSettings,
     phase: Phase,
     /// Since when nodes say that there is no quorum.
     pub(super) no_quorum: Option<Nanos>,
@@ -76,7 +79,7 @@ pub(super) struct Session {
     invitation: u64,
     /// Of an authenticated session.
     prover: Option<Prover>,
-    random: Prng,
+    pub(super) random: Prng,
     template: DatagramHeader,
     pub(super) end: LaneEnd,
     pub(super) outbox: Outbox,
@@ -88,8 +91,15 @@ pub(super) struct Session {
     next_query: u64,
     /// Every command up to here was answered.
     answered_through: ClientSequence,
-    command_bytes_max: usize,
+    pub(super) command_bytes_max: usize,
     in_flight_max: usize,
+    /// A leader has announced feature level 4, so every later one takes runs too.
+    pub(super) packs: bool,
+    /// A session that this channel carries awaits an answer.
+    carries_requests: bool,
+    reply_time: ReplyTime,
+    /// When the first request after a quiet time was sent, until an answer arrives.
+    asked_at: Option<Nanos>,
     /// When bytes last moved, either way, or the lane began, or the first request was made after quiet.
     waits_since: Nanos,
     probes: Option<Probes>,
@@ -137,6 +147,10 @@ impl Session {
             in_flight_max: settings.in_flight_max,
             waits_since: Nanos(0),
             probes: None,
+            packs: false,
+            carries_requests: false,
+            reply_time: ReplyTime::default(),
+            asked_at: None,
             scout: Scout::new(),
             counters: ClientCounters::default(),
             settings,
@@ -178,13 +192,12 @@ impl Session {
 
     #[inline(always)]
     pub(super) fn claim(&mut self, bytes: usize, kind: RequestKind) -> Result<Claim<'_>, Refusal> {
-        match self.state() {
-            ClientState::Open => {}
-            ClientState::Connecting => return Err(Refusal::NotConnected),
-            ClientState::NoQuorum => return Err(Refusal::NoQuorum),
-            ClientState::NoSpace => return Err(Refusal::NoSpace),
-            ClientState::Closing | ClientState::Closed(_) => return Err(Refusal::Closed),
+        if self.outbox.has_run()
+            && let Some(place) = self.continue_run(bytes, kind)
+        {
+            return Ok(Claim::new(self, place, None));
         }
+        self.state().accepts()?;
         let bytes_max = self.command_bytes_max;
         let length = message_length(bytes).filter(|_| bytes <= bytes_max);
         let length = length.ok_or(Refusal::TooLong { bytes, bytes_max })?;
@@ -192,7 +205,39 @@ impl Session {
             return Err(Refusal::BackPressured);
         }
         let place = self.outbox.find_room(length).map_err(|_| Refusal::BackPressured)?;
-        Ok(Claim::new(self, place, kind))
+        Ok(Claim::new(self, place, Some(kind)))
+    }
+    /// Room in the open run. Whatever changes the client's state seals the run first.
+    #[inline(always)]
+    pub(super) fn room_in_run(&self, bytes: usize) -> Option<Place> {
+        self.outbox.room_in_run(bytes).filter(|_| bytes <= self.command_bytes_max)
+    }
+    /// Finds room for a request in the run, or else seals the run.
+    #[inline(never)]
+    fn continue_run(&mut self, bytes: usize, kind: RequestKind) -> Option<Place> {
+        self.outbox.open_run(self.in_flight_max);
+        let place = self.room_in_run(bytes).filter(|_| kind == RequestKind::Command);
+        if place.is_none() {
+            self.seal();
+        }
+        place
+    }
+    #[inline(always)]
+    pub(super) fn join(&mut self, place: Place) -> ClientSequence {
+        self.outbox.join(place);
+        let next = ClientSequence(self.next_command.0 + 1);
+        core::mem::replace(&mut self.next_command, next)
+    }
+    /// Makes the open run ready to be sent.
+    #[inline(always)]
+    pub(super) fn seal(&mut self) {
+        if self.outbox.seal() {
+            self.end.set_tail(self.outbox.tail());
+        }
+    }
+    #[inline(always)]
+    fn is_waiting(&self) -> bool {
+        self.outbox.unanswered() > 0 || self.carries_requests
     }
     #[inline(always)]
     pub(super) fn put(&mut self, place: Place, kind: RequestKind) -> Request {
@@ -211,6 +256,9 @@ impl Session {
         }
         let header = RequestHeader::new(kind, number, self.answered_through);
         self.outbox.push(place, header, Some(request));
+        if self.packs && kind == RequestKind::Command {
+            self.outbox.offer_run(place);
+        }
         self.end.set_tail(self.outbox.tail());
         request
     }
@@ -277,6 +325,13 @@ impl Session {
                 let acknowledged = self.end.acknowledged();
                 let received = self.end.receiver().received();
                 self.end.on_datagram(now, header, kind, body, &mut self.pool).ok()?;
+                if header.flags & FLAG_RUNS != 0 {
+                    // The group may have reached level 4 since the welcome.
+                    self.packs = true;
+                    if self.in_flight_max == SESSION_IN_FLIGHT_MAX {
+                        self.in_flight_max = self.settings.in_flight_max;
+                    }
+                }
                 let moved = self.end.acknowledged() > acknowledged
                     || self.end.receiver().received() > received;
                 if moved && self.waits_since < now {
@@ -313,6 +368,7 @@ impl Session {
                 };
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header);
+                self.packs |= header.flags & FLAG_RUNS != 0;
                 self.begin_lane(now, from, welcome);
                 if let Some(mac) = mac {
                     self.end.protect(mac);
@@ -327,7 +383,10 @@ impl Session {
             }
             DatagramKind::Refuse => {
                 let (refuse, _) = RefuseBody::ref_from_prefix(body).ok()?;
-                if refuse.nonce.get() != self.nonce {
+                // A node that is switching to encryption refuses a key without the nonce.
+                let is_notice =
+                    refuse.nonce.get() == 0 && Obstacle::of(refuse) == Some(Obstacle::WrongKey);
+                if refuse.nonce.get() != self.nonce && !is_notice {
                     return None;
                 }
                 self.obstacle = Obstacle::of(refuse).or(self.obstacle);
@@ -384,6 +443,9 @@ impl Session {
         self.command_bytes_max = command_bytes_max.min(COMMAND_BYTES_MAX);
         let in_flight_max = welcome.in_flight_max.get() as usize;
         self.in_flight_max = in_flight_max.clamp(1, self.settings.in_flight_max);
+        if from != self.end.peer() {
+            self.asked_at = None; // a failover says nothing about the reply time
+        }
         self.end.clear_input(&mut self.pool);
         self.end.begin(now, self.id, welcome.epoch.get(), from);
         self.outbox.rewind();
@@ -410,72 +472,6 @@ impl Session {
         self.phase = Phase::Searching(search.with_leader_timeout(self.scout.leader_timeout_ns()));
     }
 
-    /// Hands out the answers that are whole.
-    pub(super) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
-        while self.is_open() && self.end.has_message() {
-            match self.deliver_run(now, handler) {
-                // The node breaks the protocol: another lane may do better.
-                None => self.search(now.plus(self.scout.retry_ns()), None),
-                Some(Verdict::Final(_, Outcome::TooLong)) => {
-                    self.end_with(CloseCause::TooLong, handler);
-                }
-                Some(Verdict::Final(..)) => {}
-                Some(Verdict::TryAgain { why }) => {
-                    self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
-                    self.hear_of_space(now, why == AnswerKind::NoSpace);
-                    self.search(now.plus(self.scout.retry_ns()), None);
-                }
-                Some(Verdict::AskForSession) => self.search(now, Some(self.end.peer())),
-                Some(Verdict::Nonsense) => self.counters.dropped += 1,
-            }
-        }
-        if matches!(self.phase, Phase::Closed(CloseCause::SessionLost)) {
-            self.end_with(CloseCause::SessionLost, handler);
-        }
-    }
-
-    /// Hands out answers in place, up to and including the first that changes the connection, and
-    /// moves the window once. Returns the verdict on the last one; `None` if there was none.
-    #[inline(never)]
-    fn deliver_run(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) -> Option<Verdict> {
-        let acknowledged = self.end.acknowledged();
-        let (mut bytes, mut last) = (0, None);
-        for message in self.end.messages(&self.pool) {
-            bytes += message.span();
-            let header = message.answer();
-            let verdict = judge(&header);
-            last = Some(verdict);
-            let Verdict::Final(request, outcome) = verdict else { break };
-            if self.outbox.answer(request) {
-                self.outbox.release(acknowledged);
-                self.counters.answers += 1;
-                if matches!(request, Request::Command(_)) {
-                    self.no_space = None;
-                }
-                let reply = if let Some(reply) = message.payload.contiguous() {
-                    reply
-                } else {
-                    let whole = self.reply.part(0..message.payload.len());
-                    message.payload.copy_to(whole);
-                    &*whole
-                };
-                handler(Answer { request, outcome, sequence: header.sequence(), reply });
-            } else {
-                self.counters.duplicates += 1;
-            }
-            if outcome == Outcome::TooLong {
-                break;
-            }
-        }
-        if last.is_some() {
-            let waits = self.outbox.first_waiting_command();
-            self.answered_through = ClientSequence(waits.unwrap_or(self.next_command).0 - 1);
-            self.waits_since = now;
-            self.end.consume_run(now, &mut self.pool, bytes);
-        }
-        last
-    }
-
     /// Everything that waits ends as unknown.
     pub(super) fn end_with(&mut self, cause: CloseCause, handler: &mut impl FnMut(Answer<'_>)) {
         self.phase = Phase::Closed(cause);
@@ -494,7 +490,7 @@ impl Session {
         handler: &mut impl FnMut(Answer<'_>),
     ) -> usize {
         if self.waits_since == Nanos(u64::MAX) {
-            self.waits_since = now;
+            (self.waits_since, self.asked_at) = (now, Some(now));
         }
         self.tick_close(now, handler);
         if self.is_open() && self.may_be_silent(now) {
@@ -571,7 +567,12 @@ impl Session {
         };
         match ask {
             Ask::One(address) | Ask::Through(address) => send(address),
-            Ask::All => self.settings.members.iter().copied().for_each(&mut send),
+            Ask::All => {
+                // The last leader may have joined the group after the member list was written.
+                let (members, last) = (&self.settings.members, self.end.peer());
+                let unlisted = (last.port() != 0 && !members.contains(&last)).then_some(last);
+                members.iter().copied().chain(unlisted).for_each(&mut send);
+            }
         }
     }
 
@@ -601,12 +602,17 @@ impl Session {
         }
     }
 
+    /// Until this time, silence is normal for a leader that owes a reply.
+    fn reply_due(&self) -> Nanos {
+        self.waits_since.plus(self.reply_time.long_ns())
+    }
+
     /// When to ask the other members for a newer leader.
     fn scout_due(&self) -> Nanos {
-        if self.outbox.unanswered() == 0 {
+        if !self.is_waiting() {
             return Nanos(u64::MAX);
         }
-        self.scout.due(&self.end, self.waits_since)
+        self.scout.due(&self.end, self.reply_due())
     }
 
     /// The probes sent since the node was last heard.
@@ -617,19 +623,21 @@ impl Session {
     /// When to probe the node. Once it has acknowledged a request, it is silent until the reply, so
     /// only a probe can tell a slow commit from a crash.
     fn probe_due(&self, owed: bool) -> Nanos {
-        if owed || self.outbox.unanswered() == 0 {
+        if owed || !self.is_waiting() {
             return Nanos(u64::MAX);
         }
         let since = self.unanswered_probes().map_or(self.end.heard(), |probes| probes.last);
-        since.plus(self.settings.end.heartbeat_ns)
+        since.plus(self.settings.end.heartbeat_ns).max(self.reply_due())
     }
 
     /// When the node has been silent for too long. `owed`: it has not acknowledged all bytes.
     fn patience_ends(&self, owed: bool) -> Nanos {
         let (settings, heard) = (&self.settings, self.end.heard());
         let idle = settings.end.keep_alive_ns.saturating_mul(3).max(settings.reconnect_ns);
-        let silent = heard.plus(if owed { settings.reconnect_ns } else { idle });
-        if self.outbox.unanswered() == 0 {
+        // An idle node sends nothing, so only its silence after the request counts.
+        let due = heard.max(self.reply_due()).plus(settings.reconnect_ns);
+        let silent = if owed { due.min(heard.plus(idle)) } else { heard.plus(idle) };
+        if !self.is_waiting() {
             return silent;
         }
         // Counted from the first probe, so that a program that polls rarely keeps its lane.
@@ -665,37 +673,4 @@ impl Session {
 enum Reaction {
     None,
     Ask(Ask),
-}
-
-/// What an answer means for its request.
-#[derive(Clone, Copy)]
-enum Verdict {
-    Final(Request, Outcome),
-    /// It was not logged: everything unanswered is sent again on a new lane.
-    TryAgain {
-        why: AnswerKind,
-    },
-    /// The node does not know the session: a hello finds out whether anybody does.
-    AskForSession,
-    Nonsense,
-}
-
-#[inline(always)]
-fn judge(header: &AnswerHeader) -> Verdict {
-    let number = header.client_sequence();
-    let request =
-        if header.is_to_query() { Request::Query(number.0) } else { Request::Command(number) };
-    let Some(kind) = header.outcome() else { return Verdict::Nonsense };
-    match kind {
-        AnswerKind::Applied => Verdict::Final(request, Outcome::Applied),
-        AnswerKind::Rejected => {
-            Verdict::Final(request, Outcome::Rejected { code: header.code.get() })
-        }
-        AnswerKind::Forgotten => Verdict::Final(request, Outcome::Forgotten),
-        AnswerKind::TooLong => Verdict::Final(request, Outcome::TooLong),
-        AnswerKind::Gap | AnswerKind::BackPressure | AnswerKind::NoQuorum | AnswerKind::NoSpace => {
-            Verdict::TryAgain { why: kind }
-        }
-        AnswerKind::UnknownSession => Verdict::AskForSession,
-    }
 }

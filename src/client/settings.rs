@@ -3,7 +3,9 @@
 use core::net::SocketAddr;
 
 use super::ticket::SessionTicket;
-use crate::limits::{LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX};
+use crate::limits::{
+    LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, SESSION_IN_FLIGHT_MAX,
+};
 use crate::stream::EndSettings;
 use crate::types::{GroupId, Nanos};
 
@@ -40,7 +42,8 @@ pub struct ClientSettings {
     /// Nanoseconds that the leader may be unreachable before the client asks a follower to forward
     /// its traffic. 0 asks after the first failed redirect; `u64::MAX` disables forwarding.
     pub forward_after_ns: u64,
-    /// Requests that may be unanswered at once, at most [`SESSION_IN_FLIGHT_MAX`].
+    /// Requests that may be unanswered at once, at most [`PIPELINE_MAX`]. Their replies must fit in
+    /// `group.session_reply_bytes`.
     pub in_flight_max: usize,
     /// Memory for unanswered requests, in bytes; at least twice the largest message.
     pub buffer_bytes: usize,
@@ -85,7 +88,7 @@ impl ClientSettings {
             Err(ClientSettingsError::NameTooLong { bytes })
         } else if self.buffer_bytes < 2 * LANE_MESSAGE_BYTES_MAX {
             Err(ClientSettingsError::BufferTooSmall { bytes: self.buffer_bytes })
-        } else if !(1..=SESSION_IN_FLIGHT_MAX).contains(&self.in_flight_max) {
+        } else if !(1..=PIPELINE_MAX).contains(&self.in_flight_max) {
             Err(ClientSettingsError::InFlight { in_flight: self.in_flight_max })
         } else if self.end.keep_alive_ns > self.session_timeout_ns / 2 {
             Err(ClientSettingsError::KeepAlive { keep_alive_ns: self.end.keep_alive_ns })
@@ -116,8 +119,8 @@ pub enum ClientSettingsError {
         /// As given, in bytes.
         bytes: usize,
     },
-    /// `in_flight_max` is 0 or exceeds [`SESSION_IN_FLIGHT_MAX`].
-    #[error("in_flight_max is {in_flight}; it must be from 1 to {SESSION_IN_FLIGHT_MAX}")]
+    /// `in_flight_max` is 0 or exceeds [`PIPELINE_MAX`].
+    #[error("in_flight_max is {in_flight}; it must be from 1 to {PIPELINE_MAX}")]
     InFlight {
         /// As given.
         in_flight: usize,

@@ -37,6 +37,11 @@ impl SessionTicket {
     pub fn next(&self) -> ClientSequence {
         self.next
     }
+    /// The ticket for a client that resends from an earlier command.
+    #[cfg(feature = "io")]
+    pub(crate) fn with_next(self, next: ClientSequence) -> Self {
+        Self { next, ..self }
+    }
     /// As the next client has it: its lanes are newer than all those of the one before.
     pub(super) fn next_life(self) -> Self {
         Self { epoch: Self::later(self.epoch), ..self }

@@ -9,7 +9,8 @@
 //! assert_eq!(passed.commands, 40);
 //! ```
 
-use super::subject::{SESSIONS, Subject};
+use super::subject::{Answer, SESSIONS, Subject};
+use crate::service::schema::unreadable_types;
 use crate::service::{Role, Service};
 
 /// Commands of a batch that is rolled back.
@@ -36,7 +37,10 @@ pub struct Passed {
 pub enum Failure {
     /// Two instances with the same input differ in a reply, the state hash, a timer, an event or a
     /// published message.
-    #[error("two instances differ after command {command}: the service is not deterministic")]
+    #[error(
+        "two instances differ after command {command}: the service is not deterministic; look for \
+         a clock, a random number or the order of a HashMap"
+    )]
     Differs {
         /// The command's index; the number of commands means the final timers and session closes.
         command: usize,
@@ -94,6 +98,9 @@ pub enum Failure {
         /// The index of the next command.
         command: usize,
     },
+    /// A type of a typed service does not survive encoding. The text names it and the cause.
+    #[error("{0}")]
+    Type(String),
 }
 
 /// Checks that replies, state, events, timers and published messages are deterministic, that
@@ -141,6 +148,9 @@ pub(super) fn check_subjects<S: Service>(
         }
         let result = subject.execute(entry, command);
         // Before timers fire: they may change the state, also after a rejected command.
+        if result != rolled_back && varies(factory, &mut twin, entry, command, &result) {
+            return Err(Failure::Differs { command: index });
+        }
         if result != rolled_back || (result.is_err() && subject.state(index)? != before) {
             return Err(Failure::Trace { command: index });
         }
@@ -175,7 +185,21 @@ pub(super) fn check_subjects<S: Service>(
             return Err(Failure::Restored { command: end });
         }
     }
-    Ok(passed)
+    unreadable_types(&subject.service).map_or(Ok(passed), |text| Err(Failure::Type(text)))
+}
+
+/// A command got another result after its rollback. Returns whether the result also changes in
+/// instances that have rolled nothing back, as it does with a clock.
+fn varies<S: Service>(
+    factory: &impl Fn() -> S,
+    twin: &mut Subject<S>,
+    entry: usize,
+    command: &[u8],
+    second: &Answer,
+) -> bool {
+    let in_copy = || twin.copy_to(factory(), 0).map(|mut copy| copy.execute(entry, command));
+    let (one, other) = (in_copy(), in_copy());
+    one != other || twin.execute(entry, command) == *second
 }
 
 /// Alternates the subject's role while its twin has none, so that results that depend on it differ.
@@ -212,6 +236,10 @@ fn check_snapshot<S: Service>(
     commands: usize,
     passed: &mut Passed,
 ) -> Result<Subject<S>, Failure> {
+    let faults = subject.service.faults_in_use().unwrap_or_default();
+    if let Some(text) = faults.unreadable.into_iter().chain(faults.incomplete).next() {
+        return Err(Failure::Type(text));
+    }
     let bytes = subject.snapshot(commands)?;
     passed.snapshot_bytes = bytes.len();
     for length in (0..8).map(|eighth| bytes.len() * eighth / 8) {

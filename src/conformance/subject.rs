@@ -6,7 +6,7 @@ use super::service::Failure;
 use crate::limits::REPLY_BYTES_MAX;
 use crate::service::output::Output;
 use crate::service::timers::{TIMER_RETRY_NS, Timer};
-use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Service};
+use crate::service::{CloseReason, Context, Effects, QueryContext, Rejection, Reply, Service};
 use crate::types::{ClientSequence, Generation, Sequence, SessionId, Timestamp};
 
 /// Sessions that the commands are spread over. All but the last have an identity.
@@ -40,7 +40,8 @@ impl<S: Service> Subject<S> {
     pub(super) fn at(mut service: S, version: u32) -> Self {
         service.set_version(version);
         let buffer = vec![0; REPLY_BYTES_MAX].into_boxed_slice();
-        let effects = RefCell::default();
+        let mut effects = RefCell::<Effects>::default();
+        effects.get_mut().timers.use_raised_limits(true);
         let mut output = Output::default();
         output.start(Sequence(1), Generation::default());
         let (output, time) = (RefCell::new(output), Timestamp(0));
@@ -93,7 +94,12 @@ impl<S: Service> Subject<S> {
 
     pub(super) fn query(&mut self, request: &[u8]) -> Answer {
         let mut reply = Reply::new(&mut self.buffer);
-        let result = self.service.query(request, &mut reply);
+        let context = QueryContext {
+            time: self.time,
+            output: Some(&self.output),
+            ..QueryContext::alone(self.version)
+        };
+        let result = self.service.query_with(&context, request, &mut reply);
         result.map(|()| reply.written().to_vec()).map_err(|code| (code, Vec::new()))
     }
 

@@ -5,6 +5,7 @@
 use super::service::{self, check_subjects};
 use super::subject::Subject;
 use crate::service::Service;
+use crate::service::schema::{Severity, schema_of};
 
 /// A requirement that the upgrade violated. Indexes refer to the commands passed to [`check`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -25,10 +26,14 @@ pub enum Failure {
     /// The migration, or the new version after it, fails [`service::check`].
     #[error("after the upgrade: {0}")]
     Upgraded(#[source] service::Failure),
+    /// The new build of a typed service reads the old one's bytes differently.
+    #[error("the new build cannot read the old build's data: {0}")]
+    Schema(String),
 }
 
 /// Checks that a group can move from `old` to `new` one node at a time, and then raise its version.
 ///
+/// The types of a typed service may only have gained additions, or lost an empty collection.
 /// Under the old version both builds must give the same results, and restore each other's
 /// snapshots. The migration must give the same state on a node that replayed the log and on one
 /// that restored a snapshot. The new version must then pass the checks of [`service::check`], whose
@@ -41,12 +46,35 @@ pub fn check<Old: Service, New: Service>(
     new: impl Fn() -> New,
     commands: &[Vec<u8>],
 ) -> Result<service::Passed, Failure> {
-    let mut before = Subject::new(old());
+    let before = Subject::new(old());
     let (version, service) = (before.version(), new());
     if service.name() != before.service.name() || !service.versions().contains(&version) {
         return Err(Failure::Incompatible(version));
     }
-    let mut replayed = Subject::at(service, version);
+    let schemas = schema_of(&before.service).zip(schema_of(&service));
+    let removed = match schemas.and_then(|(old, new)| new.difference(old.json())) {
+        Some(change) if change.severity > Severity::MissingCollection => {
+            return Err(Failure::Schema(change.text));
+        }
+        removed => removed,
+    };
+    let replayed = Subject::at(service, version);
+    check_behaviour(old, new, before, replayed, commands).map_err(|failure| match failure {
+        Failure::Upgraded(_) => failure,
+        _ => {
+            removed.map_or(failure.clone(), |it| Failure::Schema(format!("{}; {failure}", it.text)))
+        }
+    })
+}
+
+fn check_behaviour<Old: Service, New: Service>(
+    old: impl Fn() -> Old,
+    new: impl Fn() -> New,
+    mut before: Subject<Old>,
+    mut replayed: Subject<New>,
+    commands: &[Vec<u8>],
+) -> Result<service::Passed, Failure> {
+    let version = before.version();
     for (index, command) in commands.iter().enumerate() {
         let same = before.step(index, command) == replayed.step(index, command);
         if !same || before.hashes() != replayed.hashes() {

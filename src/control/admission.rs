@@ -83,7 +83,7 @@ impl Constant {
     }
 }
 
-/// Replaces a member list digest once the log has a list. No CRC-32C is this large.
+/// Replaces a value that the log overrides. No CRC-32C is this large.
 const BY_LOG: u64 = u64::MAX;
 
 /// How the value of a [`Constant`] is encoded.
@@ -152,7 +152,9 @@ impl GroupConstants {
     pub fn difference(&self, theirs: &Self) -> Option<Difference> {
         let place = (0..Self::COUNT).find(|&place| {
             let (theirs, ours) = (theirs.0[place], self.0[place]);
-            let by_log = Constant::ALL[place].is_of_members() && [theirs, ours].contains(&BY_LOG);
+            let constant = Constant::ALL[place];
+            let by_log = (constant.is_of_members() || constant.form() == Form::Rung)
+                && [theirs, ours].contains(&BY_LOG);
             theirs != ours && !by_log
         })?;
         let (theirs, ours) = (theirs.0[place], self.0[place]);
@@ -165,6 +167,13 @@ impl GroupConstants {
         for constant in Constant::ALL.iter().filter(|constant| constant.is_of_members()) {
             self.0[*constant as usize] = BY_LOG;
         }
+        self
+    }
+
+    /// Excludes the durability levels from comparisons. Needs feature level 4.
+    pub(crate) const fn durability_by_log(mut self) -> Self {
+        self.0[Constant::LeaderRung as usize] = BY_LOG;
+        self.0[Constant::FollowerRung as usize] = BY_LOG;
         self
     }
 

@@ -6,6 +6,7 @@ use crate::control::cluster::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::control::forced_recovery::online::Notice;
 use crate::control::message::{ControlDatagram, ControlError, Envelope, feature_level};
 use crate::control::monitor::backlog::{decode_limit, encode_limit};
+use crate::control::sites::progress::ProgressReport;
 use crate::frame::versions::VersionRange;
 use crate::types::{GroupId, NodeId, Timestamp};
 
@@ -17,6 +18,8 @@ pub(crate) enum Datagram {
     Skip(NodeId, SkipMessage),
     /// The sender asks the leader to append at most this many bytes a second.
     IntakeLimit(NodeId, u64),
+    /// Only in a group with sites.
+    Progress(NodeId, ProgressReport),
 }
 
 /// What a node says about itself beside an election message.
@@ -44,6 +47,7 @@ impl Datagram {
     pub(crate) fn encode(&self, group: GroupId, wall: Timestamp) -> ControlDatagram {
         match *self {
             Self::Skip(from, message) => message.encode(group, from),
+            Self::Progress(from, report) => report.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
             Self::Election(envelope, Sender { constants, skipped, release, notice }) => {
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
@@ -65,6 +69,9 @@ impl Datagram {
         if let Some((from, limit)) = decode_limit(bytes, group) {
             return Ok(Self::IntakeLimit(from, limit));
         }
+        if let Some((from, report)) = ProgressReport::decode(bytes, group) {
+            return Ok(Self::Progress(from, report));
+        }
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
@@ -79,6 +86,7 @@ impl Datagram {
         match *self {
             Self::Election(Envelope { from, .. }, _)
             | Self::Skip(from, _)
+            | Self::Progress(from, _)
             | Self::IntakeLimit(from, _) => from,
         }
     }

@@ -15,11 +15,8 @@ use crate::types::{
 pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 /// Version of the control protocol.
 pub const CONTROL_VERSION: u8 = 4;
-/// Highest cluster feature level that this build understands. Level 1 adds DNS names to the
-/// member list.
-/// Level 2 adds the book's LOBSTER command that drops stale orders, and service upgrades.
-/// Level 3 adds output streams and client identities.
-pub(crate) const FEATURE_LEVEL: u64 = 3;
+/// Highest cluster feature level that this build understands. `cluster/feature_level.rs` lists them.
+pub(crate) const FEATURE_LEVEL: u64 = crate::frame::levels::LEVEL_4;
 /// The size of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 

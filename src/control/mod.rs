@@ -8,6 +8,7 @@
 //! | `controller/` | the order of the decisions, and which datagrams count | none |
 //! | `election/` | votes, leadership and its transfer | §5.2, §5.4.1 |
 //! | `membership/` | single-server membership changes | thesis §4.1 |
+//! | `sites/` | which site votes, and the steps of a switch | none |
 //! | `catch_up/` | catch-up and snapshot transfer, from any node | §7 |
 //! | `repair/` | repair of corrupt segments from peers | none |
 //! | `forced_recovery/` | a new generation after the loss of a quorum | none |
@@ -51,6 +52,7 @@ pub mod message;
 pub(crate) mod monitor;
 pub(crate) mod output;
 pub mod repair;
+pub(crate) mod sites;
 
 #[doc(hidden)]
 pub use self::compat::{

@@ -7,6 +7,7 @@ use crate::control::catch_up::{LaneRequest, MatchAnswer};
 use crate::control::datagram::Datagram;
 use crate::control::event::Event;
 use crate::frame::entry_id::EntryId;
+use crate::frame::members::sites::SiteName;
 use crate::frame::skip::Resolution;
 use crate::link::{ControlToCore, ListOrder, LogChunk, Promise};
 use crate::types::{Generation, NodeId, Position, Sequence};
@@ -66,6 +67,12 @@ pub(crate) enum Report {
         voters: usize,
         configured: usize,
     },
+    /// This node has a leader, and so has `generation`, in which `node` is.
+    SplitBrain {
+        node: NodeId,
+        generation: Generation,
+    },
+    SplitBrainEnded,
     /// A member's release is below the feature level that the log uses.
     PeerExcluded {
         node: NodeId,
@@ -90,6 +97,9 @@ pub(crate) enum Report {
         bytes_per_second: u64,
     },
     IntakeRestored,
+    SiteSwitchBegun(SiteName),
+    SiteSwitchDone(SiteName),
+    SiteSwitchStalled(SiteName),
 }
 
 /// Why a node ends. If several reasons arise together, the last variant wins.

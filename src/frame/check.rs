@@ -2,7 +2,7 @@
 
 use zerocopy::FromBytes;
 
-use super::{FRAME_VERSION, FrameHeader, Kind, crc, span};
+use super::{FRAME_VERSION, FrameHeader, Kind, crc, run, span};
 use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, LOG_MAX};
 use crate::types::{Chain, GroupId, Position, Sequence, Term};
 
@@ -96,6 +96,12 @@ pub enum FrameError {
         /// As computed.
         computed: Chain,
     },
+    /// The lengths in a run do not add up.
+    #[error("the payload is not a run of {commands} commands")]
+    Run {
+        /// The number in the header.
+        commands: u64,
+    },
 }
 
 /// Judges the frame that starts `bytes`, which stand at `before.position` in a log of segments of `segment_bytes`.
@@ -125,6 +131,29 @@ pub(crate) fn check_in_place(
     word: u32,
     bytes: &[u8],
 ) -> Result<&FrameHeader, FrameError> {
+    check::<false>(before, segment_bytes, word, bytes)
+}
+
+#[cold]
+#[inline(never)]
+fn check_run(
+    (position, sequence): (Position, Sequence),
+    (term, chain): (Term, Chain),
+    segment_bytes: u64,
+    word: u32,
+    bytes: &[u8],
+) -> Result<&FrameHeader, FrameError> {
+    check::<true>(Predecessor { position, sequence, term, chain }, segment_bytes, word, bytes)
+}
+
+/// Without `RUN`, it leaves runs to [`check_run`], so that other frames do not pay for them.
+#[inline(always)]
+fn check<const RUN: bool>(
+    before: Predecessor,
+    segment_bytes: u64,
+    word: u32,
+    bytes: &[u8],
+) -> Result<&FrameHeader, FrameError> {
     if word == 0 {
         return Err(FrameError::Unpublished);
     }
@@ -146,12 +175,21 @@ pub(crate) fn check_in_place(
     if header.version.get() != FRAME_VERSION {
         return Err(FrameError::Version { version: header.version.get() });
     }
-    if header.flags != 0 {
+    if !RUN && header.is_run() {
+        return check_run(
+            (before.position, before.sequence),
+            (before.term, before.chain),
+            segment_bytes,
+            word,
+            bytes,
+        );
+    }
+    if RUN && kind != Kind::Command {
         return Err(FrameError::Flags { flags: header.flags });
     }
     let expected = if padding { before.sequence } else { before.sequence.next() };
-    if header.sequence() != expected {
-        return Err(FrameError::Sequence { found: header.sequence(), expected });
+    if header.first_sequence() != expected {
+        return Err(FrameError::Sequence { found: header.first_sequence(), expected });
     }
     if header.term() < before.term {
         return Err(FrameError::TermBackwards { found: header.term(), before: before.term });
@@ -176,6 +214,9 @@ pub(crate) fn check_in_place(
     let computed = crc::chain(before.chain, &published, before.position, payload);
     if computed != header.chain() {
         return Err(FrameError::Chain { found: header.chain(), computed });
+    }
+    if RUN && !run::is_well_formed(payload, header.entries()) {
+        return Err(FrameError::Run { commands: header.entries() });
     }
     Ok(header)
 }

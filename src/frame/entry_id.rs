@@ -3,7 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 
-use super::FrameHeader;
+use super::{FrameHeader, run};
 use crate::types::{Chain, Position, Sequence};
 
 /// Identifies an entry. The checksum covers all earlier entries too, so the name fits only one log.
@@ -13,7 +13,7 @@ use crate::types::{Chain, Position, Sequence};
 pub struct EntryId {
     /// The entry's number.
     pub sequence: Sequence,
-    /// Where its frame starts.
+    /// Where its frame starts, or its inner position in a [run].
     pub position: Position,
     /// The checksum in its header.
     pub checksum: Chain,
@@ -25,6 +25,13 @@ impl EntryId {
     #[must_use]
     pub fn of(position: Position, header: &FrameHeader) -> Self {
         Self { sequence: header.sequence(), position, checksum: header.chain() }
+    }
+
+    /// Whether this is an entry of the frame at `frame`.
+    pub(crate) fn is_in(&self, frame: Position, header: &FrameHeader) -> bool {
+        self.checksum == header.chain()
+            && run::index_at(frame, header, self.position)
+                .is_some_and(|index| header.first_sequence().0 + index == self.sequence.0)
     }
 }
 

@@ -25,7 +25,7 @@ pub struct FrameHeader {
     pub term: U32,
     /// The entry's [`Kind`], as a number.
     pub kind: u8,
-    /// Reserved, 0.
+    /// In a stored [run](super::run), the number of commands after the first. Otherwise 0.
     pub flags: u8,
     /// The format version, [`FRAME_VERSION`].
     pub version: U16,
@@ -90,6 +90,24 @@ impl FrameHeader {
     pub fn sequence(&self) -> Sequence {
         Sequence(self.sequence.get())
     }
+    /// Whether the frame is a [run](super::run) of several commands.
+    #[inline]
+    #[must_use]
+    pub fn is_run(&self) -> bool {
+        self.flags != 0
+    }
+    /// The number of entries in a frame that is not padding.
+    #[inline]
+    #[must_use]
+    pub fn entries(&self) -> u64 {
+        u64::from(self.flags) + 1
+    }
+    /// The sequence number of the frame's first entry.
+    #[inline]
+    #[must_use]
+    pub fn first_sequence(&self) -> Sequence {
+        Sequence(self.sequence.get().wrapping_sub(self.flags.into()))
+    }
     /// The cluster time at which the entry was appended.
     #[inline]
     #[must_use]
@@ -106,7 +124,8 @@ impl FrameHeader {
             | u64::from(self.version.get()) << 48;
         [first, self.sequence.get(), self.timestamp.get()]
     }
-    /// Bytes from this frame's position to the next one's.
+    /// Bytes from this frame's position to the next one's. That does not hold for a command that a
+    /// reader has unpacked from a run; take the next position from the reader.
     #[inline]
     #[must_use]
     pub fn span(&self) -> u64 {

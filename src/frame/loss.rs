@@ -41,13 +41,15 @@ impl Loss {
             return;
         }
         let sequence = header.sequence();
-        self.entries += 1;
-        self.promised_entries += u64::from(position.plus(header.span()) <= promised);
-        self.sequences = Some((self.sequences.map_or(sequence, |(first, _)| first), sequence));
+        self.entries += header.entries();
+        self.promised_entries +=
+            header.entries() * u64::from(position.plus(header.span()) <= promised);
+        self.sequences =
+            Some((self.sequences.map_or(header.first_sequence(), |(first, _)| first), sequence));
         let session = match kind {
             Some(Kind::Command | Kind::CommandBatch) => CommandPrefix::ref_from_prefix(payload)
                 .ok()
-                .map(|(prefix, _)| (prefix.session.get(), 1)),
+                .map(|(prefix, _)| (prefix.session.get(), header.entries())),
             Some(Kind::SessionClose) => SessionClose::ref_from_prefix(payload)
                 .ok()
                 .map(|(close, _)| (close.session.get(), 0)),

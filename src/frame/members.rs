@@ -2,6 +2,7 @@
 //! thread has to allocate for it.
 
 mod hosts;
+pub(crate) mod sites;
 
 use core::fmt;
 use core::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -152,7 +153,7 @@ pub struct ListedMember {
     pub priority: u8,
     /// Bytes of its name.
     pub name_length: u8,
-    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten.
+    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten, 16 former voter.
     pub solo: u8,
     /// Of who may go on alone: for so many seconds the other one must have been gone; 0: [`SOLO_WAIT_S_DEFAULT`].
     pub solo_wait: U16,
@@ -173,6 +174,8 @@ impl ListedMember {
     pub(crate) const REJOINS: u8 = 4;
     /// In `solo`: this observer must discard entries of earlier generations that the leader lacks.
     pub(crate) const OVERWRITTEN: u8 = 8;
+    /// In `solo`: this observer voted before a forced recovery, and waits for an operator to promote it.
+    pub(crate) const FORMER_VOTER: u8 = 16;
 
     pub(crate) fn rejoins(&self) -> bool {
         self.role() == Some(MemberRole::Observer) && self.solo & Self::REJOINS != 0
@@ -303,13 +306,15 @@ impl MemberList {
         let records = records.filter_map(|record| ListedMember::read_from_bytes(record).ok());
         let members = records.clone().filter(|member| member.role().is_some());
         let list = Self::of(members.take(LISTED_MAX)).unwrap_or_default();
-        list.with_host_records(records)
+        let sites = records.clone().find_map(|record| sites::Sites::read(&record));
+        list.with_host_records(records).with_sites(sites)
     }
 
     /// The payload of its entry.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        self.members[..self.all().count() + self.hosts().count()].as_bytes()
+        let extra = self.hosts().count() + usize::from(self.sites().is_some());
+        self.members[..self.all().count() + extra].as_bytes()
     }
 
     /// All of them, those who have left too.

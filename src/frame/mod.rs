@@ -17,11 +17,16 @@ pub mod entry_id;
 mod header;
 pub mod identities;
 mod kind;
+pub mod levels;
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+pub(crate) mod lineage;
 pub mod locations;
 pub mod loss;
 pub mod members;
 pub mod output;
 pub mod payload;
+pub mod run;
+pub mod schema;
 pub mod skip;
 pub mod versions;
 

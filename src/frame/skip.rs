@@ -58,6 +58,15 @@ impl Resolution {
             .then_some(Self { entry, skip: key == SETTING_SKIP })
     }
 
+    /// A copy of a resolution's payload, for a log in which the entry has another checksum.
+    pub(crate) fn with_checksum(payload: &[u8], checksum: Chain) -> Vec<u8> {
+        let mut bytes = payload.to_vec();
+        if let Ok((payload, _)) = Payload::mut_from_prefix(&mut bytes) {
+            payload.checksum.set(checksum.0);
+        }
+        bytes
+    }
+
     pub(crate) fn payload(self, by: Who) -> [u8; size_of::<Payload>()] {
         let mut payload = Payload::new_zeroed();
         payload.setting.key.set(if self.skip { SETTING_SKIP } else { SETTING_RESUME });
@@ -117,6 +126,12 @@ impl Skipped {
         if let Some(Resolution { entry, skip: true }) = Resolution::read(header, payload) {
             self.insert(entry);
         }
+    }
+
+    /// Whether an entry of the frame with this checksum may be skipped.
+    #[inline]
+    pub(crate) fn touches(&self, checksum: Chain) -> bool {
+        self.entries().iter().any(|entry| entry.checksum == checksum)
     }
 
     /// Whether the entry with this header is skipped. The checksum implies the position.

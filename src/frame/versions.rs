@@ -4,7 +4,10 @@
 use core::fmt;
 use core::ops::RangeInclusive;
 
-use super::payload::GroupSetting;
+use zerocopy::FromBytes;
+
+use super::payload::{GroupSetting, TermStart};
+use super::{FrameHeader, Kind};
 use crate::types::Sequence;
 
 /// The [`GroupSetting::key`] of the entry that raises the service version to its value.
@@ -86,4 +89,31 @@ pub enum ApplyStop {
         /// The state hash is as recorded.
         replies_only: bool,
     },
+    /// The build's types differ from those that wrote the data.
+    #[error(
+        "this build cannot read the service's data as of entry {entry}: {change}. Start a build \
+         with the recorded types, which `quorate-log schema` prints"
+    )]
+    Schema {
+        /// The entry at which the difference showed.
+        entry: Sequence,
+        /// The type and its change.
+        change: &'static str,
+    },
+    /// A new cluster would store data that it cannot read.
+    #[error("the service has types that can be written but not read: {0}. Change these types")]
+    UnreadableTypes(&'static str),
+}
+
+/// The service version that an entry puts in force, unless a higher one already is.
+pub(crate) fn version_in(header: &FrameHeader, payload: &[u8]) -> Option<u32> {
+    match header.kind()? {
+        Kind::TermStart => Some(TermStart::ref_from_prefix(payload).ok()?.0.service_version.get()),
+        Kind::GroupSetting => {
+            let (setting, _) = GroupSetting::ref_from_prefix(payload).ok()?;
+            let version = u32::try_from(setting.value.get()).ok();
+            version.filter(|_| setting.key.get() == SETTING_SERVICE_VERSION)
+        }
+        _ => None,
+    }
 }

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::files::{HostFile, list_directory};
+use super::recyclable::open_pinned;
 use crate::journal::Disk;
 
 /// The directory. It is not locked; what changes anything is refused, by this or by the host.
@@ -29,7 +30,7 @@ impl Disk for BesideDisk {
     type File = HostFile;
 
     fn open(&self, name: &str) -> io::Result<HostFile> {
-        File::open(self.directory.join(name)).map(HostFile::of)
+        open_pinned(File::options().read(true), &self.directory.join(name)).map(HostFile::of)
     }
 
     fn create(&self, _: &str) -> io::Result<HostFile> {

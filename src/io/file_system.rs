@@ -10,10 +10,21 @@ use std::os::fd::AsRawFd;
 
 /// `FS_NOCOW_FL` of linux/fs.h, the `C` attribute of chattr(1).
 const NO_COPY_ON_WRITE: libc::c_int = 0x0080_0000;
+/// `XFS_SUPER_MAGIC` of linux/magic.h.
+const XFS_MAGIC: i128 = 0x5846_5342;
 
 /// Whether the file is on tmpfs.
 pub(super) fn is_in_memory(file: &File) -> bool {
     magic(file) == Some(libc::TMPFS_MAGIC.into())
+}
+
+pub(super) fn is_ext4_or_xfs(file: &File) -> bool {
+    [Some(libc::EXT4_SUPER_MAGIC.into()), Some(XFS_MAGIC)].contains(&magic(file))
+}
+
+/// Whether the file system is known to reuse a file's blocks. Snapshots prevent that on btrfs and ZFS.
+pub(super) fn overwrites_in_place(file: &File) -> bool {
+    is_ext4_or_xfs(file) || is_in_memory(file)
 }
 
 /// Whether the file is on btrfs and has copy-on-write enabled.

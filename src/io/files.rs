@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::background;
+use super::direct::{Direct, SharedRing};
 use super::file_system::{is_in_memory, overwrite_in_place};
 use super::host_files::is_host_file;
 use super::ownership::Owner;
+use super::recyclable::{can_recycle, open_pinned};
 use crate::journal::node_state::BootId;
-use crate::journal::{Disk, DurableFile};
+use crate::journal::{Disk, DurableFile, parse_segment_name};
 
 /// Name of the file whose lock says that a node owns the directory; it holds the node's process id.
 pub const LOCK_NAME: &str = "lock";
@@ -27,12 +29,13 @@ const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
 pub struct HostDisk {
     directory: PathBuf,
     owner: Owner,
+    ring: SharedRing,
     _lock: Arc<Held>,
 }
 
 /// A file whose lock ends with it, also while a child that was just forked still has a copy of the descriptor.
 #[derive(Debug)]
-pub(super) struct Held(pub(super) File);
+pub(crate) struct Held(pub(crate) File);
 
 impl Drop for Held {
     fn drop(&mut self) {
@@ -114,7 +117,12 @@ impl HostDisk {
             lock.set_len(0).map_err(host(&path))?;
             lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
         }
-        Ok(Self { directory: directory.to_owned(), owner, _lock: Arc::new(Held(lock)) })
+        Ok(Self {
+            directory: directory.to_owned(),
+            owner,
+            ring: SharedRing::default(),
+            _lock: Arc::new(Held(lock)),
+        })
     }
 
     /// The free space of its file system, in bytes.
@@ -143,8 +151,12 @@ impl Disk for HostDisk {
     type File = HostFile;
 
     fn open(&self, name: &str) -> io::Result<HostFile> {
-        let file = OpenOptions::new().read(true).write(true).open(self.directory.join(name))?;
-        Ok(HostFile { file })
+        let (mut options, path) = (OpenOptions::new(), self.directory.join(name));
+        options.read(true).write(true);
+        if parse_segment_name(name).is_none() {
+            return options.open(path).map(HostFile::of);
+        }
+        Ok(HostFile { file: open_pinned(&options, &path)?, direct: Some(Direct::new(&self.ring)) })
     }
 
     fn create(&self, name: &str) -> io::Result<HostFile> {
@@ -152,7 +164,7 @@ impl Disk for HostDisk {
         let path = self.directory.join(name);
         let file = self.owner.create(File::options().read(true).write(true), &path, 0o600)?;
         overwrite_in_place(&file);
-        Ok(HostFile { file })
+        Ok(HostFile::of(file))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -176,6 +188,10 @@ impl Disk for HostDisk {
             }
         }
         File::open(&self.directory)?.sync_all()
+    }
+
+    fn can_recycle(&self, name: &str) -> bool {
+        can_recycle(&self.directory.join(name))
     }
 
     fn space_left(&self) -> io::Result<Option<u64>> {
@@ -239,12 +255,14 @@ fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result
 #[derive(Debug)]
 pub struct HostFile {
     file: File,
+    /// Only for a segment that was opened by its node.
+    direct: Option<Direct>,
 }
 
 impl HostFile {
     /// A file that somebody opened in his own way.
     pub(super) fn of(file: File) -> Self {
-        Self { file }
+        Self { file, direct: None }
     }
 }
 
@@ -268,10 +286,15 @@ impl DurableFile for HostFile {
         let mut done = 0;
         while done < bytes.len() {
             let length = background::piece(bytes.len() - done);
+            let _paused = self.direct.as_ref().map(Direct::pause);
             self.file.write_all_at(&bytes[done..done + length], offset + done as u64)?;
             done += length;
         }
         Ok(())
+    }
+
+    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
+        self.direct.as_mut().ok_or(ErrorKind::Unsupported)?.write(&self.file, writes)
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -65,6 +65,19 @@ impl Interface {
 /// # Errors
 /// What the host answers; in practice only out of memory.
 pub fn interfaces() -> io::Result<Vec<Interface>> {
+    with_flags(0)
+}
+
+/// The name of the interface with the address `own`, if it has no carrier and `to` is on another host.
+pub(crate) fn unplugged(own: IpAddr, to: IpAddr) -> io::Result<Option<String>> {
+    let find = |all: &[Interface], address| {
+        all.iter().find(|it| it.addresses.contains(&address)).map(|it| it.name.clone())
+    };
+    let (all, plugged) = (interfaces()?, with_flags(libc::IFF_LOWER_UP.cast_unsigned())?);
+    Ok(find(&all, own).filter(|_| find(&plugged, own).is_none() && find(&all, to).is_none()))
+}
+
+fn with_flags(flags: u32) -> io::Result<Vec<Interface>> {
     let mut list = List(null_mut());
     // SAFETY: the pointer to write to is valid; the list is freed by `List`.
     if unsafe { libc::getifaddrs(&raw mut list.0) } != 0 {
@@ -75,13 +88,16 @@ pub fn interfaces() -> io::Result<Vec<Interface>> {
     while !next.is_null() {
         // SAFETY: `getifaddrs` gave a list of valid entries that ends with null, and it is not freed before `list` is.
         let entry = unsafe { &*next };
+        next = entry.ifa_next;
+        if entry.ifa_flags & flags != flags {
+            continue;
+        }
         // SAFETY: the name of an entry is a C string that lives as long as the list.
         let name = unsafe { CStr::from_ptr(entry.ifa_name) };
         let place = place_of(&mut found, name, entry.ifa_flags);
         if let Some(address) = address_of(entry.ifa_addr) {
             found[place].addresses.push(address);
         }
-        next = entry.ifa_next;
     }
     Ok(found)
 }

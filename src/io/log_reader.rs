@@ -1,20 +1,24 @@
 //! Reads a node's log from another thread or process. Start with [`LogReader`].
 
 mod files;
+mod ignored;
 mod place;
 mod repeats;
+mod runs;
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use self::files::{Files, Place};
+use self::runs::Runs;
 use super::background::{self, Pace};
 use super::files::read_full;
 use super::hot_tier::{list_segments, told_tier};
 use super::shared_page::SharedReader;
 use crate::frame::skip::Skipped;
-use crate::frame::{FrameHeader, Predecessor};
+use crate::frame::{FrameHeader, Predecessor, run};
+use crate::journal::end_marker::Remainder;
 use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state};
 use crate::journal::reader::{
     Cause, Found, HeldFrames, LogBytes, Trouble, Walker, segment_of_sequence,
@@ -25,6 +29,7 @@ use crate::journal::segment_name;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
 
+pub use ignored::{Ignored, IgnoredCommands};
 pub use place::{Reads, Target};
 pub use repeats::Repeats;
 
@@ -123,6 +128,9 @@ pub enum OpenError {
 /// at the commit position: the one that a running node publishes, or else the last one recorded in
 /// the files. After a crash the recorded position can lag behind what was committed.
 ///
+/// The commands of a [run] are returned one by one. They share a checksum, and take less space than
+/// their lengths say, so use [`before`](Self::before) to learn where an entry ends.
+///
 /// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
 ///
 /// ```no_run
@@ -154,6 +162,7 @@ pub struct LogReader {
     /// See [`LogReader::end_here`].
     end: Position,
     walker: Walker<Files>,
+    runs: Runs,
 }
 
 impl LogReader {
@@ -205,6 +214,7 @@ impl LogReader {
             settled: Position(0),
             end: Position(u64::MAX),
             walker: Walker::new(files, first.segment_bytes, first.before),
+            runs: Runs::default(),
         };
         reader.find_page();
         reader.settled = reader.committed();
@@ -328,7 +338,7 @@ impl LogReader {
     /// The read position, with the sequence number, term and checksum of the entry before it.
     #[must_use]
     pub fn before(&self) -> Predecessor {
-        self.walker.before()
+        self.runs.inside().unwrap_or(self.walker.before())
     }
 
     /// Returns the next frame, padding included, or `None` at the [limit](Self::limit). To follow a
@@ -339,9 +349,12 @@ impl LogReader {
     /// limit the end of the log is an error too: see [`Trouble::may_be_end`].
     #[inline(always)]
     pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+        if self.runs.inside().is_some() {
+            return self.next_in_run();
+        }
         // The words that a node shares are looked at once for many frames: each look takes them away from the core that writes.
         match self.walker.held_limit() {
-            Some(limit) => self.walker.next_frame(limit),
+            Some(limit) => Ok(self.runs.enter(self.walker.next_frame(limit)?)),
             None => self.read_on(),
         }
     }
@@ -359,7 +372,7 @@ impl LogReader {
         if found.is_some() {
             self.settled = self.settled.max(committed);
         }
-        Ok(found)
+        Ok(self.runs.enter(found))
     }
 
     fn committed(&self) -> Position {
@@ -372,11 +385,15 @@ impl LogReader {
         self.walker.source().gone(position).is_some()
     }
 
-    /// Iterates over the frames that are already buffered, which is faster than
+    /// Iterates over the frames that are already buffered, up to the next run. This is faster than
     /// [`next_frame`](Self::next_frame). Call that afterwards to refill the buffer.
     #[inline(always)]
     pub fn held_frames(&mut self) -> HeldFrames<'_> {
-        self.walker.held_frames()
+        let mut frames = self.walker.held_frames();
+        if !self.runs.stay_packed {
+            frames.stop_at_runs(self.runs.inside().is_some());
+        }
+        frames
     }
 
     /// Returns the entries that later skip records name, as far as the log can be read now. The
@@ -384,6 +401,9 @@ impl LogReader {
     pub fn skipped_entries(&mut self) -> Skipped {
         let (before, end) = (self.before(), self.limit());
         let mut skipped = Skipped::default();
+        if self.runs.inside().is_some() {
+            let _ = self.next_in_run(); // positions the walker after a restart
+        }
         while let Ok(Some(found)) = self.walker.next_frame(end) {
             skipped.note(&found.header, found.payload);
         }
@@ -393,16 +413,27 @@ impl LogReader {
 
     /// Continues after the entry `before`, which is not verified. Use it to read past damage.
     pub fn restart(&mut self, before: Predecessor) {
-        self.walker.restart(before);
+        self.runs.restart(before);
+        if !run::is_inner(before.position) {
+            self.walker.restart(before);
+        }
     }
 
     /// Copies unverified log bytes from `position` on, and returns their number. The range must
-    /// lie within one segment.
+    /// lie within one segment. After the end of the log, a recycled file holds stale bytes.
     ///
     /// # Errors
     /// The file cannot be read.
     pub fn bytes_at(&self, position: Position, bytes: &mut [u8]) -> io::Result<usize> {
         self.walker.source().read(position, bytes)
+    }
+
+    /// Whether the segment holds any data from `position`, a frame boundary, to its end. Zeros and the
+    /// stale bytes of a recycled file are not data. Unreadable bytes are.
+    #[must_use]
+    pub fn has_data_from(&self, position: Position) -> bool {
+        let end = position.segment_base(self.segment_bytes()).plus(self.segment_bytes());
+        Remainder::of(self.walker.source(), position..end, position).data_end.is_some()
     }
 
     /// The file that holds `position`, and the offset in that file.
@@ -469,7 +500,9 @@ impl LogReader {
     pub fn seek_sequence(&mut self, sequence: Sequence) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = segment_of_sequence(&starts, sequence).unwrap_or(0);
-        self.seek_from(&starts, number, |_, header| header.sequence() >= sequence)
+        self.seek_from(&starts, number, |at, header| {
+            Target::Sequence(sequence).entries_before(at, header)
+        })
     }
 
     /// Moves to the first frame that starts at or after `position`.
@@ -480,7 +513,7 @@ impl LogReader {
     pub fn seek_position(&mut self, position: Position) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = starts.partition_point(|start| start.position <= position).saturating_sub(1);
-        self.seek_from(&starts, number, |at, _| at >= position)
+        self.seek_from(&starts, number, |at, header| run::entries_below(at, header, position))
     }
 
     /// Moves to the first entry at or after `time`.
@@ -491,7 +524,7 @@ impl LogReader {
     pub fn seek_time(&mut self, time: Timestamp) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = self.number_before(&starts, time).saturating_sub(1);
-        self.seek_from(&starts, number, |_, header| header.timestamp() >= time)
+        self.seek_from(&starts, number, |at, header| Target::Time(time).entries_before(at, header))
     }
 
     /// The timestamp of a segment's first frame, if it is readable.
@@ -520,16 +553,16 @@ impl LogReader {
         &mut self,
         starts: &[Predecessor],
         number: usize,
-        mut reached: impl FnMut(Position, &FrameHeader) -> bool,
+        unwanted: impl Fn(Position, &FrameHeader) -> u64,
     ) -> Result<bool, Trouble> {
         let limit = self.limit();
         if let Some(&start) = starts.get(number) {
-            self.walker.restart(start);
+            self.restart(start);
         }
         let mut pace = Pace::default();
-        self.walker.seek(limit, |at, header| {
+        self.advance_past(limit, |at, header| {
             pace.give_way_at(at);
-            reached(at, header)
+            unwanted(at, header)
         })
     }
 

@@ -85,11 +85,34 @@ impl Retired {
         let mut at = 0;
         while at < memory.payload_bytes() {
             let length = background::piece((memory.payload_bytes() - at) as usize);
-            memory.bytes_mut(at, length).fill(0);
+            zero_past_cache(memory.bytes_mut(at, length));
             at += length as u64;
         }
         Ok((memory, view))
     }
+}
+
+/// Zeroes `bytes` with streaming stores, which neither read them nor evict the core's cached data.
+#[cfg(target_arch = "x86_64")]
+fn zero_past_cache(bytes: &mut [u8]) {
+    use core::arch::x86_64::{__m128i, _mm_sfence, _mm_stream_si128};
+    // SAFETY: any 16 bytes are a valid vector.
+    let (before, vectors, after) = unsafe { bytes.align_to_mut::<__m128i>() };
+    before.fill(0);
+    after.fill(0);
+    // SAFETY: as above.
+    let zero: __m128i = unsafe { core::mem::zeroed() };
+    for vector in vectors {
+        // SAFETY: the reference is aligned and exclusive, and the fence precedes any other access.
+        unsafe { _mm_stream_si128(vector, zero) };
+    }
+    // SAFETY: every x86-64 processor has this instruction.
+    unsafe { _mm_sfence() };
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn zero_past_cache(bytes: &mut [u8]) {
+    bytes.fill(0);
 }
 
 /// The memory of a file that was removed is given back in pieces: all at once that keeps a CPU for milliseconds.

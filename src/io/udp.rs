@@ -204,6 +204,10 @@ impl UdpNetwork {
         self.guard = guard;
     }
 
+    pub(crate) fn is_key_refused(&self) -> bool {
+        self.sockets.protection.key_refused
+    }
+
     /// Whether the datagrams to any peer are encrypted.
     pub(crate) fn encrypts(&self) -> bool {
         self.sockets.protection.is_active()

@@ -5,6 +5,7 @@
 //! backup.manifest              describes the backup; written last
 //! <base>.qlog                  segments without the node's seals; the last is sealed at the backup's end
 //! snapshots/<position>.qsnap   unchanged copies
+//! snapshots/.*                 the service, its settings, and the hashes that check a replay
 //! output/                      the messages of the entries up to the backup's end
 //! ```
 //!
@@ -33,12 +34,15 @@ pub use manifest::{
     FileSum, MANIFEST_NAME, MANIFEST_VERSION, Manifest, ManifestError, read_manifest,
 };
 pub use restore::{RESTORE_MARK, Restored, Restoring, restore};
+#[cfg(feature = "cli")]
+pub(crate) use take::{Context, take_with};
 pub use take::{Taken, Taking, take};
 
 use super::memory::DurableFile;
 use super::reader::{FileBytes, Found, Trouble, Walker};
 use super::seal::Seal;
 use super::segment_header::SegmentHeader;
+use super::{description, replay_hashes, service_name};
 use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
 use crate::types::{Commit, CutEpoch, Generation, GroupId, Position};
@@ -48,6 +52,9 @@ pub type Pace<'a> = dyn FnMut(usize) -> io::Result<()> + 'a;
 
 /// The lock file that marks a directory as in use. It is not part of a backup.
 const LOCK_NAME: &str = "lock";
+/// The small files that describe the log. A directory listing omits them.
+const SIDE_FILES: &[&str] =
+    &[description::OF_BACKUP, service_name::FILE, replay_hashes::HASHES_NAME];
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
 

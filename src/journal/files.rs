@@ -8,6 +8,7 @@ use super::reader::{Cause, LogBytes, Trouble, Walker};
 use super::segment_file::{file_offset, seal_base};
 use super::segment_header::SegmentHeader;
 use crate::frame::Predecessor;
+use crate::frame::run;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Chain, GroupId, Position};
 
@@ -105,6 +106,14 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     /// # Errors
     /// Any I/O error.
     pub fn look_at(&self, group: GroupId, position: Position) -> io::Result<Standing> {
+        Ok(match self.look_at_entry(group, position)? {
+            Standing::Entry(_) if run::is_inner(position) => Standing::Nothing,
+            standing => standing,
+        })
+    }
+
+    /// Like `look_at`, but also finds an entry that ends inside a run.
+    pub(crate) fn look_at_entry(&self, group: GroupId, position: Position) -> io::Result<Standing> {
         let base = seal_base(position, Position(0), self.segment_bytes);
         let before = if base == Position(0) {
             Predecessor::genesis(group)
@@ -129,9 +138,17 @@ impl<'a, D: Disk> LogFiles<'a, D> {
             match walker.next_frame(position) {
                 Ok(Some(_)) => {}
                 Err(Trouble { cause: Cause::Host(error), .. }) => return Err(error),
-                Ok(None) => return Ok(Standing::Nothing), // within an entry
+                Ok(None) => break,
                 Err(_) => return Ok(Standing::Unknown),
             }
+        }
+        match walker.run_around(position) {
+            Ok(Some((found, last))) => {
+                Ok(Standing::Entry(run::entry_end(found.position, &found.header, last)))
+            }
+            Ok(None) => Ok(Standing::Nothing),
+            Err(Trouble { cause: Cause::Host(error), .. }) => Err(error),
+            Err(_) => Ok(Standing::Unknown),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The segment allocator ("keeper"): creates segments ahead of the log and removes the hot segments
 //! that the core has retired.
 //!
-//! A segment is two files. The one on disk is zero-filled or reserved, and synced with its directory.
+//! A segment is two files. The one on disk is recycled, zero-filled or reserved, and then synced.
 //! The hot one is created, populated and mapped. Both are prepared one piece per step, so that the
 //! sync thread is not starved of disk time. Because space is allocated here, appends never meet a
 //! full disk or memory. On failure the allocator reports it, removes the partial file and retries.
@@ -19,9 +19,11 @@ use std::collections::VecDeque;
 use std::io;
 
 use super::memory::{Disk, DurableFile, HotTier, segment_name};
+use super::recycling;
 use super::segment_file::{file_bytes, write_zeroes};
 use crate::limits::HOT_SEGMENTS_MAX;
 use crate::link::{Durability, KeeperLink, Rung, SegmentOpened, SegmentReady, Shared, mail};
+use crate::mutants::Mutants;
 use crate::types::{Nanos, Position};
 
 /// Settings of the segment allocator.
@@ -121,6 +123,9 @@ pub struct Keeper<D: Disk, H: HotTier> {
     /// The log is being copied from a peer up to this position.
     catch_up_to: Position,
     events: VecDeque<KeeperEvent>,
+    /// Segments made from spares.
+    pub(crate) recycled: u64,
+    pub(crate) mutants: Mutants,
 }
 
 /// The progress of the segment being created.
@@ -178,6 +183,8 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             first: next,
             catch_up_to: Position(0),
             events,
+            recycled: 0,
+            mutants: Mutants::NONE,
         }
     }
 
@@ -251,7 +258,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             self.events.push_back(KeeperEvent::HotTierRecreated);
             self.retry_now();
         }
-        let left = self.disk.space_left().ok().flatten();
+        let left = self.space_left().ok().flatten();
         let word = left.map_or(0, |bytes| bytes.saturating_add(1));
         self.shared.words().free_bytes.store(word, Ordering::Relaxed);
         // Space has been freed: retry now instead of waiting out the backoff.
@@ -259,6 +266,16 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             self.lacked_room = false;
             self.retry_now();
         }
+    }
+
+    /// The free space, after deleting the spares if it is too little for a segment.
+    fn space_left(&self) -> io::Result<Option<u64>> {
+        let left = self.disk.space_left()?;
+        if left.is_none_or(|left| left >= self.needed_bytes()) {
+            return Ok(left);
+        }
+        let _ = recycling::remove_spares(&self.disk); // retention tries too, and reports a failure
+        self.disk.space_left()
     }
 
     /// The free space required to create one more segment.
@@ -302,8 +319,12 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
 
     fn begin(&mut self) -> io::Result<Stage<D::File, H::Memory, H::View>> {
         let needed = self.needed_bytes();
-        if self.disk.space_left()?.is_some_and(|left| left < needed) {
+        if self.space_left()?.is_some_and(|left| left < needed) {
             return Err(io::ErrorKind::StorageFull.into());
+        }
+        if recycling::reuse(&self.disk, self.next, self.settings.segment_bytes, self.mutants)? {
+            self.recycled += 1;
+            return Ok(Stage::Hot(0));
         }
         Ok(Stage::Durable(self.disk.create(&segment_name(self.next))?, 0))
     }

@@ -103,6 +103,15 @@ pub trait DurableFile {
     /// # Errors
     /// Any I/O error.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Performs a few writes of whole 512-byte sectors concurrently, each given as bytes and offset.
+    /// They need not be durable before [`sync`](Self::sync). An empty list only tests for support.
+    ///
+    /// # Errors
+    /// `Unsupported`, the default, makes the node repeat these writes with
+    /// [`write_at`](Self::write_at), and use that from then on. Any other error is a failed write.
+    fn write_together(&mut self, _writes: &[(&[u8], u64)]) -> io::Result<()> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "the storage does not support it"))
+    }
     /// Reads until `bytes` is full or the file ends, and returns the number of bytes read.
     ///
     /// # Errors
@@ -176,6 +185,11 @@ pub trait Disk {
     /// Any I/O error.
     fn space_left(&self) -> io::Result<Option<u64>> {
         Ok(None)
+    }
+    /// Whether the file may be renamed and overwritten instead of deleted: nobody has it open, it has
+    /// no other name, and overwriting it needs no space. The default, false, turns recycling off.
+    fn can_recycle(&self, _name: &str) -> bool {
+        false
     }
 }
 

@@ -27,6 +27,7 @@ pub struct MemoryFile {
     world: Arc<Mutex<World>>,
     id: u64,
     boot: u64,
+    _handle: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +59,8 @@ struct Inode {
     durable: Vec<u8>,
     dirty: BTreeSet<usize>,
     allocated: u64,
+    /// Each open file holds a clone.
+    handles: Arc<()>,
 }
 
 impl MemoryDisk {
@@ -173,6 +176,7 @@ impl MemoryDisk {
             durable: bytes.to_vec(),
             dirty: BTreeSet::new(),
             allocated: bytes.len() as u64,
+            handles: Arc::default(),
         };
         world.files.insert(id, inode);
         world.names.insert(name.to_owned(), id);
@@ -196,7 +200,8 @@ impl MemoryDisk {
     }
 
     fn file(&self, id: u64, boot: u64) -> MemoryFile {
-        MemoryFile { world: Arc::clone(&self.world), id, boot }
+        let handle = self.lock().files.get(&id).map(|inode| Arc::clone(&inode.handles));
+        MemoryFile { world: Arc::clone(&self.world), id, boot, _handle: handle.unwrap_or_default() }
     }
 }
 
@@ -257,6 +262,14 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
+    fn can_recycle(&self, name: &str) -> bool {
+        let world = self.lock();
+        // A planted read error must end with its segment.
+        let id = world.names.get(name).filter(|id| !world.unreadable.contains_key(id));
+        id.and_then(|id| world.files.get(id))
+            .is_some_and(|inode| Arc::strong_count(&inode.handles) == 1)
+    }
+
     fn space_left(&self) -> io::Result<Option<u64>> {
         Ok(Some(self.lock().space.unwrap_or(u64::MAX)))
     }
@@ -284,6 +297,16 @@ impl DurableFile for MemoryFile {
         }
         world.space = space.map(|space| space - new);
         Ok(())
+    }
+
+    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
+        // Last first, because the caller must not rely on their order.
+        writes.iter().rev().try_for_each(|&(bytes, offset)| {
+            if !(bytes.len() | offset as usize).is_multiple_of(SECTOR_BYTES) {
+                return Err(ErrorKind::InvalidInput.into());
+            }
+            self.write_at(bytes, offset)
+        })
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {

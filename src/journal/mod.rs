@@ -19,6 +19,8 @@
 
 pub mod backup;
 pub mod cover;
+pub mod description;
+pub(crate) mod end_marker;
 pub mod files;
 pub mod heap;
 pub mod hot;
@@ -40,7 +42,9 @@ pub mod parting;
 pub mod reader;
 pub mod recovery;
 pub mod recovery_table;
+pub(crate) mod recycling;
 pub mod repair;
+pub(crate) mod replay_hashes;
 pub mod retention;
 #[cfg(test)]
 pub(crate) mod rig;
@@ -49,6 +53,7 @@ pub mod seal;
 pub mod segment_file;
 pub mod segment_header;
 pub mod service_name;
+pub(crate) mod small_file;
 pub mod snapshot;
 pub mod syncer;
 pub mod terms;

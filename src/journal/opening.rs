@@ -12,15 +12,17 @@ use std::io;
 
 use zerocopy::IntoBytes;
 
+use super::files::LogFiles;
 use super::hot::HotLog;
 use super::memory::{Disk, HotTier};
 use super::node_state::NodeStateStore;
 use super::recovery::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order};
 use super::segment_file::file_bytes;
 use crate::frame::Kind;
+use crate::frame::lineage::UncertainTail;
 use crate::frame::members::MemberList;
 use crate::frame::payload::TermStart;
-use crate::types::{Leadership, NodeId, Position, Timestamp};
+use crate::types::{Commit, Leadership, NodeId, Position, Timestamp};
 
 /// The parameters of the new generation.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +47,21 @@ impl Opening<'_> {
     /// The errors of a normal start. The node state may already hold the new generation.
     pub fn append<D: Disk, H: HotTier>(
         &self,
-        mut log: HotLog<H::Memory>,
+        log: HotLog<H::Memory>,
+        disk: &D,
+        hot: &mut H,
+        recovery: &RecoverySettings,
+        store: &NodeStateStore<D::File>,
+        boot: Boot,
+    ) -> Result<InOrder, RecoveryError> {
+        self.append_after((log, None), disk, hot, recovery, store, boot)
+    }
+
+    /// As [`Opening::append`]. After `known_commit`, the other members may have committed other
+    /// entries than the log has. It is `None` if they cannot commit without this node.
+    pub(crate) fn append_after<D: Disk, H: HotTier>(
+        &self,
+        (mut log, known_commit): (HotLog<H::Memory>, Option<Commit>),
         disk: &D,
         hot: &mut H,
         recovery: &RecoverySettings,
@@ -61,8 +77,14 @@ impl Opening<'_> {
             leader: self.leader.0.into(),
             reserved: 0.into(),
         };
-        let entries =
-            [(Kind::TermStart, opening.as_bytes()), (Kind::Membership, self.list.payload())];
+        let uncertain = known_commit.map(|commit| {
+            let files = LogFiles::new(disk, recovery.segment_bytes);
+            let last = files.predecessor_at(recovery.group, commit.0).ok().flatten();
+            let last = last.map(|last| (last.sequence, last.position));
+            UncertainTail::after(last.unwrap_or_default(), log.tail())
+        });
+        let opening = [opening.as_bytes(), uncertain.as_slice().as_bytes()].concat();
+        let entries = [(Kind::TermStart, &opening[..]), (Kind::Membership, self.list.payload())];
         for (kind, payload) in entries {
             if !log.room_for(payload.len()) {
                 let base = log.end_of_room();

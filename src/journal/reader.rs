@@ -18,7 +18,7 @@ use zerocopy::FromBytes;
 use super::memory::{DurableFile, SegmentMemory};
 use super::terms::TermStartAt;
 use crate::frame::payload::TermStart;
-use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place};
+use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place, run};
 use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use crate::types::{Generation, Leadership, Position, Sequence, Timestamp};
 
@@ -100,7 +100,7 @@ impl<M: SegmentMemory> LogBytes for HotBytes<'_, M> {
 /// A log entry (frame) whose checksum has been verified against all entries before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Found<'a> {
-    /// Byte position of the frame in the log.
+    /// Byte position of the frame in the log, or the inner position of a command in a [run].
     pub position: Position,
     /// Kind, term, sequence number and timestamp.
     pub header: FrameHeader,
@@ -185,7 +185,7 @@ impl std::error::Error for Trouble {
     }
 }
 
-/// Scans and verifies a log forwards from a known predecessor.
+/// Scans and verifies a log forwards from a known predecessor. A [run] is one frame.
 #[derive(Debug)]
 pub struct Walker<S> {
     source: S,
@@ -266,6 +266,7 @@ impl<S: LogBytes> Walker<S> {
             segment_bytes: self.segment_bytes,
             before: self.before,
             walked: &mut self.before,
+            stops_at_runs: false,
         }
     }
 
@@ -286,6 +287,20 @@ impl<S: LogBytes> Walker<S> {
             self.before = self.before.after(&header);
         }
         Ok(false)
+    }
+
+    /// The next frame, if `position` is an inner position of it, and the entry that ends there.
+    pub(crate) fn run_around(
+        &mut self,
+        position: Position,
+    ) -> Result<Option<(Found<'_>, Sequence)>, Trouble> {
+        if !run::is_inner(position) {
+            return Ok(None);
+        }
+        Ok(self.next_frame(Position(u64::MAX))?.and_then(|found| {
+            let index = run::index_at(found.position, &found.header, position)?;
+            Some((found, Sequence(found.header.first_sequence().0 + index - 1)))
+        }))
     }
 
     /// The limit of the last read, if the next frame starts in the buffer. All buffered bytes are
@@ -396,9 +411,20 @@ pub struct HeldFrames<'a> {
     /// A copy that can stay in registers. The walker's own value is updated once, on drop.
     before: Predecessor,
     walked: &'a mut Predecessor,
+    stops_at_runs: bool,
 }
 
 impl HeldFrames<'_> {
+    /// Ends before the next run, or at once if the reader is `inside` one.
+    #[cfg(feature = "io")]
+    #[inline(always)]
+    pub(crate) fn stop_at_runs(&mut self, inside: bool) {
+        self.stops_at_runs = true;
+        if inside {
+            self.bytes = &[];
+        }
+    }
+
     /// The position of the next frame, and the remaining buffered bytes, which are not verified yet.
     #[must_use]
     pub fn ahead(&self) -> (Position, &[u8]) {
@@ -410,10 +436,12 @@ impl HeldFrames<'_> {
     #[inline(always)]
     pub fn pass_all_but_last(&mut self, mut each: impl FnMut(Predecessor)) {
         let (mut last, (start, bytes)) = (self.before, (self.before.position, self.bytes));
+        let stops_at_runs = core::mem::take(&mut self.stops_at_runs);
         for (before, _) in self.by_ref() {
             each(before);
             last = before;
         }
+        self.stops_at_runs = stops_at_runs;
         (self.before, self.bytes) = (last, &bytes[last.position.since(start) as usize..]);
     }
 }
@@ -424,6 +452,9 @@ impl<'a> Iterator for HeldFrames<'a> {
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let (before, bytes) = (self.before, self.bytes);
+        if self.stops_at_runs && FrameHeader::ref_from_prefix(bytes).ok()?.0.is_run() {
+            return None;
+        }
         let word = u32::from_le_bytes(*bytes.first_chunk()?);
         let header = check_in_place(before, self.segment_bytes, word, bytes).ok()?;
         // Only bytes below the limit were read, and padding may extend beyond it.

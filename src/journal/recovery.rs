@@ -53,7 +53,7 @@ pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
 #[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) use members::readable_members;
+pub(crate) use members::{is_logged_voter, readable_members};
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;
 

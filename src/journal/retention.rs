@@ -83,9 +83,12 @@ impl Retention<'_> {
     }
 
     fn is_due(&self, segment: &SegmentHeld, size: u64) -> bool {
-        let RetentionLimits { size_bytes, age_ns, .. } = self.limits;
-        let age_ns_now = self.now.0.saturating_sub(segment.closed.0);
-        (size_bytes > 0 && size > size_bytes) || (age_ns > 0 && age_ns_now > age_ns)
+        (self.limits.size_bytes > 0 && size > self.limits.size_bytes) || self.is_expired(segment)
+    }
+
+    /// Whether the segment exceeds the age limit.
+    pub(crate) fn is_expired(&self, segment: &SegmentHeld) -> bool {
+        self.limits.age_ns > 0 && self.now.0.saturating_sub(segment.closed.0) > self.limits.age_ns
     }
 
     /// The position from which the log must be kept. The frame before the oldest snapshot stays,

@@ -379,7 +379,11 @@ impl<D: Disk> Scrubber<D> {
 
     fn found(&mut self, walk: &mut Walk, flaw: Flaw) {
         // Retention has deleted this file and all below it, which is not corruption.
-        if flaw.what == Wrong::Missing && self.has_left(flaw.base) {
+        let absent = matches!(
+            flaw.what,
+            Wrong::Missing | Wrong::Frame(FrameError::Unpublished | FrameError::Short { .. })
+        );
+        if absent && self.has_left(flaw.base) {
             self.forget(&flaw.file);
         } else {
             walk.flawed = true;

@@ -1,18 +1,17 @@
 //! Which service a data directory belongs to. The log itself does not say.
 
-use std::io::{self, ErrorKind};
+use std::io;
 
 use super::files::LogFiles;
 use super::reader::Walker;
 use super::snapshot::{SnapshotReader, snapshots};
-use super::{Disk, DurableFile};
+use super::{Disk, DurableFile, small_file};
 use crate::frame::Predecessor;
 use crate::text::escape::quoted;
 use crate::types::{GroupId, Position};
 
 /// Holds the service's name as one line. Older releases ignore unknown files in this folder.
-const FILE: &str = "snapshots/.service-name";
-const NEW_FILE: &str = "snapshots/.service-name.new";
+pub(super) const FILE: &str = "snapshots/.service-name";
 /// Names are compared up to this length, as a snapshot stores them.
 const COMPARED_BYTES: usize = 32;
 
@@ -45,11 +44,7 @@ pub fn check<D: Disk>(
     service: &str,
 ) -> Result<(), OtherService> {
     let positions = snapshots(disk).unwrap_or_default();
-    let stamped = || {
-        let open = |&position| SnapshotReader::open(disk, group, position).ok();
-        positions.iter().rev().find_map(open).map(|reader| reader.stamp().service.clone())
-    };
-    let found = recorded(disk).or_else(stamped);
+    let found = owner(disk, group);
     let Some(found) = found.filter(|found| compared(found) != compared(service)) else {
         return Ok(());
     };
@@ -61,6 +56,15 @@ pub fn check<D: Disk>(
     Err(OtherService { found, running: service.to_owned() })
 }
 
+/// The recorded name of the service, or else the name in the newest snapshot.
+pub(crate) fn owner<D: Disk>(disk: &D, group: GroupId) -> Option<String> {
+    recorded(disk).or_else(|| {
+        let open = |position| SnapshotReader::open(disk, group, position).ok();
+        let newest = snapshots(disk).ok()?.into_iter().rev().find_map(open)?;
+        Some(newest.stamp().service.clone())
+    })
+}
+
 /// Records `service` as the owner of the data, unless it already is.
 ///
 /// # Errors
@@ -69,18 +73,11 @@ pub fn record<D: Disk>(disk: &D, service: &str) -> io::Result<()> {
     if recorded(disk).is_some_and(|found| compared(&found) == compared(service)) {
         return Ok(());
     }
-    match disk.remove(NEW_FILE) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = disk.create(NEW_FILE)?;
-    file.write_at(format!("{service}\n").as_bytes(), 0)?;
-    file.sync()?;
-    disk.rename(NEW_FILE, FILE)?;
-    disk.sync_directory()
+    small_file::replace(disk, FILE, format!("{service}\n").as_bytes())
 }
 
-fn recorded<D: Disk>(disk: &D) -> Option<String> {
+/// The recorded name, if there is one.
+pub fn recorded<D: Disk>(disk: &D) -> Option<String> {
     let mut bytes = [0; 256];
     let length = disk.open(FILE).ok()?.read_at(&mut bytes, 0).ok()?;
     let name = String::from_utf8_lossy(&bytes[..length]).trim().to_owned();

@@ -140,7 +140,7 @@ pub enum SnapshotError {
     /// The state is incomplete or corrupt, or this service cannot decode it.
     #[error("{0}")]
     State(#[source] io::Error),
-    /// This build cannot run the snapshot's service version. Nothing is wrong with the file.
+    /// This build cannot run the snapshot's service version, or read its types. Nothing is wrong with the file.
     #[error("{0}")]
     ServiceVersion(#[source] crate::frame::versions::ApplyStop),
     /// An I/O error.

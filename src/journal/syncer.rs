@@ -22,6 +22,7 @@
 //! * The segment allocator sends [`SegmentOpened`](crate::link::SegmentOpened) to this thread before
 //!   it sends `SegmentReady` to the core.
 
+mod append;
 #[cfg(test)]
 mod tests;
 
@@ -32,10 +33,11 @@ use std::sync::Arc;
 
 use zerocopy::FromBytes;
 
+use self::append::Appender;
 use super::memory::{Disk, DurableFile, SegmentView, segment_name};
 use super::node_state::NodeStateStore;
 use super::seal::Seal;
-use super::segment_file::{file_offset, seal_base, write_header, write_seal};
+use super::segment_file::{seal_base, write_header, write_seal};
 use super::segment_header::{Content, SegmentHeader};
 use super::terms::{TermStartAt, TermTable};
 use super::truncate::{self, TruncationFailure};
@@ -115,6 +117,7 @@ pub struct Syncer<D: Disk, V> {
     settings: SyncerSettings,
     views: VecDeque<(Position, V)>,
     files: VecDeque<(Position, D::File)>,
+    appender: Appender,
     log_start: Position,
     /// The end of the last completed sync.
     durable: Predecessor,
@@ -151,8 +154,7 @@ struct Outbox {
 
 /// Frames that are about to be made durable.
 struct Batch {
-    /// `(base, from, to)` of the bytes to write in each segment. The zero body of a padding frame is
-    /// already in the file.
+    /// `(base, from, to)` of the bytes to write in each segment, without the body of a padding frame.
     pieces: Vec<(Position, Position, Position)>,
     /// The headers of the segments that this batch starts.
     entered: Vec<SegmentHeader>,
@@ -181,6 +183,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             settings,
             views: VecDeque::new(),
             files: VecDeque::new(),
+            appender: Appender::new(settings.segment_bytes),
             log_start: start.log_start,
             durable: start.durable,
             certain: start.durable.position,
@@ -261,6 +264,20 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     /// Changes [`SyncerSettings::group_delay_ns`].
     pub fn set_group_delay_ns(&mut self, group_delay_ns: u64) {
         self.settings.group_delay_ns = group_delay_ns;
+    }
+
+    /// Controls and reports whether small batches are submitted together with their seals.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn joint_writes(&mut self) -> &mut append::JointWrites {
+        &mut self.appender.joint
+    }
+
+    /// Finds out now, instead of under load, whether the storage refuses joint writes.
+    #[cfg(feature = "io")]
+    pub(crate) fn probe_joint_writes(&mut self) {
+        let base = seal_base(self.durable.position, self.log_start, self.settings.segment_bytes);
+        let file = self.disk.open(&segment_name(base));
+        self.appender.joint.refusal = file.and_then(|mut file| file.write_together(&[])).err();
     }
 
     /// Changes the settle delay, and makes a pending settle due at once. A clean shutdown passes 0.
@@ -415,7 +432,8 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), SyncFailure> {
-        let mut entered = batch.entered.iter();
+        let seal = self.next_seal(self.durable, batch.end);
+        let (mut entered, mut sealed) = (batch.entered.iter(), false);
         for &(base, from, to) in &batch.pieces {
             let view = view_of(&self.views, base).expect("gathered from it");
             let bytes = view.bytes(from.since(base), to.since(from) as usize);
@@ -423,12 +441,22 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             if from == base
                 && let Some(header) = entered.next()
             {
+                self.appender.enter(file, base);
                 write_header(file, header).map_err(failed("writing the header of", base))?;
             }
-            file.write_at(bytes, file_offset(base, from)).map_err(failed("writing", base))?;
+            let fills = batch.end.position >= base.plus(self.settings.segment_bytes);
+            if from > base && !fills {
+                let sector = (&seal.encode(self.settings.group)[..], seal.offset() as u64);
+                let joint = self.appender.write_jointly(file, from, bytes, sector);
+                sealed = joint.map_err(failed("writing", base))?;
+            }
+            if !sealed {
+                self.appender.write(file, from, bytes, fills).map_err(failed("writing", base))?;
+            }
         }
-        let seal = self.next_seal(self.durable, batch.end);
-        self.write_seal(&seal)?;
+        if !sealed {
+            self.write_seal(&seal)?;
+        }
         let first = batch.pieces.first().map_or(batch.end.position, |&(base, ..)| base);
         for (base, file) in self.files.iter_mut().filter(|(base, _)| *base >= first) {
             file.sync().map_err(failed("syncing", *base))?;
@@ -443,6 +471,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             return Ok(0);
         }
         self.settle_at = None;
+        self.appender.interrupt();
         let seal = self.next_seal(self.durable, self.durable);
         let base = self.write_seal(&seal)?;
         let file = open(&self.disk, &mut self.files, base)?;
@@ -524,6 +553,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         };
         // The truncation opens the files itself, and a file must never have two descriptors.
         self.files.clear();
+        self.appender.interrupt();
         match truncate::execute(&self.disk, &self.node_state, &self.views, &request) {
             Ok(()) => {}
             Err(TruncationFailure::Wait) => return Ok(self.postpone(&pending, now)),

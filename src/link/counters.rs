@@ -384,6 +384,24 @@ shared_words! {
     core_clock,
     /// On a follower, the highest commit position that its leader has sent; otherwise 0 (core).
     leader_commit,
+    /// Queries on which the service panicked (core).
+    query_panics,
+    /// Pending timers of the service (core).
+    timers_pending,
+    /// Timers that were rolled back (core); acquire/release.
+    timer_failures,
+    /// The id of the last such timer (core).
+    failed_timer,
+    /// Its rejection code (core).
+    failed_timer_code,
+    /// The number of the last service event (core).
+    events_emitted,
+    /// The number of the last service event whose acknowledgement is committed (core).
+    events_acknowledged,
+    /// Session and upgrade hooks that have overlooked a refused call (core); acquire/release.
+    hook_failures,
+    /// The rejection code of the last such call (core).
+    failed_hook_code,
     ;
     /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,

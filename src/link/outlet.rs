@@ -39,24 +39,28 @@ impl ServiceEvent {
     }
 }
 
-/// What the consumer reports to the core.
+/// What the consumer and the core tell each other.
 #[derive(Debug, Default)]
 struct Consumer {
     taken: AtomicU64,
     has_asked: AtomicBool,
+    /// The committed acknowledgement, which may be that of another node's consumer.
+    cursor: AtomicU64,
+    /// Restarts of the node within this process. Each event travels with the count.
+    restarts: AtomicU64,
 }
 
 /// The core's end of the event channel.
 #[derive(Clone, Debug)]
 pub struct Outlet {
-    to: Sender<ServiceEvent>,
+    to: Sender<(u64, ServiceEvent)>,
     consumer: Arc<Consumer>,
 }
 
 /// The receiver of a service's events. A node delivers them only while it leads.
 #[derive(Clone, Debug)]
 pub struct Inlet {
-    from: Receiver<ServiceEvent>,
+    from: Receiver<(u64, ServiceEvent)>,
     consumer: Arc<Consumer>,
 }
 
@@ -71,13 +75,19 @@ pub fn outlet() -> (Outlet, Inlet) {
 impl Outlet {
     /// Sends an event to the consumer. Returns whether the channel had room.
     pub(crate) fn hand_out(&self, number: u64, event: &[u8]) -> bool {
-        self.to.try_send(ServiceEvent::new(number, event)).is_ok()
+        let restarts = self.consumer.restarts.load(Ordering::Relaxed);
+        self.to.try_send((restarts, ServiceEvent::new(number, event))).is_ok()
+    }
+    pub(crate) fn set_cursor(&self, cursor: u64) {
+        self.consumer.cursor.store(cursor, Ordering::Relaxed);
     }
     /// Forgets the acknowledgements, for a node that restarts: a new generation may use their
     /// numbers for other events.
     #[cfg(feature = "io")]
     pub(crate) fn forget_taken(&self) {
-        self.consumer.taken.store(0, Ordering::Relaxed);
+        self.consumer.restarts.fetch_add(1, Ordering::SeqCst);
+        self.consumer.taken.store(0, Ordering::SeqCst);
+        self.set_cursor(0);
     }
     /// Whether the program has ever asked for an event.
     pub(crate) fn has_consumer(&self) -> bool {
@@ -94,16 +104,71 @@ impl Inlet {
     #[must_use]
     pub fn try_next(&self) -> Option<ServiceEvent> {
         self.consumer.has_asked.store(true, Ordering::Relaxed);
-        super::mail(&self.from)
+        super::mail(&self.from).map(|(_, event)| event)
     }
     /// Waits up to `timeout` for the next event.
     #[must_use]
     pub fn next(&self, timeout: Duration) -> Option<ServiceEvent> {
         self.consumer.has_asked.store(true, Ordering::Relaxed);
-        self.from.recv_timeout(timeout).ok()
+        self.from.recv_timeout(timeout).ok().map(|(_, event)| event)
     }
     /// Acknowledges all events up to and including `number`. Once that is committed, no leader delivers them again.
     pub fn taken_through(&self, number: u64) {
         self.consumer.taken.fetch_max(number, Ordering::Relaxed);
+    }
+}
+
+/// Identifies one delivery of an event. It is void once the node has restarted.
+#[cfg(feature = "cli")]
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Delivery {
+    restarts: u64,
+    number: u64,
+}
+
+#[cfg(feature = "cli")]
+impl Inlet {
+    /// Like [`Inlet::next`], for a consumer that may acknowledge much later.
+    pub(crate) fn receive(
+        &self,
+        timeout: Duration,
+    ) -> Result<(Delivery, ServiceEvent), crossbeam_channel::RecvTimeoutError> {
+        self.consumer.has_asked.store(true, Ordering::Relaxed);
+        let (restarts, event) = self.from.recv_timeout(timeout)?;
+        Ok((Delivery { restarts, number: event.number }, event))
+    }
+
+    /// Whether the delivery is valid, and no consumer is known to have handled its event.
+    pub(crate) fn is_open(&self, delivery: Delivery) -> bool {
+        let Consumer { taken, cursor, restarts, .. } = &*self.consumer;
+        let handled = taken.load(Ordering::SeqCst).max(cursor.load(Ordering::Relaxed));
+        delivery.restarts == restarts.load(Ordering::SeqCst) && delivery.number > handled
+    }
+
+    pub(crate) fn acknowledge(&self, delivery: Delivery) {
+        if self.is_open(delivery) {
+            self.consumer.taken.store(delivery.number, Ordering::SeqCst);
+            if delivery.restarts != self.consumer.restarts.load(Ordering::SeqCst) {
+                self.consumer.taken.store(0, Ordering::SeqCst);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "cli")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_acknowledgement_does_not_count_after_a_restart() {
+        let (outlet, inlet) = outlet();
+        outlet.hand_out(7, b"discarded history");
+        outlet.forget_taken();
+        outlet.hand_out(5, b"new history");
+        for taken in [0, 5] {
+            inlet.acknowledge(inlet.receive(Duration::ZERO).unwrap().0);
+            assert_eq!(outlet.taken(), taken);
+        }
     }
 }

@@ -170,6 +170,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             notifier: Notifier::new(wakers),
             counters_due: Nanos(0),
         };
+        core.counters.replayed_timer_failures = core.state.timer_failures().total;
+        core.counters.replayed_hook_failures =
+            core.state.effects().outbox.dropped.map_or(0, |(count, _)| count);
         core.share_positions();
         core.share_applied();
         core.share_durability();
@@ -226,8 +229,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
         self.retire_segments();
         self.publish_counters();
+        self.publish_service_counters();
         self.report_held_hash();
+        self.report_idle_hash(now);
         self.record_checkpoint(now, false);
+        self.record_schema(now);
         self.follow_identities(now);
     }
 
@@ -365,6 +371,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Follow { leadership, leader } => {
                 self.start_following(leadership, leader, now);
             }
+            ControlToCore::MayLackCommitted => self.as_leader.may_lack_committed = true,
             ControlToCore::Covered(by) => self.on_covered(by, now),
             ControlToCore::MayAckMemory(may) => self.may_ack_memory = may,
             ControlToCore::Locate { node, address } => self.locate(node, address),
@@ -372,6 +379,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::HandOver { to } => self.start_leadership_transfer(to),
             ControlToCore::KeepLead => self.resume_leading(),
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
+            ControlToCore::StopWithout(node) => self.stop_without(node),
+            ControlToCore::RaiseDurability { to, by } => self.raise_durability(to, by, now),
             ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
             ControlToCore::Resolve(record) => self.resolve(record),
             ControlToCore::Identities => self.on_identity_message(now),

@@ -43,6 +43,9 @@ pub(super) struct Counters {
     /// Local queries answered, and refused.
     pub(super) local_answers: u64,
     pub(super) local_refusals: u64,
+    /// Timer and hook failures of the start-up replay, which are not reported again.
+    pub(super) replayed_timer_failures: u64,
+    pub(super) replayed_hook_failures: u64,
 }
 
 impl Counters {
@@ -139,6 +142,30 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             words.leader_commit.store(following.leader_commit().0, Relaxed);
         } else {
             words.leader_commit.store(0, Relaxed);
+        }
+    }
+
+    /// Publishes the counters of the service's queries, timers and events.
+    pub(super) fn publish_service_counters(&self) {
+        let (words, effects) = (self.shared.words(), self.state.effects());
+        words.query_panics.store(self.serving.queries.panics, Relaxed);
+        words.timers_pending.store(effects.timers.count() as u64, Relaxed);
+        let failures = self.state.timer_failures();
+        if let Some((id, why)) = failures.last {
+            words.failed_timer.store(id, Relaxed);
+            words.failed_timer_code.store(why.0.into(), Relaxed);
+            words
+                .timer_failures
+                .store(failures.total - self.counters.replayed_timer_failures, Release);
+        }
+        if let Some((count, why)) = effects.outbox.dropped {
+            words.failed_hook_code.store(why.0.into(), Relaxed);
+            words.hook_failures.store(count - self.counters.replayed_hook_failures, Release);
+        }
+        words.events_emitted.store(effects.outbox.last(), Relaxed);
+        words.events_acknowledged.store(effects.outbox.cursor(), Relaxed);
+        if let Some(outlet) = self.outlet() {
+            outlet.set_cursor(effects.outbox.cursor());
         }
     }
 

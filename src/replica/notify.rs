@@ -108,6 +108,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.notifier.wake_control_at = now.at.plus(WAKE_INTERVAL_NS);
             self.notifier.wakers.control.wake();
         }
+        self.wake_sync();
+    }
+
+    /// Wakes the sync thread if it has new work.
+    #[inline]
+    pub(super) fn wake_sync(&mut self) {
         if mem::take(&mut self.notifier.wake_sync) {
             self.notifier.wakers.sync.wake();
         }

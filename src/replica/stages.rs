@@ -73,6 +73,21 @@ impl Stages {
         }
     }
 
+    /// The same for a frame that ends at `end` and starts with entry `first`.
+    #[inline]
+    fn frame_joined(
+        &mut self,
+        first: Sequence,
+        end: Predecessor,
+        received: Nanos,
+        shared: &Shared,
+    ) {
+        let sequence = Sequence(end.sequence.0 & !self.mask);
+        if sequence >= first {
+            self.begin(Predecessor { sequence, ..end }, received, shared.words());
+        }
+    }
+
     #[cold]
     fn begin(&mut self, entry: Predecessor, received: Nanos, words: &SharedWords) {
         if mem::replace(&mut self.last, entry.sequence) == entry.sequence {
@@ -182,6 +197,23 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.stages.joined(self.log.tail(), now.at, &self.shared);
     }
 
+    /// Samples the frames after `before`, which may be runs.
+    #[inline(always)]
+    pub(super) fn frames_joined(&mut self, before: Predecessor, now: Now) {
+        if self.log.tail().sequence.0 & !self.stages.mask > before.sequence.0 {
+            self.sample_frames(before, now);
+        }
+    }
+
+    #[inline(never)]
+    fn sample_frames(&mut self, mut before: Predecessor, now: Now) {
+        for (_, header, _) in self.log.frames(before.position, self.log.tail().position) {
+            let end = before.after(&header);
+            self.stages.frame_joined(before.sequence.next(), end, now.at, &self.shared);
+            before = end;
+        }
+    }
+
     /// See [`Stages::reached`].
     #[inline]
     pub(super) fn reached(&mut self, stage: Stage, through: Position) {
@@ -198,7 +230,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     #[inline(never)]
     fn transmit_due_channels(&mut self, now: Now) -> usize {
-        let template = self.header(DatagramKind::Data, now);
+        let mut template = self.header(DatagramKind::Data, now);
+        template.flags = self.level_flag();
         let Self { clients, network, stages, shared, .. } = self;
         let sent = |lane: &LaneEnd| stages.sent(lane, shared);
         clients.lanes.transmit_telling(now.at, network, &template, LANES_MAX, sent)

@@ -2,12 +2,14 @@
 
 pub(crate) mod admin;
 mod catch_up_rate;
-mod client;
+pub(crate) mod client;
 pub mod config;
 pub mod doctor;
 mod edge;
 pub mod engine;
 pub mod environment;
+#[cfg(feature = "fix")]
+pub(crate) mod fix;
 #[cfg(feature = "http")]
 pub(crate) mod http;
 pub mod idle;
@@ -25,6 +27,7 @@ pub use admin::socket::{ask, ask_value};
 #[doc(hidden)]
 pub use admin::{members, status};
 pub use client::file::{ClientConfig, ClientFileError};
+pub use client::gateway::HostGateway;
 pub use client::reader::{HostReader, Read, ReadError};
 pub use client::session::{ConnectError, ConnectOptions, HostClient};
 pub use client::shared::{Client, ClientError, Pending, Untyped};
@@ -39,6 +42,8 @@ pub use edge::api::views as location_views;
 pub use edge::api::views::{locations_json, record_json};
 pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 pub use edge::net::secret::draw_location_secret;
+#[cfg(feature = "cli")]
+pub(crate) use edge::supervisor::check_drivers;
 pub use edge::supervisor::{CrewOptions, LocationModule, ModuleCharge, OwnModules, run_crew};
 pub use engine::{
     Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, MemberChange,
@@ -49,6 +54,8 @@ pub use names::{BadEndpoint, Endpoint};
 pub use node::control::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};
+#[cfg(feature = "cli")]
+pub(crate) use security::certificates::WebCertificate;
 pub use security::certificates::{
     Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,
 };

@@ -163,6 +163,41 @@ impl<'a> Context<'a> {
     pub fn publish_rejection(&self, stream: StreamName, message: &[u8]) -> Result<(), Rejection> {
         self.output.map_or(Ok(()), |output| output.borrow_mut().publish_rejection(stream, message))
     }
+    /// Discards the timers, events and messages of a command so far, so that it can be applied again.
+    #[cfg(feature = "typed")]
+    pub(crate) fn restart_transaction(&self) {
+        if let (Some(effects), Some(output)) = (self.effects, self.output) {
+            let (mut effects, mut output) = (effects.borrow_mut(), output.borrow_mut());
+            effects.roll_back();
+            effects.begin();
+            output.forget_rejections();
+            output.roll_back();
+            output.start_entry();
+        }
+    }
+    /// Whether the rules of feature level 4 apply, as they do without an engine.
+    #[cfg(feature = "typed")]
+    pub(crate) fn has_level_4(&self) -> bool {
+        self.effects.is_none_or(|effects| effects.borrow().timers.are_raised)
+    }
+    /// Counts a hook that has overlooked a refused call.
+    #[cfg(feature = "typed")]
+    pub(crate) fn count_dropped(&self, why: Rejection) {
+        if let Some(effects) = self.effects {
+            let dropped = &mut effects.borrow_mut().outbox.dropped;
+            *dropped = Some((dropped.map_or(1, |(count, _)| count + 1), why));
+        }
+    }
+    /// Changes whenever committed messages may have been lost.
+    #[cfg(feature = "fix")]
+    pub(crate) fn stream_generation(&self) -> u64 {
+        self.output.map_or(0, |output| output.borrow().generation().to_u64())
+    }
+    /// A generation that has ended, if there is one.
+    #[cfg(feature = "fix")]
+    pub(crate) fn earlier_stream_generation(&self) -> Option<u64> {
+        self.output?.borrow().cuts().next().map(|cut| cut.generation.to_u64())
+    }
     /// False if publishing to `stream` would fail with [`Rejection::STREAMS_FULL`].
     pub(super) fn has_room_for(&self, stream: StreamName) -> bool {
         self.output.is_none_or(|output| output.borrow().has_room_for(stream))

@@ -59,6 +59,19 @@ impl Fingerprint {
         }
         state
     }
+    /// Like [`Fingerprint::bytes`], with another value. Four independent lanes make it faster on long input.
+    #[inline(never)]
+    pub(crate) fn long_bytes(self, bytes: &[u8]) -> Self {
+        let (blocks, rest) = bytes.as_chunks::<64>();
+        let mut lanes = [0, 1, 2, 3].map(|lane| self.pair(lane, bytes.len() as u64));
+        for block in blocks {
+            for (lane, pair) in lanes.iter_mut().zip(block.as_chunks().0) {
+                let (first, second) = words_of(pair);
+                *lane = lane.pair(first, second);
+            }
+        }
+        lanes.iter().fold(self, |all, lane| all.word(lane.0)).bytes(rest)
+    }
     /// Returns the hash.
     #[must_use]
     pub const fn finish(self) -> u64 {
@@ -95,6 +108,20 @@ mod tests {
             let moved = (Fingerprint::new(3).bytes(&changed).finish() ^ digest).count_ones();
             assert!((12..=52).contains(&moved), "bit {bit} moves {moved} bits");
         }
+    }
+
+    #[test]
+    fn long_hash_covers_every_byte_and_its_place() {
+        let mut digests: Vec<_> = (0..300)
+            .map(|at| {
+                let mut bytes = [0; 300];
+                bytes[at] = 1;
+                Fingerprint::new(0).long_bytes(&bytes).finish()
+            })
+            .collect();
+        digests.sort_unstable();
+        digests.dedup();
+        assert_eq!(digests.len(), 300);
     }
 
     #[test]

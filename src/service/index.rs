@@ -9,13 +9,17 @@ use super::hash::mix;
 
 /// The value that marks a vacant entry, never stored.
 const VACANT: u32 = u32::MAX;
+/// An [`Index::compact`] keeps up to this many keys in its small table, of 256 KiB.
+const COMPACT_KEYS: usize = 4096;
 
 /// The map.
 #[derive(Clone, Debug)]
 pub struct Index {
-    entries: Box<[Entry]>,
+    entries: Vec<Entry>,
     count: usize,
     capacity: usize,
+    /// The empty map that replaces this one when it is full. Afterwards, the replaced one.
+    larger: Option<Box<Self>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -24,16 +28,43 @@ struct Entry {
     value: u32,
 }
 
+fn slots(capacity: usize) -> usize {
+    (capacity.max(1) * 2).next_power_of_two()
+}
+
 impl Index {
     /// An empty map for up to `capacity` keys, all of its memory allocated.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        let entries = (capacity.max(1) * 2).next_power_of_two();
-        Self {
-            entries: vec![Entry { key: 0, value: VACANT }; entries].into_boxed_slice(),
-            count: 0,
-            capacity,
+        Self::reserving(capacity, capacity)
+    }
+    /// Like [`Index::new`], but starts with a table that fits in the CPU's cache. When that is full,
+    /// its keys move once to the full-size table, which is allocated here too.
+    pub(super) fn compact(capacity: usize) -> Self {
+        if capacity <= 2 * COMPACT_KEYS {
+            return Self::new(capacity);
         }
+        Self {
+            capacity: COMPACT_KEYS,
+            larger: Some(Box::new(Self::new(capacity))),
+            ..Self::new(2 * COMPACT_KEYS)
+        }
+    }
+    /// Like [`Index::new`], with untouched memory for a later [`Index::reset`] to `reserved` keys.
+    pub(super) fn reserving(capacity: usize, reserved: usize) -> Self {
+        let mut index =
+            Self { entries: Vec::with_capacity(slots(reserved)), count: 0, capacity, larger: None };
+        index.reset(capacity);
+        index
+    }
+    /// Removes all keys, and changes the capacity.
+    pub(super) fn reset(&mut self, capacity: usize) {
+        self.entries.clear();
+        self.entries.resize(slots(capacity), Entry { key: 0, value: VACANT });
+        (self.count, self.capacity) = (0, capacity);
+    }
+    pub(super) fn is_full(&self) -> bool {
+        self.count == self.capacity
     }
     /// Keys in the map.
     #[must_use]
@@ -51,7 +82,9 @@ impl Index {
         assert!(value != VACANT, "u32::MAX marks a vacant entry");
         let at = self.find(key);
         if self.entries[at].value == VACANT {
-            assert!(self.count < self.capacity, "an index holds what it was made for");
+            if self.is_full() {
+                return self.grow_and_set(key, value);
+            }
             self.count += 1;
         }
         self.entries[at] = Entry { key, value };
@@ -88,6 +121,18 @@ impl Index {
         self.count = 0;
     }
 
+    #[cold]
+    fn grow_and_set(&mut self, key: u64, value: u32) {
+        let larger = self.larger.take().filter(|larger| larger.capacity > self.capacity);
+        let mut other = larger.expect("an index holds what it was made for");
+        core::mem::swap(self, &mut other);
+        for entry in other.entries.iter().filter(|entry| entry.value != VACANT) {
+            self.set(entry.key, entry.value);
+        }
+        self.set(key, value);
+        // The core thread must not free memory either.
+        self.larger = Some(other);
+    }
     fn mask(&self) -> usize {
         self.entries.len() - 1
     }
@@ -132,6 +177,18 @@ mod tests {
             }
             index.clear();
             prop_assert!((0..40).all(|key| index.get(key).is_none()));
+        }
+    }
+
+    #[test]
+    fn compact_index_and_its_clone_keep_all_keys_when_they_grow() {
+        let keys = 3 * COMPACT_KEYS as u32;
+        let original = Index::compact(keys as usize);
+        for mut index in [original.clone(), original] {
+            let small = index.entries.len();
+            (0..keys).for_each(|key| index.set(key.into(), key));
+            assert!(index.is_full() && index.entries.len() > small);
+            assert!((0..keys).all(|key| index.remove(key.into()) == Some(key)));
         }
     }
 

@@ -37,6 +37,9 @@ pub mod lobster;
 pub mod outbox;
 #[doc(hidden)]
 pub mod output;
+mod query;
+#[doc(hidden)]
+pub mod schema;
 #[doc(hidden)]
 pub mod sequencer;
 mod text_form;
@@ -55,6 +58,7 @@ pub use effects::Effects;
 pub use hash::Fingerprint;
 pub use image::{read_words, write_words};
 pub use output::{OutputRecorder, Published};
+pub use query::QueryContext;
 pub use sequencer::Sequencer;
 pub use text_form::{MessageKind, TextForm};
 pub use timers::TIMER_RETRY_NS;
@@ -95,7 +99,8 @@ pub trait Service: Send {
     /// every node. The state hash may change here.
     fn upgrade(&mut self, _context: &Context<'_>, _from: u32) {}
     /// Returns how `send`, `query` and `tail` write this service's messages as text. By default
-    /// they treat messages as opaque bytes.
+    /// they treat messages as opaque bytes. A wrapper of a typed service must forward this method,
+    /// which also provides the schema.
     fn text_form(&self) -> Option<&dyn TextForm> {
         None
     }
@@ -121,6 +126,19 @@ pub trait Service: Send {
     /// # Errors
     /// Return a [`Rejection`] to send its code to the client.
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection>;
+    /// Answers a query with its context. The engine calls this method, which by default calls
+    /// [`Service::query`]. A panic fails only the query, with [`Rejection::QUERY_PANICKED`].
+    ///
+    /// # Errors
+    /// As [`Service::query`].
+    fn query_with(
+        &self,
+        _context: &QueryContext<'_>,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        self.query(request, reply)
+    }
     /// Called on every node when a client session opens.
     fn session_opened(&mut self, _context: &Context<'_>) {}
     /// Called on every node when a client session closes, for example to cancel its orders. The
@@ -131,7 +149,7 @@ pub trait Service: Send {
     ///
     /// # Errors
     /// A [`Rejection`] rolls the transaction back. The timer fires again after [`TIMER_RETRY_NS`];
-    /// no client is notified.
+    /// if it keeps failing, nodes report Q-1501.
     fn timer(&mut self, _context: &Context<'_>, _id: u64) -> Result<(), Rejection> {
         Ok(())
     }
@@ -152,6 +170,11 @@ pub trait Service: Send {
     ///
     /// It is called every few hundred entries, so maintain it incrementally; see [`Fingerprint`].
     fn state_hash(&self) -> u64;
+    /// Of a typed service: the faults of the types that its state holds now.
+    #[doc(hidden)]
+    fn faults_in_use(&self) -> Option<schema::TypeFaults> {
+        None
+    }
     /// The gate of a built-in service's new command form.
     #[doc(hidden)]
     fn feature_gate(&self) -> Option<std::sync::Arc<feature_gate::FeatureGate>> {
@@ -202,16 +225,26 @@ impl CloseReason {
 
 /// The error code of a rejected command or query. Services choose codes below
 /// [`Rejection::ENGINE`].
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("rejected with code {}{}", .0, self.engine_text().map_or(String::new(), |text| format!(": {text}")))]
 pub struct Rejection(pub u16);
+
+impl core::fmt::Debug for Rejection {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        match self.engine_text() {
+            Some(text) => write!(f, "Rejection({}: {text})", self.0),
+            None => write!(f, "Rejection({})", self.0),
+        }
+    }
+}
 
 impl Rejection {
     /// The first code that is reserved for the engine.
     pub const ENGINE: u16 = 0xFF00;
     /// The lengths inside a batch do not add up to its size.
     pub const MALFORMED_BATCH: Self = Self(0xFF01);
-    /// The reply exceeds the size limit.
+    /// The reply exceeds the size limit. The payload, if any, is the size and the limit, as two
+    /// little-endian `u64`s.
     pub const REPLY_TOO_LONG: Self = Self(0xFF02);
     /// The space for stored replies (`group.reply_bytes_total`) is full.
     pub const REPLY_SPACE: Self = Self(0xFF03);
@@ -228,6 +261,8 @@ impl Rejection {
     pub const DIVERGED: Self = Self(0xFF08);
     /// An operator had the group skip the command, because the service panicked on it.
     pub const SKIPPED: Self = Self(0xFF09);
+    /// The service panicked on the query.
+    pub const QUERY_PANICKED: Self = Self(0xFF0A);
     /// The published message exceeds 32 KiB.
     pub const MESSAGE_TOO_LONG: Self = Self(0xFF10);
     /// The transaction has published too much.
@@ -236,6 +271,14 @@ impl Rejection {
     pub const STREAMS_FULL: Self = Self(0xFF12);
     /// The service published to [`StreamName::LOG`].
     pub const STREAM_RESERVED: Self = Self(0xFF13);
+
+    /// Describes an engine code whose payload has details, such as the size of a reply.
+    #[must_use]
+    pub fn details(self, mut payload: &[u8]) -> Option<String> {
+        let [bytes, limit] =
+            read_words(&mut payload).ok().filter(|_| self == Self::REPLY_TOO_LONG)?;
+        Some(format!("the reply needs at least {bytes} bytes; the size limit is {limit}"))
+    }
 
     /// Describes an engine code. Returns `None` for other codes.
     #[must_use]
@@ -247,6 +290,9 @@ impl Rejection {
                 Some("this node's log has diverged from the group's; ask another node")
             }
             Self::SKIPPED => Some("an operator had the group skip the command"),
+            Self::QUERY_PANICKED => {
+                Some("the service panicked on the query; see the node's event Q-1500")
+            }
             Self::REPLY_SPACE => Some("the space for stored replies is full"),
             Self::TIMERS_FULL => Some("too many timers are pending"),
             Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),
@@ -268,13 +314,15 @@ pub struct Reply<'a> {
     length: usize,
     /// How many of the first bytes are the payload of a rejection.
     rejection_bytes: usize,
+    /// By how many bytes the last failed write exceeded the buffer.
+    excess: usize,
 }
 
 impl<'a> Reply<'a> {
     /// Creates an empty reply in `buffer`, for calling a service in tests.
     #[must_use]
     pub fn new(buffer: &'a mut [u8]) -> Self {
-        Self { buffer, length: 0, rejection_bytes: 0 }
+        Self { buffer, length: 0, rejection_bytes: 0, excess: 0 }
     }
     /// Appends `length` bytes and returns them to be filled in place.
     ///
@@ -283,7 +331,7 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn claim(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
         let end = self.length.checked_add(length).filter(|&end| end <= self.buffer.len());
-        let end = end.ok_or(Rejection::REPLY_TOO_LONG)?;
+        let Some(end) = end else { return Err(self.overflow(length)) };
         let start = core::mem::replace(&mut self.length, end);
         Ok(&mut self.buffer[start..end])
     }
@@ -309,6 +357,7 @@ impl<'a> Reply<'a> {
         let mut inner = Reply::new(&mut self.buffer[start + front..]);
         if let Err(rejection) = write(&mut inner) {
             let bytes = inner.rejection_bytes();
+            self.excess = inner.excess;
             if bytes > 0 {
                 self.buffer.copy_within(start + front..start + front + bytes, 0);
                 (self.length, self.rejection_bytes) = (bytes, bytes);
@@ -327,6 +376,29 @@ impl<'a> Reply<'a> {
         self.rejection_bytes = self.length;
         rejection
     }
+    /// Records that `more` bytes do not fit.
+    #[inline]
+    pub(crate) fn overflow(&mut self, more: usize) -> Rejection {
+        self.excess = self.length.saturating_add(more).saturating_sub(self.buffer.len());
+        Rejection::REPLY_TOO_LONG
+    }
+    /// After an overflow, makes the size and the limit the payload of `rejection`.
+    #[inline(always)]
+    pub(crate) fn add_details(&mut self, rejection: Rejection) {
+        if rejection == Rejection::REPLY_TOO_LONG && self.excess > 0 && self.rejection_bytes == 0 {
+            let limit = self.buffer.len() as u64;
+            let sizes = [limit.saturating_add(self.excess as u64), limit].map(u64::to_le_bytes);
+            self.length = 0;
+            let _ = self.write(sizes.as_flattened()); // in a tiny buffer, the code stands alone
+            self.rejection_bytes = self.length;
+        }
+    }
+    /// The whole buffer, and the length of the reply at its start.
+    #[inline(always)]
+    pub(crate) fn parts(&self) -> (&[u8], usize) {
+        (self.buffer, self.length)
+    }
+    #[inline]
     pub(crate) fn rejection_bytes(&self) -> usize {
         self.rejection_bytes.min(self.length)
     }
@@ -337,6 +409,7 @@ impl<'a> Reply<'a> {
         &self.buffer[..self.length]
     }
     /// Shortens the reply to at most `length` bytes.
+    #[inline]
     pub fn truncate(&mut self, length: usize) {
         self.length = self.length.min(length);
     }

@@ -30,6 +30,8 @@ pub struct Outbox {
     before: (u64, u64),
     /// The most events of one transaction since [`Outbox::take_burst`]. Not replicated.
     burst: u64,
+    /// How many hooks have overlooked a refused call, and the last cause. Not replicated.
+    pub(crate) dropped: Option<(u64, Rejection)>,
 }
 
 impl Default for Outbox {
@@ -45,7 +47,7 @@ impl Outbox {
         assert!(events_max.is_power_of_two(), "events_max");
         let slot = Slot { length: 0, bytes: [0; EVENT_BYTES_MAX] };
         let slots = vec![slot; events_max].into_boxed_slice();
-        Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0), burst: 0 }
+        Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0), burst: 0, dropped: None }
     }
     /// Everything through this number was delivered.
     #[must_use]

@@ -18,6 +18,12 @@ pub trait TextForm {
     fn message_text(&self, _stream: super::StreamName, _message: &[u8]) -> Option<String> {
         None
     }
+
+    /// The schema of a typed service.
+    #[doc(hidden)]
+    fn schema(&self) -> Option<&'static dyn super::schema::BuildSchema> {
+        None
+    }
 }
 
 /// The kinds of messages that a client and a service exchange.

@@ -9,7 +9,7 @@ use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
 use super::index::Index;
-use crate::limits::{TIMERS_MAX, UNIT_TIMERS_MAX};
+use crate::limits::{RAISED_TIMERS_MAX, RAISED_UNIT_TIMERS_MAX, TIMERS_MAX, UNIT_TIMERS_MAX};
 use crate::types::{Nanos, Timestamp};
 
 /// One that is pending.
@@ -32,29 +32,39 @@ impl Timer {
     }
 }
 
-/// What a timer was before a unit touched it.
-#[derive(Clone, Copy, Debug, Default)]
-struct Before {
-    id: u64,
-    timer: Option<Timer>,
-}
+/// The `schedule` of an undo record for a timer that was not pending.
+const ABSENT: u64 = 0;
 
-/// All that are pending.
+/// The pending timers. Memory for the raised limits is reserved at once, but touched only when used.
 #[derive(Clone, Debug)]
 pub struct Timers {
-    /// A binary heap in its first `count` places: the one that is due first is at its top.
-    heap: Box<[Timer]>,
-    count: usize,
+    /// A binary heap with the earliest timer on top.
+    heap: Vec<Timer>,
+    /// The limit that was given to [`Timers::new`].
+    base_max: usize,
+    /// The limits in force: pending timers, and changes in one transaction.
+    limits: (usize, usize),
+    /// They are those of feature level 4.
+    pub(super) are_raised: bool,
     /// Place in the heap, by id.
     places: Index,
     /// Number of the next scheduling.
     next: u64,
     /// Sum of the fingerprints: no order of the heap is in it.
     hash: u64,
-    undo: Box<[Before]>,
-    undo_count: usize,
+    /// The earlier value of each timer that the transaction has changed.
+    undo: Vec<Timer>,
     /// `next` when the unit began; none outside of one.
     unit: Option<u64>,
+}
+
+/// Only the standard limit is raised. Any other one belongs to a test that wants to reach it.
+fn limits(base_max: usize, raised: bool) -> (usize, usize) {
+    if raised && base_max == TIMERS_MAX {
+        (RAISED_TIMERS_MAX, RAISED_UNIT_TIMERS_MAX)
+    } else {
+        (base_max, UNIT_TIMERS_MAX)
+    }
 }
 
 impl Default for Timers {
@@ -67,21 +77,27 @@ impl Timers {
     /// None pending, of `timers_max` at most; all of its memory allocated.
     #[must_use]
     pub fn new(timers_max: usize) -> Self {
+        let (pending, changes) = limits(timers_max, true);
         Self {
-            heap: vec![Timer::default(); timers_max].into_boxed_slice(),
-            count: 0,
-            places: Index::new(timers_max),
+            heap: Vec::with_capacity(pending),
+            base_max: timers_max,
+            limits: limits(timers_max, false),
+            are_raised: false,
+            places: Index::reserving(timers_max, pending),
             next: 1,
             hash: 0,
-            undo: vec![Before::default(); UNIT_TIMERS_MAX].into_boxed_slice(),
-            undo_count: 0,
+            undo: Vec::with_capacity(changes),
             unit: None,
         }
+    }
+    /// Selects the limits of feature level 4, or those below it. Lower them only before a restore.
+    pub(crate) fn use_raised_limits(&mut self, raised: bool) {
+        (self.limits, self.are_raised) = (limits(self.base_max, raised), raised);
     }
     /// How many are pending.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.count
+        self.heap.len()
     }
     /// The pending timer of this id.
     #[must_use]
@@ -91,14 +107,14 @@ impl Timers {
     /// The one that is due first.
     #[must_use]
     pub fn first(&self) -> Option<Timer> {
-        self.heap[..self.count].first().copied()
+        self.heap.first().copied()
     }
     /// Those that are due at `time`, first things first, as many as `due` holds. Returns how many. They stay pending.
     pub fn due(&self, time: Timestamp, due: &mut [Timer]) -> usize {
         // Best first: the top, then always the least of the children of those taken so far. At most one more waits than is
         // taken, so this table is never full.
         let mut waiting = [0_usize; DUE_MAX + 1];
-        let (mut waits, mut found) = (usize::from(self.count > 0), 0);
+        let (mut waits, mut found) = (usize::from(!self.heap.is_empty()), 0);
         while waits > 0 && found < due.len().min(DUE_MAX) {
             let least = (0..waits).min_by_key(|&at| self.heap[waiting[at]].rank());
             let Some(at) = least else { break };
@@ -111,7 +127,7 @@ impl Timers {
             waits -= 1;
             waiting[at] = waiting[waits];
             for child in [2 * place + 1, 2 * place + 2] {
-                if child < self.count {
+                if child < self.heap.len() {
                     waiting[waits] = child;
                     waits += 1;
                 }
@@ -125,10 +141,10 @@ impl Timers {
     /// [`Rejection::TIMERS_FULL`], or [`Rejection::UNIT_TIMERS_FULL`] when the unit has changed as many as can be undone.
     pub fn schedule(&mut self, id: u64, due: Timestamp) -> Result<(), Rejection> {
         let before = self.pending(id);
-        if before.is_none() && self.count == self.heap.len() {
+        if before.is_none() && self.heap.len() == self.limits.0 {
             return Err(Rejection::TIMERS_FULL);
         }
-        self.note(Before { id, timer: before })?;
+        self.note(before.unwrap_or(Timer { id, schedule: ABSENT, due }))?;
         self.remove(id);
         self.insert(Timer { id, schedule: self.next, due });
         self.next += 1;
@@ -140,24 +156,25 @@ impl Timers {
     /// [`Rejection::UNIT_TIMERS_FULL`].
     pub fn cancel(&mut self, id: u64) -> Result<bool, Rejection> {
         let Some(timer) = self.pending(id) else { return Ok(false) };
-        self.note(Before { id, timer: Some(timer) })?;
+        self.note(timer)?;
         self.remove(id);
         Ok(true)
     }
     /// A unit begins: what changes from here on may be undone.
     pub fn begin(&mut self) {
-        (self.unit, self.undo_count) = (Some(self.next), 0);
+        self.unit = Some(self.next);
+        self.undo.clear();
     }
     /// The unit stands.
     pub fn keep(&mut self) {
-        (self.unit, self.undo_count) = (None, 0);
+        self.unit = None;
+        self.undo.clear();
     }
     /// The unit leaves no trace.
     pub fn roll_back(&mut self) {
-        for at in (0..core::mem::take(&mut self.undo_count)).rev() {
-            let Before { id, timer } = self.undo[at];
-            self.remove(id);
-            if let Some(timer) = timer {
+        while let Some(timer) = self.undo.pop() {
+            self.remove(timer.id);
+            if timer.schedule != ABSENT {
                 self.insert(timer);
             }
         }
@@ -166,16 +183,15 @@ impl Timers {
     /// Fingerprint of what is pending.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        Fingerprint::new(self.hash).word(self.count as u64).word(self.next).finish()
+        Fingerprint::new(self.hash).word(self.heap.len() as u64).word(self.next).finish()
     }
     /// Writes `timers_max u64 | count u64 | next u64 | count × (id u64, schedule u64, due u64)`.
     ///
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        write_words(writer, &[self.heap.len() as u64, self.count as u64, self.next])?;
-        let timers = &self.heap[..self.count];
-        timers
+        write_words(writer, &[self.limits.0 as u64, self.heap.len() as u64, self.next])?;
+        self.heap
             .iter()
             .try_for_each(|timer| write_words(writer, &[timer.id, timer.schedule, timer.due.0]))
     }
@@ -184,43 +200,56 @@ impl Timers {
     /// # Errors
     /// The reader's, or `InvalidData`.
     pub fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
-        read_limit(reader, "timers_max", self.heap.len() as u64)?;
+        read_limit(reader, "timers_max", self.limits.0 as u64)?;
         let [count, next] = read_words(reader)?;
-        require(count <= self.heap.len() as u64, "timer count", count)?;
+        require(count <= self.limits.0 as u64, "timer count", count)?;
         self.places.clear();
-        (self.count, self.hash, self.next) = (0, 0, next);
+        self.heap.clear();
+        (self.hash, self.next) = (0, next);
         self.keep();
         for _ in 0..count {
             let [id, schedule, due] = read_words(reader)?;
-            require(schedule < next, "timer schedule", schedule)?;
+            require(schedule != ABSENT && schedule < next, "timer schedule", schedule)?;
             require(self.pending(id).is_none(), "timer id", id)?;
             self.insert(Timer { id, schedule, due: Timestamp(due) });
         }
         Ok(())
     }
 
-    fn note(&mut self, before: Before) -> Result<(), Rejection> {
+    fn note(&mut self, before: Timer) -> Result<(), Rejection> {
         if self.unit.is_none() {
             return Ok(());
         }
-        let space = self.undo.get_mut(self.undo_count).ok_or(Rejection::UNIT_TIMERS_FULL)?;
-        *space = before;
-        self.undo_count += 1;
+        if self.undo.len() == self.limits.1 {
+            return Err(Rejection::UNIT_TIMERS_FULL);
+        }
+        self.undo.push(before);
         Ok(())
     }
     fn insert(&mut self, timer: Timer) {
+        if self.places.is_full() {
+            self.grow_index();
+        }
         self.hash = self.hash.wrapping_add(timer.fingerprint());
-        self.count += 1;
-        self.put(self.count - 1, timer);
-        self.rise(self.count - 1);
+        let place = self.heap.len();
+        self.heap.push(timer);
+        self.places.set(timer.id, place as u32);
+        self.rise(place);
+    }
+    /// Doubles the index within its reserved memory.
+    #[cold]
+    fn grow_index(&mut self) {
+        self.places.reset(2 * self.heap.len());
+        for (place, timer) in self.heap.iter().enumerate() {
+            self.places.set(timer.id, place as u32);
+        }
     }
     fn remove(&mut self, id: u64) {
         let Some(place) = self.places.remove(id) else { return };
         let place = place as usize;
-        self.hash = self.hash.wrapping_sub(self.heap[place].fingerprint());
-        self.count -= 1;
-        if place < self.count {
-            self.put(place, self.heap[self.count]);
+        self.hash = self.hash.wrapping_sub(self.heap.swap_remove(place).fingerprint());
+        if place < self.heap.len() {
+            self.places.set(self.heap[place].id, place as u32);
             self.rise(place);
             self.sink(place);
         }
@@ -246,7 +275,8 @@ impl Timers {
     }
     fn sink(&mut self, mut place: usize) {
         loop {
-            let below = [2 * place + 1, 2 * place + 2].into_iter().filter(|&at| at < self.count);
+            let below =
+                [2 * place + 1, 2 * place + 2].into_iter().filter(|&at| at < self.heap.len());
             let Some(least) = below.min_by_key(|&at| self.heap[at].rank()) else { break };
             if self.heap[place].rank() <= self.heap[least].rank() {
                 break;
@@ -355,5 +385,21 @@ mod tests {
         assert_eq!(timers.cancel(1 << 13), Err(Rejection::UNIT_TIMERS_FULL));
         timers.roll_back();
         assert_eq!(timers.count(), TIMERS_MAX);
+    }
+
+    #[test]
+    fn raised_limits_let_one_transaction_cancel_every_timer() {
+        let mut timers = Timers::default();
+        let memory = (timers.heap.as_ptr(), timers.undo.as_ptr());
+        timers.use_raised_limits(true);
+        let ids = 0..RAISED_TIMERS_MAX as u64;
+        ids.clone().for_each(|id| timers.schedule(id, Timestamp(id)).unwrap());
+        assert_eq!(timers.schedule(u64::MAX, Timestamp(0)), Err(Rejection::TIMERS_FULL));
+        let hash = timers.state_hash();
+        timers.begin();
+        assert!(ids.rev().all(|id| timers.cancel(id) == Ok(true)));
+        timers.roll_back();
+        assert_eq!(timers.state_hash(), hash);
+        assert_eq!((timers.heap.as_ptr(), timers.undo.as_ptr()), memory, "nothing is reallocated");
     }
 }

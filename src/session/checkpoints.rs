@@ -5,6 +5,7 @@
 //! truncation, a forced recovery or a restore, checkpoints of the lost entries match no frame and
 //! are passed over, so nothing has to delete them.
 
+use crate::frame::run::is_inner;
 use crate::types::{Chain, Position, Sequence};
 
 /// The result of applying a log up to a position.
@@ -101,7 +102,8 @@ impl Verifier {
         state_hash: u64,
         sum: u64,
     ) -> Option<Checkpoint> {
-        let (position, chain) = self.at?;
+        // A replay compares only at the ends of frames.
+        let (position, chain) = self.at.filter(|(position, _)| !is_inner(*position))?;
         let (origin, replies) = (self.origin, sum.wrapping_add(self.offset));
         Some(Checkpoint { position, chain, sequence, state_hash, origin, replies })
     }

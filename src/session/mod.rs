@@ -6,8 +6,8 @@
 //! * A command is applied if its client sequence is one more than the last one applied.
 //! * At or below the last, the answer is the stored reply: the service does not see the command again.
 //! * Further on, something is missing: the command is refused and nothing is consumed. It can be sent again.
-//! * A reply is kept until a later command of the client says that it has it. A client that leaves more than
-//!   `in_flight_max` replies unconfirmed loses the oldest; [`Verdict::Forgotten`] says so if it asks.
+//! * A reply is kept until a later command of the client says that it has it. A client that leaves more
+//!   replies unconfirmed than its pipeline may hold loses the oldest; [`Verdict::Forgotten`] says so if it asks.
 //! * When a reply does not fit in the space for replies, the command is rolled back and its answer is the rejection
 //!   [`REPLY_SPACE`](crate::service::Rejection::REPLY_SPACE), which takes no space. The space is a group constant and is
 //!   counted in chunks, so every node comes to the same answer.
@@ -19,7 +19,9 @@ mod checkpoints;
 mod locations;
 #[cfg(test)]
 mod output_tests;
+mod pages;
 mod replies;
+mod schema;
 mod snapshot;
 mod state;
 mod table;
@@ -31,5 +33,6 @@ mod version_tests;
 pub(crate) use checkpoints::Checkpoint;
 pub use locations::{Locations, RecordRefusal};
 pub use replies::{Answer, Chunks, StoredReply};
-pub use state::{Applied, Outcome, State, StateLimits, read_locations};
+pub(crate) use replies::{Kept, SHORT_BYTES};
+pub use state::{Applied, Outcome, State, StateLimits, read_locations, read_schema};
 pub use table::{SessionInfo, SessionLimits, Sessions, SessionsFull, Verdict};

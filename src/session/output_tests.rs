@@ -179,6 +179,23 @@ fn streams_and_image_version_7_start_at_the_switch() {
 }
 
 #[test]
+fn level_4_continues_the_streams_and_survives_a_snapshot() {
+    for (from, next) in [(0, "1 yes"), (3, "2 yes")] {
+        let mut log = Log::new(Reporter::default(), from);
+        for level in [4, 3] {
+            log.apply(Kind::GroupSetting, LevelRecord::new(level, FIRST).as_bytes());
+        }
+        let image = log.image();
+        assert_eq!(&image[..8], b"QSTA\x08\0\0\0");
+        let mut copy = Log::new(Reporter::default(), 0);
+        copy.0.restore(&mut &image[..]).unwrap();
+        assert_eq!(copy.0.feature_level(), 4);
+        copy.send(Kind::Command, 1, b"yes");
+        assert_eq!(copy.published(), [next]);
+    }
+}
+
+#[test]
 fn a_new_generation_records_where_each_stream_was_cut() {
     let mut log = Log::new(Reporter::default(), 3);
     log.term(FIRST, 0);

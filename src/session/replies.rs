@@ -1,12 +1,18 @@
-//! Kept replies: a ring of descriptors per session, and their bytes in chunks of one shared arena.
+//! Kept replies: a descriptor for each, which holds a short reply itself, and a shared arena for longer ones.
+
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::limits::REPLY_CHUNK_BYTES;
 use crate::service::Rejection;
-use crate::service::hash::Fingerprint;
+use crate::service::hash::{Fingerprint, mix};
 use crate::types::Sequence;
 
 /// No chunk.
 const NONE: u32 = u32::MAX;
+/// The longest reply that its descriptor holds. It still counts as a chunk.
+pub(crate) const SHORT_BYTES: usize = 32;
+/// From feature level 4, a reply of this length or more is hashed in four lanes.
+const LONG_BYTES: usize = 256;
 
 /// What became of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -67,6 +73,7 @@ impl StoredReply<'_> {
 #[derive(Clone, Debug)]
 pub struct Chunks<'a> {
     arena: &'a Arena,
+    short: Option<&'a [u8]>,
     next: u32,
     left: usize,
 }
@@ -78,6 +85,10 @@ impl<'a> Iterator for Chunks<'a> {
         if self.left == 0 {
             return None;
         }
+        if self.short.is_some() {
+            self.left = 0;
+            return self.short;
+        }
         let length = self.left.min(REPLY_CHUNK_BYTES);
         let start = self.next as usize * REPLY_CHUNK_BYTES;
         let chunk = &self.arena.memory[start..start + length];
@@ -88,21 +99,44 @@ impl<'a> Iterator for Chunks<'a> {
 }
 
 /// Descriptor of a kept reply.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Kept {
-    pub(super) sequence: u64,
+#[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+pub(crate) struct Kept {
+    pub(crate) sequence: u64,
     pub(super) digest: u64,
-    pub(super) length: u32,
-    pub(super) answer: u32,
+    pub(crate) length: u32,
+    /// See [`Answer::to_u32`].
+    pub(crate) answer: u32,
     first: u32,
     last: u32,
+    /// Starts with the reply, if that [is short](Self::is_short).
+    pub(crate) short: [u8; SHORT_BYTES],
 }
 
 impl Kept {
-    pub(super) const EMPTY: Self =
-        Self { sequence: 0, digest: 0, length: 0, answer: 0, first: NONE, last: NONE };
+    #[inline(always)]
+    pub(crate) fn is_short(&self) -> bool {
+        self.length as usize <= SHORT_BYTES
+    }
+
+    /// The digest of a short reply that starts `bytes`. The bytes after it do not count.
+    #[inline(always)]
+    fn short_digest(&self, command: u64, bytes: &[u8; SHORT_BYTES]) -> u64 {
+        /// Keeps a reply that repeats its sequence number from cancelling it.
+        const SPREAD: u64 = 0x2545_F491;
+        static MASKS: [[u8; SHORT_BYTES]; 2] = [[u8::MAX; SHORT_BYTES], [0; SHORT_BYTES]];
+        let length = self.length as usize;
+        let mask = &MASKS.as_flattened()[SHORT_BYTES - length..][..SHORT_BYTES];
+        let word = |at: usize| {
+            u64::from_le_bytes(bytes.as_chunks().0[at]) & u64::from_le_bytes(mask.as_chunks().0[at])
+        };
+        let shape = u64::from(self.length) << 58 | u64::from(self.answer) << 41;
+        let half = mix(self.sequence.wrapping_mul(SPREAD) ^ word(0), command ^ shape ^ word(1));
+        if length > SHORT_BYTES / 2 { mix(half ^ word(2), word(3)) } else { half }
+    }
 
     /// Chunks it takes.
+    #[inline(always)]
     pub(super) fn chunks(&self) -> usize {
         chunks_of(self.length as usize)
     }
@@ -110,7 +144,7 @@ impl Kept {
 
 /// Chunks that a reply of `length` bytes takes: none if it is empty.
 pub(super) const fn chunks_of(length: usize) -> usize {
-    length.saturating_add(REPLY_CHUNK_BYTES - 1) / REPLY_CHUNK_BYTES
+    length.wrapping_add(REPLY_CHUNK_BYTES - 1) / REPLY_CHUNK_BYTES
 }
 
 /// Chunks for the bytes of all replies. Which chunk holds what is of no consequence: only how many are free is.
@@ -123,7 +157,10 @@ pub(super) struct Arena {
     released: u32,
     /// Chunks from here on were never used.
     untouched: u32,
-    free: usize,
+    /// Chunks that no reply is charged for. Whoever keeps a reply deducts them.
+    pub(super) free: usize,
+    /// Whether replies get the cheaper digests of feature level 4.
+    pub(super) level_4: bool,
 }
 
 impl Arena {
@@ -136,44 +173,55 @@ impl Arena {
             released: NONE,
             untouched: 0,
             free: count,
+            level_4: false,
         }
-    }
-    /// Chunks that are free.
-    pub(super) fn free(&self) -> usize {
-        self.free
     }
     /// Frees all chunks.
     pub(super) fn clear(&mut self) {
         (self.released, self.untouched, self.free) = (NONE, 0, self.links.len());
     }
-    /// Keeps a reply; the caller knows that it fits.
+    /// Stores the first `kept.length` bytes of `buffer` as the reply to `command`, and sets its digest.
     #[inline(always)]
-    pub(super) fn keep(
-        &mut self,
-        client_sequence: u64,
-        sequence: u64,
-        answer: Answer,
-        bytes: &[u8],
-    ) -> Kept {
-        let mut kept = Kept {
-            sequence,
-            digest: Fingerprint::new(client_sequence)
-                .pair(sequence, u64::from(answer.to_u32()))
-                .bytes(bytes)
-                .finish(),
-            length: u32::try_from(bytes.len()).expect("a reply is at most REPLY_BYTES_MAX"),
-            answer: answer.to_u32(),
-            ..Kept::EMPTY
-        };
+    pub(super) fn keep(&mut self, kept: &mut Kept, command: u64, buffer: &[u8]) {
+        if self.level_4
+            && kept.is_short()
+            && let Some(front) = buffer.first_chunk()
+        {
+            kept.digest = kept.short_digest(command, front);
+            kept.short = *front;
+        } else {
+            self.keep_any(kept, command, &buffer[..kept.length as usize]);
+        }
+    }
+    #[inline(never)]
+    fn keep_any(&mut self, kept: &mut Kept, command: u64, bytes: &[u8]) {
+        match kept.short.get_mut(..bytes.len()) {
+            Some(short) => short.copy_from_slice(bytes),
+            None => self.keep_long(kept, bytes),
+        }
+        kept.digest = self.digest(kept, command, bytes);
+    }
+    /// The digest of a stored reply, of which `bytes` is a copy.
+    #[inline(always)]
+    pub(super) fn digest(&self, kept: &Kept, command: u64, bytes: &[u8]) -> u64 {
+        let start = || Fingerprint::new(command).pair(kept.sequence, kept.answer.into());
+        match (self.level_4, bytes.len()) {
+            (true, ..=SHORT_BYTES) => kept.short_digest(command, &kept.short),
+            (true, LONG_BYTES..) => start().long_bytes(bytes).finish(),
+            _ => start().bytes(bytes).finish(),
+        }
+    }
+    #[inline(never)]
+    fn keep_long(&mut self, kept: &mut Kept, bytes: &[u8]) {
+        kept.last = NONE;
         // Apart from the rest, whole chunks are copied without a call.
         let (whole, rest) = bytes.as_chunks::<REPLY_CHUNK_BYTES>();
         for piece in whole {
-            *self.extend(&mut kept) = *piece;
+            *self.extend(kept) = *piece;
         }
         if !rest.is_empty() {
-            self.extend(&mut kept)[..rest.len()].copy_from_slice(rest);
+            self.extend(kept)[..rest.len()].copy_from_slice(rest);
         }
-        kept
     }
     /// One more chunk for a reply.
     #[inline(always)]
@@ -186,24 +234,36 @@ impl Arena {
         kept.last = chunk;
         &mut self.memory.as_chunks_mut().0[chunk as usize]
     }
-    /// Gives the chunks of a reply back: one splice, however long it is.
+    /// Frees replies. Returns their chunks and the sum of their digests.
     #[inline(always)]
-    pub(super) fn release(&mut self, kept: &Kept) {
-        if kept.first != NONE {
-            self.links[kept.last as usize] = self.released;
-            self.released = kept.first;
-            self.free = self.free.wrapping_add(kept.chunks());
+    pub(super) fn release(&mut self, replies: &[Kept]) -> (usize, u64) {
+        let (mut chunks, mut digests) = (0_usize, 0_u64);
+        for kept in replies {
+            (chunks, digests) =
+                (chunks.wrapping_add(kept.chunks()), digests.wrapping_add(kept.digest));
+            if !kept.is_short() {
+                self.links[kept.last as usize] = self.released;
+                self.released = kept.first;
+            }
         }
+        self.free = self.free.wrapping_add(chunks);
+        (chunks, digests)
     }
     /// The bytes of a kept reply.
-    pub(super) fn bytes(&self, kept: &Kept) -> Chunks<'_> {
-        Chunks { arena: self, next: kept.first, left: kept.length as usize }
+    pub(super) fn bytes<'a>(&'a self, kept: &'a Kept) -> Chunks<'a> {
+        let left = kept.length as usize;
+        Chunks { arena: self, short: kept.short.get(..left), next: kept.first, left }
+    }
+    /// Copies a reply to the start of `target`, which must hold it.
+    #[inline(never)]
+    pub(super) fn copy(&self, kept: &Kept, target: &mut [u8]) {
+        for (chunk, room) in self.bytes(kept).zip(target.chunks_mut(REPLY_CHUNK_BYTES)) {
+            room[..chunk.len()].copy_from_slice(chunk);
+        }
     }
 
     #[inline(always)]
     fn take(&mut self) -> u32 {
-        assert!(self.free > 0, "space for a reply is checked before it is kept");
-        self.free -= 1;
         if self.released == NONE {
             self.untouched += 1;
             self.untouched - 1
@@ -219,6 +279,13 @@ impl Arena {
 mod tests {
     use super::*;
 
+    fn keep(arena: &mut Arena, bytes: &[u8]) -> Kept {
+        let mut kept = Kept { length: bytes.len() as u32, ..Kept::default() };
+        arena.keep(&mut kept, 1, bytes);
+        arena.free -= kept.chunks();
+        kept
+    }
+
     fn joined(arena: &Arena, kept: &Kept) -> Vec<u8> {
         arena.bytes(kept).flatten().copied().collect()
     }
@@ -226,28 +293,27 @@ mod tests {
     #[test]
     fn replies_of_all_lengths_come_back_and_their_space_too() {
         let mut arena = Arena::new(64 * 100);
-        for length in [0, 1, 63, 64, 65, 128, 6399, 6400] {
+        for length in [0, 1, 32, 33, 63, 64, 65, 128, 6399, 6400] {
             let bytes: Vec<u8> = (0..length).map(|n| n as u8).collect();
-            let kept = arena.keep(1, 2, Answer::Applied, &bytes);
+            let kept = keep(&mut arena, &bytes);
             assert_eq!(joined(&arena, &kept), bytes);
-            assert_eq!(arena.free(), 100 - chunks_of(length));
-            arena.release(&kept);
-            assert_eq!(arena.free(), 100);
+            assert_eq!(arena.free, 100 - chunks_of(length));
+            arena.release(&[kept]);
+            assert_eq!(arena.free, 100);
         }
     }
 
     #[test]
     fn released_chunks_are_mixed_without_mixing_bytes() {
         let mut arena = Arena::new(64 * 8);
-        let kept: Vec<Kept> =
-            (1..=4).map(|n| arena.keep(n, n, Answer::Applied, &[n as u8; 100])).collect();
-        arena.release(&kept[2]);
-        arena.release(&kept[0]);
-        let long = arena.keep(9, 9, Answer::Applied, &[9; 256]);
+        let kept: Vec<Kept> = (1..=4).map(|n| keep(&mut arena, &[n; 100])).collect();
+        arena.release(&[kept[2]]);
+        arena.release(&[kept[0]]);
+        let long = keep(&mut arena, &[9; 256]);
         assert_eq!(joined(&arena, &long), [9; 256]);
         assert_eq!(joined(&arena, &kept[1]), [2; 100]);
         assert_eq!(joined(&arena, &kept[3]), [4; 100]);
-        assert_eq!(arena.free(), 0);
+        assert_eq!(arena.free, 0);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::io::{self, Read, Write};
 
 use super::replies::Answer;
 use super::table::{SessionInfo, Sessions};
-use crate::limits::REPLY_BYTES_MAX;
+use crate::limits::{PIPELINE_MAX, REPLY_BYTES_MAX};
 use crate::service::image::{
     ImageError, read_limit, read_start, read_words, require, write_start, write_words,
 };
@@ -66,29 +66,36 @@ impl Sessions {
         }
         let [count] = read_words(reader)?;
         require(count <= self.limits().sessions_max as u64, "session count", count)?;
-        let mut before = 0;
+        let (mut before, mut spare) = (0, self.deep_replies());
         let mut bytes = Vec::new();
         for _ in 0..count {
-            before = self.read_session(reader, before, &mut bytes)?;
+            before = self.read_session(reader, before, &mut spare, &mut bytes)?;
         }
         let [found] = read_words(reader)?;
         let computed = self.state_hash();
         if found == computed { Ok(()) } else { Err(ImageError::Hash { found, computed }.into()) }
     }
-    /// Reads one session, whose id lies above `before`; returns its id.
+    /// Reads one session, whose id lies above `before`; returns its id. Its replies beyond
+    /// `in_flight_max` are deducted from `spare`.
     fn read_session(
         &mut self,
         reader: &mut dyn Read,
         before: u64,
+        spare: &mut u64,
         bytes: &mut Vec<u8>,
     ) -> io::Result<u64> {
         let [id, nonce, timeout, last, forgotten_through, active] = read_words(reader)?;
         require(id > before, "session id", id)?;
         require(self.find_nonce(nonce).is_none(), "session nonce", nonce)?;
         require(last < u64::MAX, "last client sequence", last)?;
-        let kept = last.checked_sub(forgotten_through);
-        let kept_fits = kept.is_some_and(|kept| kept <= self.limits().in_flight_max as u64);
-        require(kept_fits, "forgotten client sequence", forgotten_through)?;
+        let kept = last.checked_sub(forgotten_through).unwrap_or(u64::MAX);
+        let excess = kept.saturating_sub(self.limits().in_flight_max as u64);
+        require(
+            kept <= PIPELINE_MAX as u64 && excess <= *spare,
+            "forgotten client sequence",
+            forgotten_through,
+        )?;
+        *spare -= excess;
         let session = SessionId(id);
         let forgotten_through = ClientSequence(forgotten_through);
         let info = SessionInfo {
@@ -100,17 +107,23 @@ impl Sessions {
             active: Timestamp(active),
         };
         self.insert(info).map_err(|_| ImageError::Field { name: "session count", found: id })?;
+        let mut open = self.edit(session).expect("it was just inserted");
         for command in forgotten_through.0 + 1..=last {
             let [sequence, word] = read_words(reader)?;
             let (answer, length) = (word as u32, (word >> 32) as usize);
             let answer = Answer::from_u32(answer)
                 .ok_or(ImageError::Field { name: "answer", found: u64::from(answer) })?;
-            let fits = length <= REPLY_BYTES_MAX && self.fits(session, length);
-            require(fits, "reply length", length as u64)?;
-            bytes.resize(length, 0);
-            reader.read_exact(bytes)?;
-            let command = ClientSequence(command);
-            self.record(session, command, answer, Sequence(sequence), info.active, bytes);
+            open.record(1, info.active, |replies| {
+                require(
+                    length <= REPLY_BYTES_MAX && replies.fits(length),
+                    "reply length",
+                    length as u64,
+                )?;
+                bytes.resize(length, 0);
+                reader.read_exact(bytes)?;
+                replies.push((ClientSequence(command), Sequence(sequence)), answer, bytes, length);
+                io::Result::Ok(())
+            })?;
         }
         Ok(id)
     }

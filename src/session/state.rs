@@ -3,6 +3,8 @@
 //! [`State::apply_frame`] is all that ever changes it. The core, the replay of a log after a crash and the tools that verify
 //! logs use this one type, so "the same log gives the same state" is true by construction.
 
+mod commands;
+
 use core::cell::{Ref, RefCell};
 use std::io::{self, Read, Write};
 
@@ -11,16 +13,19 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
+use super::schema::RecordedSchema;
 use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::identities::{Change, SessionCredential};
+use crate::frame::levels::{LEVEL_4, switched_level};
+use crate::frame::lineage::{Stamp, UncertainTail};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
 use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, SETTING_FEATURE_LEVEL};
 use crate::frame::payload::{
-    CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
-    batch_items,
+    EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
 };
+use crate::frame::schema::SchemaPart;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::{ApplyStop, SETTING_SERVICE_VERSION, VersionRange};
 use crate::frame::{FrameHeader, Kind};
@@ -32,13 +37,20 @@ use crate::service::image::{
     ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
 };
 use crate::service::output::Output;
+use crate::service::schema::{schema_of, unreadable_types};
 use crate::service::timers::TIMER_RETRY_NS;
-use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Role, Service};
-use crate::types::{Chain, ClientSequence, Generation, Position, Sequence, SessionId, Timestamp};
+use crate::service::{
+    CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
+};
+use crate::types::{
+    Chain, ClientSequence, Generation, Position, Sequence, SessionId, Term, Timestamp,
+};
 
 const MAGIC: [u8; 4] = *b"QSTA";
-/// The image version from feature level 3 on.
-const VERSION: u32 = 7;
+/// The image version from feature level 4 on.
+const VERSION: u32 = 8;
+/// The image version at feature level 3.
+const VERSION_AT_LEVEL_3: u32 = 7;
 /// The image version below feature level 3, which older releases read.
 const VERSION_WITHOUT_OUTPUT: u32 = 6;
 const _: () = assert!(LIST_IMAGE.start == MAGIC.len() + size_of_val(&VERSION));
@@ -49,7 +61,11 @@ const BEFORE_LOCATIONS_BYTES: usize =
 /// Reads the start of an image, and returns the feature level that its version stands for.
 fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
     let version = read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=VERSION)?;
-    Ok(if version == VERSION { OUTPUT_LEVEL } else { 0 })
+    Ok(match version {
+        VERSION => LEVEL_4,
+        VERSION_AT_LEVEL_3 => OUTPUT_LEVEL,
+        _ => 0,
+    })
 }
 
 /// The locations in what [`State::snapshot`] wrote, whichever service the rest of it is of.
@@ -58,6 +74,25 @@ fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
 /// As [`State::restore`].
 pub fn read_locations(reader: &mut dyn Read) -> io::Result<Locations> {
     read_level(reader)?;
+    locations_after_level(reader)
+}
+
+/// The recorded schema in what [`State::snapshot`] wrote, and the first parts of the next one.
+/// Either may be empty. Returns `None` below feature level 4.
+///
+/// # Errors
+/// As [`State::restore`].
+pub fn read_schema(reader: &mut dyn Read) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
+    if read_level(reader)? < LEVEL_4 {
+        return Ok(None);
+    }
+    locations_after_level(reader)?;
+    let mut schema = RecordedSchema::new(None);
+    schema.restore(reader)?;
+    Ok(Some((schema.json, schema.parts)))
+}
+
+fn locations_after_level(reader: &mut dyn Read) -> io::Result<Locations> {
     let mut before = [0; BEFORE_LOCATIONS_BYTES];
     reader.read_exact(&mut before)?;
     let mut locations = Locations::default();
@@ -144,6 +179,14 @@ pub enum Outcome {
     Malformed,
 }
 
+/// The timer transactions that this copy of the state has rolled back. Not replicated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct TimerFailures {
+    pub(crate) total: u64,
+    /// The id of the last timer that failed, and why.
+    pub(crate) last: Option<(u64, Rejection)>,
+}
+
 /// Sessions, service, cluster time, and how far the log was applied.
 #[derive(Clone, Debug)]
 pub struct State<S> {
@@ -153,7 +196,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0 or [`OUTPUT_LEVEL`]. The state does not record the levels in between.
+    /// 0, [`OUTPUT_LEVEL`] or [`LEVEL_4`]. The state does not record levels 1 and 2.
     feature_level: u64,
     sequence: Sequence,
     time: Timestamp,
@@ -162,6 +205,7 @@ pub struct State<S> {
     /// The member list, and its entry.
     members: (Sequence, MemberList),
     locations: Locations,
+    schema: RecordedSchema,
     /// The service version in force. It is in snapshots but not in the state hash.
     version: u32,
     upgraded: bool,
@@ -169,9 +213,12 @@ pub struct State<S> {
     stopped: Option<ApplyStop>,
     /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
     skipped: Skipped,
+    timer_failures: TimerFailures,
     scratch: Box<[u8]>,
     /// The length of the reply that the last applied command left in `scratch`.
     reply_bytes: usize,
+    /// The next entry of a partly applied run, and the offset of its length among the commands.
+    run_next: (Sequence, usize),
     mutants: Mutants,
 }
 
@@ -184,6 +231,7 @@ impl<S: Service> State<S> {
         service.set_version(version);
         Self {
             sessions: Sessions::new(limits.sessions),
+            schema: RecordedSchema::new(schema_of(&service)),
             service,
             effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
             output: RefCell::default(),
@@ -200,8 +248,10 @@ impl<S: Service> State<S> {
             verifier: Verifier::default(),
             stopped: None,
             skipped: Skipped::default(),
+            timer_failures: TimerFailures::default(),
             scratch: vec![0; limits.reply_bytes_max].into_boxed_slice(),
             reply_bytes: 0,
+            run_next: Default::default(),
             mutants: Mutants::NONE,
         }
     }
@@ -223,13 +273,16 @@ impl<S: Service> State<S> {
         self.service
     }
     /// The service, for tests that make it behave otherwise.
-    #[cfg(test)]
-    pub(super) fn service_mut(&mut self) -> &mut S {
+    #[cfg(any(test, feature = "typed"))]
+    pub(crate) fn service_mut(&mut self) -> &mut S {
         &mut self.service
     }
     /// Timers and events of the service.
     pub fn effects(&self) -> Ref<'_, Effects> {
         self.effects.borrow()
+    }
+    pub(crate) fn timer_failures(&self) -> TimerFailures {
+        self.timer_failures
     }
     /// See [`Outbox::take_burst`](crate::service::outbox::Outbox::take_burst).
     pub(crate) fn take_event_burst(&mut self) -> u64 {
@@ -244,7 +297,7 @@ impl<S: Service> State<S> {
     pub fn has_published(&mut self) -> bool {
         self.output.get_mut().entry_bytes() > 0
     }
-    /// [`OUTPUT_LEVEL`] from the entry that enables output streams on, and 0 before.
+    /// The level that the applied entries have switched to: 0, [`OUTPUT_LEVEL`] or [`LEVEL_4`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -257,6 +310,11 @@ impl<S: Service> State<S> {
     #[must_use]
     pub fn sequence(&self) -> Sequence {
         self.sequence
+    }
+    /// The last entry applied, and its cluster time.
+    #[inline]
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp { sequence: self.sequence, time: self.time }
     }
     /// Cluster time.
     #[must_use]
@@ -282,6 +340,9 @@ impl<S: Service> State<S> {
     #[must_use]
     pub fn locations(&self) -> &Locations {
         &self.locations
+    }
+    pub(crate) fn schema(&self) -> &RecordedSchema {
+        &self.schema
     }
     /// The service version in force. Before the first entry it is the build's newest.
     #[must_use]
@@ -320,17 +381,20 @@ impl<S: Service> State<S> {
     }
     #[cold]
     fn compare(&mut self, recorded: &Checkpoint) {
-        let (hash, replies) = (self.state_hash(), self.sessions.all_replies);
+        let (hash, replies) = (self.state_hash(), self.sessions.all_replies());
         if let Err(Mismatch { first, replies_only }) =
             self.verifier.compare(recorded, hash, replies)
         {
             let (last, version) = (self.sequence, self.version);
-            self.stopped.get_or_insert(ApplyStop::Mismatch { first, last, version, replies_only });
+            let mismatch = ApplyStop::Mismatch { first, last, version, replies_only };
+            let symptom = "; because of this or a changed rule, the replay gives other results";
+            self.stopped
+                .get_or_insert_with(|| self.schema.blame(last, symptom).unwrap_or(mismatch));
         }
     }
     /// The results as of the last [`State::verify`], unless the state has stopped.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
-        let replies = self.sessions.all_replies;
+        let replies = self.sessions.all_replies();
         let checkpoint = self.verifier.checkpoint(self.sequence, self.state_hash(), replies);
         checkpoint.filter(|_| self.stopped.is_none())
     }
@@ -352,17 +416,40 @@ impl<S: Service> State<S> {
     pub fn role_changed(&mut self, role: Role) {
         self.service.role_changed(role);
     }
-    /// Asks the service.
+    /// Answers an anonymous query.
     ///
     /// # Errors
     /// The service's rejection.
     pub fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
-        self.service.query(request, reply)
+        self.query_as(SessionId(0), request, reply)
+    }
+    /// Answers a query of `session`; 0 stands for a caller without a session.
+    pub(crate) fn query_as(
+        &self,
+        session: SessionId,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        if let Some(answered) = self.schema.answer(request, reply) {
+            return answered;
+        }
+        let context = QueryContext {
+            identity: self.identities.of_session(session).map(|known| known.0),
+            version: self.version,
+            sequence: self.sequence,
+            time: self.time,
+            output: Some(&self.output),
+        };
+        self.service.query_with(&context, request, reply).inspect_err(|why| reply.add_details(*why))
     }
     /// Applies one committed entry: `kind` and `payload` are those of `header`. Entries come in order, each once, as
-    /// [`check_frame`](crate::frame::check_frame) lets them pass; asserted.
+    /// [`check_frame`](crate::frame::check_frame) lets them pass; asserted. A [run](crate::frame::run) is applied
+    /// whole, and the result is its last command's.
     #[inline]
     pub fn apply_frame(&mut self, kind: Kind, header: &FrameHeader, payload: &[u8]) -> Applied {
+        if header.is_run() {
+            return self.apply_whole_run(header, payload);
+        }
         let mut outcome = Outcome::None;
         if let Some((session, client_sequence, answer)) =
             self.apply_entry(kind, header, payload, &mut outcome)
@@ -371,7 +458,7 @@ impl<S: Service> State<S> {
         }
         Applied { sequence: self.sequence, time: self.time, outcome }
     }
-    /// As [`State::apply_frame`]. Returns the fields of [`Outcome::Replied`], or stores any other
+    /// As [`State::apply_frame`], but not for a run. Returns the fields of [`Outcome::Replied`], or stores any other
     /// outcome in `other`. Kept apart, they stay in registers: reading an `Outcome` back just after
     /// it was written in pieces stalls the CPU.
     #[inline(always)]
@@ -382,6 +469,16 @@ impl<S: Service> State<S> {
         payload: &[u8],
         other: &mut Outcome,
     ) -> Option<(SessionId, ClientSequence, Answer)> {
+        let skip = self.start_entry(kind, header);
+        if matches!(kind, Kind::Command | Kind::CommandBatch) {
+            return self.command(kind, payload, skip, other);
+        }
+        *other = self.apply_engine_entry(kind, header.term(), payload, skip);
+        None
+    }
+    /// Advances the sequence and the time to an entry. Returns whether it is skipped.
+    #[inline(always)]
+    fn start_entry(&mut self, kind: Kind, header: &FrameHeader) -> bool {
         self.output.get_mut().start_entry();
         if kind != Kind::Padding {
             let sequence = header.sequence();
@@ -391,12 +488,7 @@ impl<S: Service> State<S> {
                 if self.mutants.has(Mutant::ClockGoesBack) { Timestamp(0) } else { self.time };
             self.time = before.max(header.timestamp());
         }
-        let skip = self.skipped.covers(header);
-        if matches!(kind, Kind::Command | Kind::CommandBatch) {
-            return self.command(kind, payload, skip, other);
-        }
-        *other = self.apply_engine_entry(kind, payload, skip);
-        None
+        self.skipped.covers(header)
     }
     /// The reply of the last applied entry, if its outcome was [`Outcome::Replied`].
     #[inline(always)]
@@ -404,15 +496,21 @@ impl<S: Service> State<S> {
         &self.scratch[..self.reply_bytes]
     }
     #[inline(never)]
-    fn apply_engine_entry(&mut self, kind: Kind, payload: &[u8], skip: bool) -> Outcome {
+    fn apply_engine_entry(
+        &mut self,
+        kind: Kind,
+        term: Term,
+        payload: &[u8],
+        skip: bool,
+    ) -> Outcome {
         match kind {
             Kind::SessionOpen => self.open(payload, skip),
             Kind::SessionClose => self.close(payload, skip),
             Kind::Command | Kind::CommandBatch => unreachable!("clients send these"),
             Kind::TermStart => {
                 self.term_started = self.time;
-                if let Ok((start, _)) = TermStart::ref_from_prefix(payload) {
-                    self.start_term(start);
+                if let Ok((start, rest)) = TermStart::ref_from_prefix(payload) {
+                    self.start_term(term, start, rest);
                 }
                 Outcome::None
             }
@@ -450,18 +548,25 @@ impl<S: Service> State<S> {
             hash =
                 hash.word(self.output.borrow().state_hash()).word(self.identities().state_hash());
         }
-        hash.finish()
+        if self.feature_level >= LEVEL_4 {
+            hash = hash.word(self.feature_level);
+        }
+        self.schema.add_to_hash(hash).finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | sessions | timers | events | output and identities (version 7) |
-    /// service | state hash u64`. Of each control, in the order of their keys:
+    /// service version u64 | controls | locations | schema (from version 8) | sessions | timers | events |
+    /// output and identities (from version 7) | service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        let is_old = self.feature_level < OUTPUT_LEVEL;
-        write_start(writer, MAGIC, if is_old { VERSION_WITHOUT_OUTPUT } else { VERSION })?;
+        let version = match self.feature_level {
+            LEVEL_4.. => VERSION,
+            OUTPUT_LEVEL => VERSION_AT_LEVEL_3,
+            _ => VERSION_WITHOUT_OUTPUT,
+        };
+        write_start(writer, MAGIC, version)?;
         writer.write_all(ListImage::new(self.members).as_bytes())?;
         write_words(
             writer,
@@ -479,10 +584,16 @@ impl<S: Service> State<S> {
             write_words(writer, &by.words())?;
         }
         self.locations.snapshot(writer)?;
+        if self.feature_level >= LEVEL_4 {
+            self.schema.snapshot(writer)?;
+        }
         self.sessions.snapshot(writer)?;
         self.effects.borrow().snapshot(writer)?;
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.borrow().snapshot(writer)?;
+            if self.feature_level >= LEVEL_4 {
+                self.output.borrow().snapshot_lineage(writer)?;
+            }
             self.identities().snapshot(writer)?;
         }
         self.service.snapshot(writer)?;
@@ -494,6 +605,25 @@ impl<S: Service> State<S> {
     /// # Errors
     /// The reader's, or `InvalidData` with an [`ImageError`].
     pub fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
+        self.restore_engine(reader, true)?;
+        let restored = self.service.restore(reader);
+        restored.map_err(|error| {
+            self.schema.blame(self.sequence, ", and the snapshot needs it").map_or(error, refusal)
+        })?;
+        let [found] = read_words(reader)?;
+        let computed = self.state_hash();
+        if found == computed { Ok(()) } else { Err(ImageError::Hash { found, computed }.into()) }
+    }
+
+    /// The number of messages that were published up to an image, which may be of any service.
+    #[cfg(feature = "cli")]
+    pub(crate) fn published_in(mut self, reader: &mut dyn Read) -> io::Result<u64> {
+        self.restore_engine(reader, false)?;
+        Ok(self.output().streams().map(|(_, last)| last).sum())
+    }
+
+    /// Reads an image up to the service's part. `checks_build` refuses what this build cannot run.
+    fn restore_engine(&mut self, reader: &mut dyn Read, checks_build: bool) -> io::Result<()> {
         self.feature_level = read_level(reader)?;
         let mut image = ListImage::new_zeroed();
         reader.read_exact(image.as_mut_bytes())?;
@@ -502,8 +632,9 @@ impl<S: Service> State<S> {
         let [sequence, time, term_started, version] = read_words(reader)?;
         let impossible = ImageError::Field { name: "service version", found: version };
         let version = u32::try_from(version).map_err(|_| impossible)?;
-        self.check_version(version, Sequence(sequence))
-            .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+        if checks_build {
+            self.check_version(version, Sequence(sequence)).map_err(refusal)?;
+        }
         (self.version, self.stopped) = (version, None);
         self.service.set_version(version);
         require(term_started <= time, "term start", term_started)?;
@@ -522,20 +653,31 @@ impl<S: Service> State<S> {
             *control = value.checked_sub(1).map(|value| InForce { value, by, sequence, time });
         }
         self.locations.restore(reader)?;
+        self.schema = RecordedSchema::new(self.schema.build());
+        if self.feature_level >= LEVEL_4 {
+            self.schema.restore(reader)?;
+        }
+        if let Some(why) = self.schema.conflict(self.sequence).filter(|_| checks_build) {
+            return Err(refusal(why));
+        }
+        self.run_next = Default::default();
+        self.sessions.clear();
+        self.sessions.use_level_4(self.feature_level >= LEVEL_4, &mut self.scratch);
         self.sessions.restore(reader)?;
-        self.verifier.restored(self.sequence, self.sessions.all_replies);
+        self.verifier.restored(self.sequence, self.sessions.all_replies());
+        self.effects.get_mut().timers.use_raised_limits(self.feature_level >= LEVEL_4);
         self.effects.get_mut().restore(reader)?;
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().restore(reader)?;
+            if self.feature_level >= LEVEL_4 {
+                self.output.get_mut().restore_lineage(reader)?;
+            }
             self.identities = Identities::read(reader)?;
         } else {
             self.identities = Identities::default();
         }
-        self.service.restore(reader)?;
-        let [found] = read_words(reader)?;
-        let computed = self.state_hash();
-        if found == computed { Ok(()) } else { Err(ImageError::Hash { found, computed }.into()) }
+        Ok(())
     }
 
     fn controls_hash(&self) -> u64 {
@@ -568,6 +710,11 @@ impl<S: Service> State<S> {
         {
             self.identities.apply(&change, self.sequence, self.time);
         }
+        if self.feature_level >= LEVEL_4
+            && let Some(part) = SchemaPart::read(payload)
+        {
+            self.stopped = self.stopped.or(self.schema.apply(part, self.sequence));
+        }
         if let Some(control) = GroupControl::of_key(setting.key.get())
             && self.control(control).is_none_or(|before| before.value != value)
         {
@@ -580,11 +727,19 @@ impl<S: Service> State<S> {
     /// The first entry of a log says with which version the group was founded. Later terms can only raise it, as leaders of
     /// release 0.1.0 do after a new build.
     #[cold]
-    fn start_term(&mut self, start: &TermStart) {
+    fn start_term(&mut self, term: Term, start: &TermStart, rest: &[u8]) {
         let (version, generation) =
             (start.service_version.get(), Generation::from_u64(start.generation.get()));
-        self.output.get_mut().start_term(generation, Sequence(self.sequence.0 - 1));
+        let (entry, uncertain) = (self.stamp(), UncertainTail::read_from_bytes(rest).ok());
+        self.output.get_mut().enter_term((term, entry), start, uncertain);
         self.raise_level(start.reserved.get().into(), generation);
+        self.schema.start_term();
+        if self.sequence.0 == 1
+            && self.feature_level >= LEVEL_4
+            && let Some(types) = unreadable_types(&self.service)
+        {
+            self.stopped = Some(ApplyStop::UnreadableTypes(types.leak()));
+        }
         if self.sequence.0 > 1 {
             self.raise_version(version);
         } else if version != 0 || self.service.versions().contains(&0) {
@@ -593,9 +748,16 @@ impl<S: Service> State<S> {
     }
     #[cold]
     fn raise_level(&mut self, level: u64, generation: Generation) {
-        if level >= OUTPUT_LEVEL && self.feature_level < OUTPUT_LEVEL {
-            self.feature_level = OUTPUT_LEVEL;
+        let before = self.feature_level;
+        self.feature_level = before.max(switched_level(level));
+        self.effects.get_mut().timers.use_raised_limits(self.feature_level >= LEVEL_4);
+        if before < OUTPUT_LEVEL && self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().start(self.sequence, generation);
+        }
+        if before < LEVEL_4 && self.feature_level >= LEVEL_4 {
+            let entry = self.stamp();
+            self.output.get_mut().start_lineage(entry);
+            self.sessions.use_level_4(true, &mut self.scratch);
         }
     }
     #[cold]
@@ -671,96 +833,6 @@ impl<S: Service> State<S> {
         self.identities.close(id);
         Outcome::SessionClosed { id, reason }
     }
-    #[inline(always)]
-    fn command(
-        &mut self,
-        kind: Kind,
-        payload: &[u8],
-        skip: bool,
-        other: &mut Outcome,
-    ) -> Option<(SessionId, ClientSequence, Answer)> {
-        let Ok((prefix, bytes)) = CommandPrefix::ref_from_prefix(payload) else {
-            *other = Outcome::Malformed;
-            return None;
-        };
-        let session = SessionId(prefix.session.get());
-        let client_sequence = ClientSequence(prefix.client_sequence.get());
-        let received = prefix.received_through.get();
-        let context = self.context(session, client_sequence);
-        let Some(mut open) =
-            self.sessions.edit(session).filter(|open| open.expects(client_sequence))
-        else {
-            *other = self.out_of_order(session, client_sequence, received, bytes);
-            return None;
-        };
-        open.forget_through(ClientSequence(received));
-        self.effects.get_mut().begin();
-        let context =
-            context.with(&self.effects).publishing(&self.output).identifying(&self.identities);
-        let mut reply = Reply::new(&mut self.scratch);
-        let result = if skip {
-            Err(Rejection::SKIPPED)
-        } else {
-            let fits = |length| open.fits(length);
-            transaction(&mut self.service, (kind, bytes), &context, &mut reply, fits)
-        };
-        let answer = match result {
-            Ok(()) => Answer::Applied,
-            Err(rejection) => {
-                self.effects.get_mut().roll_back();
-                if !self.mutants.has(Mutant::PublishRolledBack) {
-                    self.output.get_mut().roll_back();
-                }
-                // The payload is optional: without room for it, the code alone is stored.
-                let bytes = reply.rejection_bytes();
-                reply.truncate(if open.fits(bytes) { bytes } else { 0 });
-                Answer::Rejected(rejection)
-            }
-        };
-        self.effects.get_mut().keep();
-        self.reply_bytes = reply.written().len();
-        open.record(client_sequence, answer, (self.sequence, self.time), reply.written());
-        Some((session, client_sequence, answer))
-    }
-    /// A command that is not the next one of an open session.
-    #[cold]
-    fn out_of_order(
-        &mut self,
-        session: SessionId,
-        client_sequence: ClientSequence,
-        received: u64,
-        bytes: &[u8],
-    ) -> Outcome {
-        match self.sessions.judge(session, client_sequence) {
-            Verdict::Stored => {
-                // The client cannot have the reply to a command that it is sending.
-                let received = ClientSequence(received.min(client_sequence.0 - 1));
-                self.sessions.received_through(session, received);
-                self.sessions.active(session, self.time);
-                self.apply_again(session, client_sequence, bytes);
-                let reply = self.sessions.reply(session, client_sequence);
-                let answer = reply.expect("judged as stored, and not yet received").answer;
-                Outcome::Repeated { session, client_sequence, answer }
-            }
-            why => {
-                self.sessions.active(session, self.time);
-                Outcome::Refused { session, client_sequence, why }
-            }
-        }
-    }
-    /// Nothing, but in tests and in the simulator, where a planted bug lets a command take effect again.
-    #[cfg_attr(not(any(test, feature = "sim")), allow(clippy::unused_self))]
-    fn apply_again(&mut self, session: SessionId, number: ClientSequence, bytes: &[u8]) {
-        if !self.mutants.has(Mutant::ApplyTwice) {
-            return;
-        }
-        let context = self.context(session, number);
-        self.service.begin();
-        match self.service.apply(&context, bytes, &mut Reply::new(&mut self.scratch)) {
-            Ok(()) => self.service.keep(),
-            Err(_) => self.service.roll_back(),
-        }
-    }
     /// Takes a rule out, to prove that this is noticed.
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
@@ -799,6 +871,8 @@ impl<S: Service> State<S> {
         self.service.roll_back();
         effects.roll_back();
         self.output.get_mut().roll_back();
+        self.timer_failures.total += 1;
+        self.timer_failures.last = fired.err().map(|why| (id, why));
         let again = Timestamp(self.time.0.saturating_add(TIMER_RETRY_NS));
         effects.timers.schedule(id, again).expect("it is pending, so it only moves");
         Outcome::None
@@ -812,45 +886,11 @@ impl<S: Service> State<S> {
     }
 }
 
+fn refusal(why: ApplyStop) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
 /// A control's value in an image and in the fingerprint.
 fn value_word(control: Option<InForce>) -> u64 {
     control.map_or(0, |control| control.value.saturating_add(1))
-}
-
-/// Has the service apply a command or batch, and keeps its changes if the reply `fits`.
-#[inline(always)]
-fn transaction<S: Service>(
-    service: &mut S,
-    (kind, bytes): (Kind, &[u8]),
-    context: &Context<'_>,
-    reply: &mut Reply<'_>,
-    fits: impl FnOnce(usize) -> bool,
-) -> Result<(), Rejection> {
-    service.begin();
-    let result = match kind {
-        Kind::CommandBatch => apply_batch(service, context, bytes, reply),
-        _ => service.apply(context, bytes, reply),
-    };
-    let result = result
-        .and_then(|()| fits(reply.written().len()).then_some(()).ok_or(Rejection::REPLY_SPACE));
-    match result {
-        Ok(()) => service.keep(),
-        Err(_) => service.roll_back(),
-    }
-    result
-}
-
-/// Applies the commands of a batch. The reply is built as the batch is: each command's reply behind its length, `u32`.
-#[inline(never)]
-fn apply_batch<S: Service>(
-    service: &mut S,
-    context: &Context<'_>,
-    bytes: &[u8],
-    reply: &mut Reply<'_>,
-) -> Result<(), Rejection> {
-    for command in batch_items(bytes) {
-        let command = command.map_err(|_| Rejection::MALFORMED_BATCH)?;
-        reply.nested(|inner| service.apply(context, command, inner))?;
-    }
-    Ok(())
 }

@@ -1,9 +1,12 @@
 //! The table of sessions.
 
-use super::replies::{Answer, Arena, Kept, StoredReply, chunks_of};
+mod kept;
+
+use self::kept::{OpenSession, Store};
+use super::replies::{Answer, StoredReply};
 use crate::limits::{
-    REPLY_BYTES_MAX, REPLY_CHUNK_BYTES, REPLY_SPACE_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX,
-    SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT, SESSIONS_MAX,
+    REPLY_SPACE_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, SESSION_REPLY_BYTES_DEFAULT,
+    SESSIONS_DEFAULT, SESSIONS_MAX,
 };
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
@@ -20,9 +23,9 @@ pub struct SessionLimits {
     /// Sessions open at once, 1 to [`SESSIONS_MAX`].
     pub sessions_max: usize,
     /// Replies kept per session, so also commands of one client that may be unanswered at once: 1 to
-    /// [`SESSION_IN_FLIGHT_MAX`].
+    /// [`SESSION_IN_FLIGHT_MAX`]. From feature level 4, the largest value allows deeper pipelines.
     pub in_flight_max: usize,
-    /// Bytes of replies kept for all sessions, counted in chunks of [`REPLY_CHUNK_BYTES`].
+    /// Bytes of replies kept for all sessions, counted in chunks of [`REPLY_CHUNK_BYTES`](crate::limits::REPLY_CHUNK_BYTES).
     pub reply_bytes_total: usize,
     /// Bytes of replies kept for one session, so that it does not take the room of all. Counted in the same way.
     pub session_reply_bytes: usize,
@@ -83,10 +86,10 @@ pub struct SessionInfo {
 pub struct Sessions {
     limits: SessionLimits,
     slots: Box<[Slot]>,
-    /// `ring` descriptors per slot; a reply's place is its client sequence modulo `ring`, a power of two.
-    kept: Box<[Kept]>,
-    ring: usize,
-    arena: Arena,
+    /// A page table of `table_length` entries for each slot.
+    tables: Box<[u32]>,
+    table_length: usize,
+    store: Store,
     by_id: Index,
     by_nonce: Index,
     vacant: Vec<u32>,
@@ -99,8 +102,6 @@ pub struct Sessions {
     stale: Vec<u32>,
     /// The slot of the last command. The next one is usually of the same session.
     recent: usize,
-    /// The wrapping sum of the digests of all replies ever recorded here: local, not replicated.
-    pub(super) all_replies: u64,
     /// Where [`Sessions::expired`] goes on: local, not replicated.
     cursor: u32,
 }
@@ -124,77 +125,6 @@ struct Slot {
     stale: bool,
 }
 
-/// One open session with its replies, borrowed from the table so that a command looks it up once.
-#[derive(Debug)]
-pub(super) struct OpenSession<'a> {
-    slot: &'a mut Slot,
-    ring: &'a mut [Kept],
-    arena: &'a mut Arena,
-    all_replies: &'a mut u64,
-    limits: &'a SessionLimits,
-}
-
-impl OpenSession<'_> {
-    /// Whether `command` is the session's next one.
-    #[inline(always)]
-    pub(super) fn expects(&self, command: ClientSequence) -> bool {
-        command.0 == self.slot.info.last.0.saturating_add(1)
-    }
-    /// Drops the replies through `command`, as far as there are any.
-    #[inline(always)]
-    pub(super) fn forget_through(&mut self, command: ClientSequence) {
-        let Self { slot, ring, arena, .. } = self;
-        while slot.info.forgotten_through < command.min(slot.info.last) {
-            slot.info.forgotten_through.0 += 1;
-            let kept = &ring[place(ring, slot.info.forgotten_through)];
-            arena.release(kept);
-            slot.chunks = slot.chunks.wrapping_sub(kept.chunks());
-            slot.replies_sum = slot.replies_sum.wrapping_sub(kept.digest);
-        }
-    }
-    /// Whether a reply of `length` bytes to the next command can be kept.
-    #[inline(always)]
-    pub(super) fn fits(&self, length: usize) -> bool {
-        fits(self.slot, self.ring, self.arena, self.limits, length)
-    }
-    /// Keeps the reply to the next command. It [fits](Self::fits).
-    #[inline(always)]
-    pub(super) fn record(
-        &mut self,
-        command: ClientSequence,
-        answer: Answer,
-        (sequence, time): (Sequence, Timestamp),
-        bytes: &[u8],
-    ) {
-        if let Some(oldest) = self.slot.displaced(self.limits) {
-            self.forget_through(oldest);
-        }
-        let kept = self.arena.keep(command.0, sequence.0, answer, bytes);
-        self.ring[place(self.ring, command)] = kept;
-        *self.all_replies = self.all_replies.wrapping_add(kept.digest);
-        let slot = &mut *self.slot;
-        (slot.info.last, slot.info.active) = (command, time);
-        slot.chunks = slot.chunks.wrapping_add(kept.chunks());
-        slot.replies_sum = slot.replies_sum.wrapping_add(kept.digest);
-    }
-}
-
-/// Where a session's ring, whose length is a power of two, keeps the reply to `command`.
-#[inline(always)]
-fn place(ring: &[Kept], command: ClientSequence) -> usize {
-    command.0 as usize & ring.len().wrapping_sub(1)
-}
-
-#[inline(always)]
-fn fits(slot: &Slot, ring: &[Kept], arena: &Arena, limits: &SessionLimits, length: usize) -> bool {
-    let dropped = slot.displaced(limits).map_or(0, |oldest| ring[place(ring, oldest)].chunks());
-    let more = chunks_of(length);
-    length <= REPLY_BYTES_MAX
-        && more <= arena.free().wrapping_add(dropped)
-        && slot.chunks.wrapping_sub(dropped).wrapping_add(more)
-            <= limits.session_reply_bytes / REPLY_CHUNK_BYTES
-}
-
 impl Sessions {
     /// An empty table. Panics when a limit is out of its range: configurations are checked before they get here.
     #[must_use]
@@ -202,13 +132,13 @@ impl Sessions {
         assert!((1..=SESSIONS_MAX).contains(&limits.sessions_max), "sessions_max");
         assert!((1..=SESSION_IN_FLIGHT_MAX).contains(&limits.in_flight_max), "in_flight_max");
         assert!(limits.session_reply_bytes <= limits.reply_bytes_total, "session_reply_bytes");
-        let ring = limits.in_flight_max.next_power_of_two();
+        let table_length = limits.table_length();
         Self {
             limits,
             slots: vec![Slot::VACANT; limits.sessions_max].into_boxed_slice(),
-            kept: vec![Kept::EMPTY; limits.sessions_max * ring].into_boxed_slice(),
-            ring,
-            arena: Arena::new(limits.reply_bytes_total),
+            tables: vec![0; limits.sessions_max * table_length].into(),
+            table_length,
+            store: Store::new(&limits),
             by_id: Index::new(limits.sessions_max),
             by_nonce: Index::new(limits.sessions_max),
             vacant: (0..limits.sessions_max as u32).rev().collect(),
@@ -217,7 +147,7 @@ impl Sessions {
             sum: 0,
             stale: Vec::with_capacity(limits.sessions_max),
             recent: 0,
-            all_replies: 0,
+
             cursor: NONE,
         }
     }
@@ -273,7 +203,9 @@ impl Sessions {
     pub fn close(&mut self, session: SessionId) -> bool {
         let Some(slot) = self.by_id.remove(session.0) else { return false };
         let index = slot as usize;
-        self.edit_slot(index).forget_through(ClientSequence(u64::MAX));
+        let mut open = self.edit_slot(index);
+        open.forget_through(ClientSequence(u64::MAX));
+        open.store.pages.give_back(open.table, open.slot.info.last.0.wrapping_add(1));
         self.update_digests();
         let Slot { info, digest, older, newer, .. } = self.slots[index];
         self.sum = self.sum.wrapping_sub(digest);
@@ -321,7 +253,7 @@ impl Sessions {
     #[must_use]
     pub fn fits(&self, session: SessionId, length: usize) -> bool {
         self.by_id.get(session.0).is_some_and(|slot| {
-            fits(&self.slots[slot as usize], self.ring_of(slot), &self.arena, &self.limits, length)
+            self.store.fits(&self.slots[slot as usize], self.table_of(slot), length)
         })
     }
     /// Records that the session's next command, `command`, was answered, and keeps the reply. Panics unless
@@ -337,7 +269,10 @@ impl Sessions {
     ) {
         let mut session = self.edit(session).expect("only open sessions record");
         assert!(session.expects(command), "commands are recorded in their order");
-        session.record(command, answer, (sequence, time), bytes);
+        session.make_room();
+        session.record(1, time, |replies| {
+            replies.push((command, sequence), answer, bytes, bytes.len());
+        });
     }
     /// The client has every reply through `command`: they are dropped. What is not answered yet stays.
     pub fn received_through(&mut self, session: SessionId, command: ClientSequence) {
@@ -366,16 +301,12 @@ impl Sessions {
     /// The kept reply to a command.
     #[must_use]
     pub fn reply(&self, session: SessionId, command: ClientSequence) -> Option<StoredReply<'_>> {
-        if self.judge(session, command) != Verdict::Stored {
-            return None;
-        }
-        let ring = self.ring_of(self.by_id.get(session.0)?);
-        let kept = &ring[place(ring, command)];
+        let kept = self.replies_from(session, command.0).first()?;
         Some(StoredReply {
             answer: Answer::from_u32(kept.answer)?,
             sequence: Sequence(kept.sequence),
             length: kept.length as usize,
-            chunks: self.arena.bytes(kept),
+            chunks: self.store.arena.bytes(kept),
         })
     }
     /// Looks at some sessions, going round, and names one that has been silent for longer than its timeout: neither in the
@@ -436,7 +367,7 @@ impl Sessions {
         self.by_id.clear();
         self.stale.clear();
         self.by_nonce.clear();
-        self.arena.clear();
+        self.store.clear();
         self.slots.fill(Slot::VACANT);
         self.vacant.clear();
         self.vacant.extend((0..self.limits.sessions_max as u32).rev());
@@ -457,12 +388,14 @@ impl Sessions {
         self.newest = slot;
         self.by_id.set(info.id.0, slot);
         self.by_nonce.set(info.nonce, slot);
-        self.edit_slot(slot as usize);
+        let open = self.edit_slot(slot as usize);
+        open.store.pages.take(open.table, info.last.0 + 1);
         Ok(())
     }
 
-    fn ring_of(&self, slot: u32) -> &[Kept] {
-        &self.kept[slot as usize * self.ring..][..self.ring]
+    #[inline]
+    fn table_of(&self, slot: u32) -> &[u32] {
+        &self.tables[slot as usize * self.table_length..][..self.table_length]
     }
     /// Borrows a slot, and marks its digest as out of date.
     #[inline(always)]
@@ -474,10 +407,8 @@ impl Sessions {
         }
         OpenSession {
             slot,
-            ring: &mut self.kept[index.wrapping_mul(self.ring)..][..self.ring],
-            arena: &mut self.arena,
-            all_replies: &mut self.all_replies,
-            limits: &self.limits,
+            table: &mut self.tables[index.wrapping_mul(self.table_length)..][..self.table_length],
+            store: &mut self.store,
         }
     }
 }
@@ -501,14 +432,6 @@ impl Slot {
         named: false,
         stale: false,
     };
-
-    /// The command whose reply must make room for the next one, if the ring is full.
-    #[inline(always)]
-    fn displaced(&self, limits: &SessionLimits) -> Option<ClientSequence> {
-        let SessionInfo { last, forgotten_through, .. } = self.info;
-        let full = last.0.wrapping_sub(forgotten_through.0) >= limits.in_flight_max as u64;
-        full.then(|| ClientSequence(forgotten_through.0 + 1))
-    }
 
     fn current_digest(&self) -> u64 {
         let SessionInfo { id, nonce, timeout, last, forgotten_through, active } = self.info;

@@ -1,5 +1,7 @@
 //! The rules of the session table, by themselves and through [`State`].
 
+mod runs;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -157,6 +159,19 @@ fn timers_and_events_of_a_rejected_unit_leave_no_trace() {
     let again = log.state.effects().timers.first().expect("it is pending");
     assert_eq!((again.due, again.schedule), (Timestamp(2000 + TIMER_RETRY_NS), 2));
     assert_eq!(log.state.effects().outbox.last(), 1, "what was emitted by the first command");
+}
+
+#[test]
+fn timer_limit_rises_at_the_entry_that_starts_feature_level_4() {
+    let mut log = Log::new(Alarm::default(), SessionLimits::default());
+    for (level, limit) in [(3, 16_384), (4, 262_144)] {
+        let mut start: crate::frame::payload::TermStart = zerocopy::FromZeros::new_zeroed();
+        start.reserved.set(level);
+        log.entry(Kind::TermStart, start.as_bytes());
+        let mut timers = log.state.effects().timers.clone();
+        let accepted = (0..1 << 20).take_while(|id| timers.schedule(*id, Timestamp(1)).is_ok());
+        assert_eq!(accepted.count(), limit);
+    }
 }
 
 /// A command with this is rejected, after it was carried out.

@@ -4,16 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use super::clock::Clock;
+use super::guest::Requests;
 use super::identities::prover;
 use super::keyed::guard;
 use super::ledger::{Ledger, REFUSED};
+use super::library::Library;
 use super::machine::GROUP;
 use super::plan::Plan;
 use super::reader::Wrote;
 use super::wire::{Endpoint, SharedPort, SimNetwork};
-use crate::client::{Client, ClientSettings, ClientState, Outcome, Request, SessionTicket};
+use crate::client::{ClientSettings, ClientState, Outcome, Refusal, Request, SessionTicket};
 use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::types::{ClientSequence, Nanos};
+
+/// The pause after a burst grows with its size up to this, so that the commands last the run.
+const BURST_GAP_NS_MAX: u64 = 60 * Nanos::MILLISECOND;
 
 /// The result of a request, in the form that the checkers use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +34,7 @@ pub(super) enum ClientResult {
     Refused { number: u64 },
     /// A query's reply: the number of applied commands.
     Counted { count: u64 },
-    /// The result is unknown because the session was lost, or the reply is no longer kept.
+    /// The result is unknown because the session was lost, or the reply is a guest's or no longer kept.
     Unknown,
     /// A command was answered before one that was sent earlier.
     OutOfOrder { number: u64 },
@@ -61,7 +66,7 @@ pub(super) struct SimClient {
     number: usize,
     pub(super) clock: Clock,
     pub(super) port: SharedPort,
-    pub(super) library: Client<SimNetwork>,
+    pub(super) library: Library,
     random: Prng,
     waiting: BTreeMap<Request, Waiting>,
     /// Unanswered commands of an earlier instance. They are resent first, in this order.
@@ -85,6 +90,8 @@ pub(super) struct SimClient {
     pub(super) budget: u64,
     /// The id of the credential with which the client starts. `None`: it is anonymous.
     pub(super) credential: Option<u64>,
+    /// What it sends to a guest.
+    pub(super) requests: Option<Requests>,
 }
 
 impl SimClient {
@@ -111,6 +118,7 @@ impl SimClient {
             wrote: None,
             budget: plan.commands,
             credential: None,
+            requests: None,
         }
     }
 
@@ -132,8 +140,7 @@ impl SimClient {
     /// Replaces the client with a new instance that opens a new session.
     pub(super) fn restart(&mut self, plan: &Plan) {
         self.port.borrow_mut().clear();
-        self.library =
-            library((self.number, self.credential), plan, &self.port, self.random.next_u64(), None);
+        self.replace_library(plan, None);
         self.waiting.clear();
         self.again.clear();
         self.lives += 1;
@@ -148,9 +155,19 @@ impl SimClient {
         again.extend(self.again.drain(..));
         let resumed = |(request, waiting)| (request, Waiting { resumed: true, ..waiting });
         self.again = again.into_iter().map(resumed).collect();
+        self.replace_library(plan, Some(ticket));
+    }
+
+    fn replace_library(&mut self, plan: &Plan, resume: Option<SessionTicket>) {
         let seed = self.random.next_u64();
-        self.library =
-            library((self.number, self.credential), plan, &self.port, seed, Some(ticket));
+        match &mut self.library {
+            Library::Carried(carried) => {
+                carried.replace(resume, self.credential.map(|id| prover(plan, self.number, id)));
+            }
+            direct @ Library::Direct(_) => {
+                *direct = library((self.number, self.credential), plan, &self.port, seed, resume);
+            }
+        }
     }
 
     /// Runs one step, and appends finished requests to `ended`.
@@ -172,7 +189,11 @@ impl SimClient {
                 ended.push(Ended { sent_at, told: ClientResult::OutOfOrder { number } });
                 return;
             }
-            let told = classify_reply(answer.request, number, answer.outcome, answer.reply);
+            let told = if plan.guest.is_some() {
+                ClientResult::Unknown
+            } else {
+                classify_reply(answer.request, number, answer.outcome, answer.reply)
+            };
             if let ClientResult::Placed { place, .. } = told {
                 *wrote = (*wrote).max(Some((answer.sequence, place)));
             }
@@ -186,16 +207,25 @@ impl SimClient {
         self.ask_again();
         if now >= self.next_at {
             let gap = self.random.below(2 * plan.think_ns) + 1;
-            self.next_at = now.plus(gap);
-            self.ask(now, plan);
+            let burst =
+                if plan.bursts() { 1 + self.random.below(plan.in_flight as u64) } else { 1 };
+            self.next_at = now.plus(gap.max((gap * burst / 2).min(BURST_GAP_NS_MAX)));
+            (0..burst).for_each(|_| self.ask(now, plan));
             self.library.flush(local);
         }
         self.wake_at = self.clock.world(self.library.deadline()).min(self.next_at);
     }
 
+    fn send(&mut self, number: u64, length: usize) -> Result<ClientSequence, Refusal> {
+        match &mut self.requests {
+            Some(requests) => requests.send(&mut self.library, number as u32 as usize, length),
+            None => self.library.send(&command(number, length)),
+        }
+    }
+
     fn ask_again(&mut self) {
         while let Some(&(request, waiting)) = self.again.front() {
-            let Ok(number) = self.library.send(&command(waiting.number, waiting.length)) else {
+            let Ok(number) = self.send(waiting.number, waiting.length) else {
                 return;
             };
             // With another client sequence number it would be a different command.
@@ -206,7 +236,8 @@ impl SimClient {
     }
 
     fn ask(&mut self, now: Nanos, plan: &Plan) {
-        if !self.again.is_empty() {
+        let has_none = self.requests.as_ref().is_some_and(|it| it.all.len() as u64 <= self.sent);
+        if has_none || !self.again.is_empty() {
             return;
         }
         if self.sent >= self.budget || self.waiting.len() >= plan.in_flight {
@@ -216,7 +247,7 @@ impl SimClient {
         if reads && self.asked >= self.budget {
             return;
         }
-        if self.random.below(10) == 0 || reads {
+        if (self.random.below(10) == 0 && plan.guest.is_none()) || reads {
             if let Ok(request) = self.library.query(&[]) {
                 self.asked += u64::from(reads);
                 let waiting = Waiting { number: 0, sent_at: now, length: 0, resumed: false };
@@ -226,7 +257,7 @@ impl SimClient {
         }
         let number = (self.number as u64) << 32 | (self.sent + 1);
         let length = 8 + self.random.below(plan.command_bytes_max as u64) as usize;
-        if let Ok(sequence) = self.library.send(&command(number, length)) {
+        if let Ok(sequence) = self.send(number, length) {
             self.sent += 1;
             let waiting = Waiting { number, sent_at: now, length, resumed: false };
             self.waiting.insert(Request::Command(sequence), waiting);
@@ -246,7 +277,7 @@ fn library(
     port: &SharedPort,
     seed: u64,
     resume: Option<SessionTicket>,
-) -> Client<SimNetwork> {
+) -> Library {
     let members = (0..plan.nodes).map(|node| Endpoint::Node(node).address()).collect();
     let network = SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(port), guard(plan, 0));
     let mut settings = ClientSettings::new(GROUP, members, seed);
@@ -256,11 +287,12 @@ fn library(
     if !plan.forward {
         settings.forward_after_ns = u64::MAX;
     }
-    let mut client = Client::new(settings, network).expect("the defaults work");
-    if let Some(id) = credential {
-        client.set_prover(prover(number, id));
-    }
-    client
+    Library::new(
+        settings,
+        network,
+        credential.map(|id| prover(plan, number, id)),
+        plan.has_gateway(number),
+    )
 }
 
 fn classify_reply(request: Request, number: u64, outcome: Outcome, reply: &[u8]) -> ClientResult {

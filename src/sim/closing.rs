@@ -127,7 +127,10 @@ impl World {
     fn ask_to_end(&mut self, leader: usize) {
         let nodes = self.plan.nodes;
         let local = self.machines[leader].clock.local(self.now);
-        if self.process(leader).controller.stop_cluster(local, Who::default()).is_err() {
+        let controller = &mut self.process(leader).controller;
+        if !controller.left_out_of_stop(local).is_empty()
+            || controller.stop_cluster(local, Who::default()).is_err()
+        {
             return;
         }
         self.trace.line(self.now, || format!("node {leader}: is to end the group"));

@@ -112,6 +112,7 @@ impl World {
         self.replace_old_release(node);
         self.agree_on_designated_primary(node, local);
         self.count_member_change(node);
+        self.switch_sites(node, local);
         self.manage_identities(node);
         Ok(())
     }
@@ -272,6 +273,7 @@ impl World {
                     self.wake_soon(node, Part::Core);
                 }
                 Output::AppendMembers(list) => {
+                    self.see_site_step(node, &list.list)?;
                     let _ = self.process(node).control_link.to_lists.try_send(list);
                     self.wake_soon(node, Part::Core);
                 }
@@ -291,7 +293,14 @@ impl World {
                     let durable = self.store_marker(node, record)?;
                     self.process(node).handle(Input::Stored { record, durable });
                 }
-                Output::Report(report) => self.count_report(node, &report),
+                Output::Report(report) => {
+                    if let Report::Event(event) = &report
+                        && self.plan.guest.is_none()
+                    {
+                        self.checks.halt_has_cause(node, event)?;
+                    }
+                    self.count_report(node, &report);
+                }
                 Output::Stop(Stop::Halt | Stop::CannotApply) => {
                     self.end(node, "halted");
                     return Ok(false);
@@ -447,6 +456,7 @@ impl World {
             Report::PeerExcluded { .. } => "old-release-excluded",
             Report::EntrySkipped(_) => "entry-skipped",
             Report::ApplyResumed(_) => "apply-resumed",
+            Report::SiteSwitchDone(_) => "site-switched",
             Report::IntakeSlowed { .. } => "intake-slowed",
             Report::ClusterStopFailed { .. } => "group-not-stopped",
             Report::Event(event::Event::Founded { .. }) => {

@@ -67,7 +67,8 @@ impl Machine {
             let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
             let opening = Opening { leadership, leader: own, service_version, list: &list, time };
             self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });
-            opening.append(log, &self.disk, &mut self.tier, settings, store, boot)?;
+            let log = (log, (!matches!(why, Alone::Agreed)).then_some(recovered.known_commit));
+            opening.append_after(log, &self.disk, &mut self.tier, settings, store, boot)?;
         } else {
             let mark = CleanMark { tail: recovered.tail, commit: recovered.known_commit };
             let stopped = store.update(|state| state.stop(mark, recovered.durable));

@@ -146,7 +146,7 @@ pub(super) fn draw_durability_policy(plan: &Plan) -> Vec<(u64, Strike)> {
 /// Draws the member changes of a run and their times.
 pub(super) fn draw_members(plan: &Plan) -> Vec<(u64, Strike)> {
     let mut random = Prng::new(plan.seed ^ 0x4C49_5354);
-    let count = if plan.members_change { 5 + random.below(20) } else { 0 };
+    let count = if plan.members_change && !plan.sites { 5 + random.below(20) } else { 0 };
     let mut draw = |_| {
         let (at, sides) = (random.below(plan.chaos_ns), random.next_u64());
         let node = random.below(plan.nodes as u64) as usize;

@@ -35,6 +35,8 @@ const CHANGES_MAX: u64 = 8;
 const DELIVERY_NS: u64 = 150 * Nanos::MILLISECOND;
 /// Additional commands that a client may send with each credential.
 const COMMANDS: u64 = 5;
+/// The id of the only credential of a guest's client.
+pub(super) const FIRST_CREDENTIAL: u64 = 1;
 const KEY: [u8; 32] = [0x1D; 32];
 
 /// The operator's records.
@@ -79,7 +81,8 @@ impl Credentials {
 
 impl Plan {
     fn has_identities(&self) -> bool {
-        self.seed % 7 == 3 && self.allows(&[Mutant::KeepRevokedSessions])
+        self.guest.is_some()
+            || (!self.streams && self.seed % 7 == 3 && self.allows(&[Mutant::KeepRevokedSessions]))
     }
 }
 
@@ -90,14 +93,21 @@ fn keyed_hash(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     core::array::from_fn(|index| bytes[index % 8])
 }
 
-fn name(client: usize) -> IdentityName {
-    IdentityName::parse(&[b'a' + client as u8]).expect("a letter")
+fn name(plan: &Plan, client: usize) -> IdentityName {
+    let given = plan.guest.as_ref().and_then(|guest| guest.clients[client]);
+    given.unwrap_or_else(|| IdentityName::parse(&[b'a' + client as u8]).expect("a letter"))
+}
+
+/// The change that issues [`FIRST_CREDENTIAL`] to a client.
+pub(super) fn first_credential(plan: &Plan, client: usize) -> Change {
+    let action = Action::Issue { key: Secret::new(KEY, keyed_hash).fingerprint(), replaces: 0 };
+    Change { name: name(plan, client), id: FIRST_CREDENTIAL, action }
 }
 
 /// What a client needs to log in with the credential `id`.
-pub(super) fn prover(client: usize, id: u64) -> Prover {
-    let secret = Secret::new(KEY, keyed_hash).session_secret(GROUP, name(client), id);
-    Prover::new(name(client), id, secret)
+pub(super) fn prover(plan: &Plan, client: usize, id: u64) -> Prover {
+    let secret = Secret::new(KEY, keyed_hash).session_secret(GROUP, name(plan, client), id);
+    Prover::new(name(plan, client), id, secret)
 }
 
 /// Gives a core the identity key, in a run with identities. Returns the channel for changes.
@@ -120,6 +130,7 @@ impl World {
     pub(super) fn manage_identities(&mut self, node: usize) {
         let process = self.machines[node].process.as_ref().expect("it runs");
         if process.identity_changes.is_none()
+            || self.plan.guest.is_some()
             || !matches!(process.core.observe().doing, Doing::Leads { open: true, .. })
         {
             return;
@@ -131,7 +142,7 @@ impl World {
         known.changed = known.changed.max(registry.changed());
         for (number, client) in self.clients.iter_mut().enumerate() {
             let (current, since) = &mut known.current[number];
-            let id = registry.find(name(number)).map(|issued| issued.id);
+            let id = registry.find(name(&self.plan, number)).map(|issued| issued.id);
             if is_newer && id != *current {
                 if let Some(revoked) = core::mem::replace(current, id) {
                     known.revoked_at.insert(revoked, self.now);
@@ -161,7 +172,7 @@ impl World {
         known.requests += 1;
         known.request_at = self.now.plus(known.random.below(2 * self.plan.chaos_ns / CHANGES_MAX));
         let client = known.random.below(self.plan.clients as u64) as usize;
-        let (name, key) = (name(client), Secret::new(KEY, keyed_hash).fingerprint());
+        let (name, key) = (name(&self.plan, client), Secret::new(KEY, keyed_hash).fingerprint());
         let change = match known.current[client].0 {
             Some(id) if known.random.below(2) == 0 => Change { name, id, action: Action::Revoke },
             current => {
@@ -169,6 +180,10 @@ impl World {
                 Change { name, id: known.requests, action }
             }
         };
+        self.submit_identity_change(node, change);
+    }
+
+    pub(super) fn submit_identity_change(&mut self, node: usize, change: Change) {
         self.trace.line(self.now, || format!("node {node}: is to make {change:?}"));
         let process = self.process(node);
         if let Some(changes) = &process.identity_changes {

@@ -18,6 +18,7 @@ use super::members::changes;
 use super::output::{SimOutput, open_output, output_failed};
 use super::plan::Plan;
 use super::retention::Worker;
+use super::service::SimService;
 use super::skipping::Poison;
 use super::startup_repair::Repairing;
 use super::wire::{Endpoint, SharedPort, SimNetwork};
@@ -48,7 +49,7 @@ use crate::journal::mender::Mender;
 use crate::journal::node_state::{BootId, NodeState, NodeStateStore};
 use crate::journal::output::OUTPUT_FOLDER;
 use crate::journal::recovery::{
-    Boot, Recovered, RecoveryError, RecoverySettings, recover_with_rollback,
+    Boot, Recovered, RecoveryError, RecoverySettings, is_logged_voter, recover_with_rollback,
 };
 use crate::journal::scrub::ScrubSettings;
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, set_aside_for};
@@ -65,6 +66,7 @@ use crate::replica::maintenance::skip_files::{SkipFiles, StoredPause, Unapplied}
 use crate::replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
 use crate::replica::stop_in;
 use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Replayed, Start};
+use crate::service::Service;
 use crate::session::{Locations, SessionLimits, State, StateLimits};
 use crate::stream::guard::Guard;
 use crate::types::{
@@ -89,7 +91,7 @@ const DISK: DiskSettings =
 /// A disk with fewer free bytes than this is low on space.
 pub(super) const LOW_BYTES: u64 = 1 << 40;
 /// Entries between two comparisons of the state hashes.
-const HASH_INTERVAL: u64 = 16;
+pub(super) const HASH_INTERVAL: u64 = 16;
 
 /// The threads of a node, each scheduled on its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -124,13 +126,13 @@ impl WakeFlag {
 
 /// The state after the start-up replay.
 pub(super) struct BroughtUp {
-    pub(super) state: State<Ledger>,
+    pub(super) state: State<SimService>,
     pub(super) start: Start,
     output: Option<StartedOutput<MemoryDisk>>,
     pause: Option<StoredPause>,
 }
 
-pub(super) type SimCore = Core<SimNetwork, HeapMemory, Ledger>;
+pub(super) type SimCore = Core<SimNetwork, HeapMemory, SimService>;
 
 /// A process: the state machines of its threads, connected by their channels.
 pub(super) struct Process {
@@ -418,7 +420,10 @@ impl Machine {
         let was_voter = store.state().is_some_and(|state| !state.provisional);
         let (mut recovered, rollback) =
             recover_with_rollback(&self.disk, &mut self.tier, &settings, &store, boot)?;
-        if plan.observers[self.node] {
+        let is_observer = plan.observers[self.node]
+            && !plan.sites
+            && !is_logged_voter(&self.disk, &settings, recovered.tail.position)?;
+        if is_observer {
             recovered.state = store.update(NodeState::observe).map_err(RecoveryError::NodeState)?;
         }
         if let Some(why) = self.alone.take() {
@@ -442,7 +447,7 @@ impl Machine {
             opened,
         };
         self.life += 1;
-        let (files, is_observer) = (self.files.clone(), plan.observers[self.node]);
+        let files = self.files.clone();
         let unapplied =
             Unapplied::after_recovery(files, &recovered, rollback.is_some(), is_observer);
         let stores = (Arc::new(store), unapplied.expect("the files are in memory"));
@@ -460,7 +465,7 @@ impl Machine {
         output_wake: Option<&Arc<WakeFlag>>,
     ) -> Result<BroughtUp, RecoveryError> {
         let ledger = Ledger::of(plan, Arc::clone(&self.twist), self.build).poisoned(&self.poison);
-        let mut state = State::new(ledger, limits);
+        let mut state = State::new(SimService::of(plan, self.build, ledger), limits);
         state.expect(&self.records(plan).unwrap_or_default().checkpoints());
         state.plant(plan.mutants());
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
@@ -569,7 +574,7 @@ impl Machine {
             views.push((base, view));
             next = base.plus(plan.segment_bytes);
         }
-        let syncer = Syncer::new(
+        let mut syncer = Syncer::new(
             self.disk.clone(),
             Arc::clone(&store),
             sync_link,
@@ -579,8 +584,10 @@ impl Machine {
             views,
         );
         let (disk, tier, words) = (self.disk.clone(), self.tier.clone(), Arc::clone(&shared));
-        let allocator =
+        let mut allocator =
             Keeper::new(disk, tier, keeper_link, words, allocator_settings(plan), lowest, next);
+        allocator.mutants = plan.mutants();
+        syncer.joint_writes().wanted = self.node.is_multiple_of(2);
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
         let wakers = CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() };
         let (network, words) = (self.network(plan), Arc::clone(&shared));
@@ -644,7 +651,7 @@ impl Machine {
         &mut self,
         plan: &Plan,
         mut election: ElectionSettings,
-        state: &State<Ledger>,
+        state: &State<SimService>,
         (granted, skips): (bool, Skips),
     ) -> ControllerSettings {
         let durability = in_force(state, plan.durability)[GroupControl::Durability.index()];
@@ -662,7 +669,7 @@ impl Machine {
             primary_second_ns: plan.leader_timeout_ns,
             constants: GroupConstants::from_fn(|_| 0),
             levels,
-            service_versions: (1..=self.build).into(),
+            service_versions: state.service().versions().into(),
             service_version: state.service_version(),
             skips,
             modes: self.start_modes(plan),
@@ -779,7 +786,11 @@ fn core_settings(plan: &Plan, seed: u64, identity: crate::link::Identity) -> Cor
         hash_interval: HASH_INTERVAL,
         in_flight_max: plan.in_flight as u64,
         session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
-        lane_pool_bytes: if plan.is_short() { CHANNEL_POOL_BYTES.1 } else { CHANNEL_POOL_BYTES.0 },
+        lane_pool_bytes: if plan.is_short() && plan.guest.is_none() {
+            CHANNEL_POOL_BYTES.1
+        } else {
+            CHANNEL_POOL_BYTES.0
+        },
         limits: limits(plan),
         lanes_max: SESSIONS_MAX,
         seed,
@@ -788,6 +799,11 @@ fn core_settings(plan: &Plan, seed: u64, identity: crate::link::Identity) -> Cor
 }
 
 pub(super) fn limits(plan: &Plan) -> StateLimits {
+    if plan.guest.is_some() {
+        let (sessions_max, in_flight_max) = (SESSIONS_MAX, plan.in_flight);
+        let sessions = SessionLimits { sessions_max, in_flight_max, ..SessionLimits::default() };
+        return StateLimits { sessions, ..StateLimits::default() };
+    }
     let sessions = SessionLimits {
         sessions_max: SESSIONS_MAX,
         in_flight_max: plan.in_flight,

@@ -76,7 +76,7 @@ fn record(plan: &Plan, node: usize) -> ListedMember {
 /// The configured member list.
 pub(super) fn configured(plan: &Plan) -> MemberList {
     let list = MemberList::of((0..plan.nodes).map(|node| record(plan, node)));
-    list.expect("a few nodes")
+    list.expect("a few nodes").with_sites(plan.configured_sites())
 }
 
 /// The membership state of a node's control thread at start.

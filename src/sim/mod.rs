@@ -35,11 +35,13 @@ mod edges;
 mod faults;
 mod forced;
 mod foreign_disks;
+pub(crate) mod guest;
 mod hints;
 mod host_faults;
 mod identities;
 mod keyed;
 mod ledger;
+mod library;
 mod locations;
 mod machine;
 mod markers;
@@ -58,10 +60,13 @@ mod retention;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod scenarios;
+mod service;
+mod sites;
 mod skipping;
 mod startup_repair;
 mod steps;
 mod stories;
+mod streams;
 mod survivors;
 #[cfg(test)]
 #[cfg(feature = "sim")]
@@ -79,7 +84,11 @@ pub use faults::Fault;
 pub use host_faults::HOST_STATES;
 pub use odd_network::OddNetwork;
 pub use plan::Plan;
+#[doc(hidden)]
+pub use sites::SITE_STATES;
 pub use stories::Story;
+#[doc(hidden)]
+pub use streams::STREAM_STATES;
 #[doc(hidden)]
 pub use upgrade::UPGRADE_STATES;
 pub use world::{Outcome, Pace, run};

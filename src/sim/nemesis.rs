@@ -516,6 +516,7 @@ impl World {
             && ends.all(|end| end == first)
             && !self.checks.is_contradicted()
             && !self.timers_are_overdue()
+            && self.sites_are_settled()
             && self.clients.iter().all(SimClient::is_satisfied)
     }
 
@@ -531,7 +532,7 @@ impl World {
     }
 
     /// Describes all nodes and clients, for a liveness violation.
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         use core::fmt::Write;
         let mut text = format!("by {:?}", self.voters());
         for machine in &self.machines {

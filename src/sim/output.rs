@@ -6,6 +6,7 @@ use super::check::Violation;
 use super::ledger::Ledger;
 use super::machine::{GROUP, Machine, Part, WakeFlag};
 use super::plan::Plan;
+use super::service::SimService;
 use super::world::World;
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
@@ -56,24 +57,39 @@ impl Plan {
         use Mutant::{OverlookOutputHole, PublishRolledBack, RepeatOutput, SkipOutput};
         let of_output = |mutant| {
             matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack | OverlookOutputHole)
+                || mutant == Mutant::MarkWholeRun
         };
-        self.seed % 4 == PUBLISHES_OF_FOUR && self.mutant.is_none_or(of_output)
+        self.streams
+            || (self.guest.is_none()
+                && self.seed % 4 == PUBLISHES_OF_FOUR
+                && self.mutant.is_none_or(of_output))
     }
 
     /// Small sizes, so that segments close and the queue fills. Half of the runs keep everything.
     pub(super) fn output_settings(&self) -> OutputSettings {
         let size_bytes = self.seed / 4 % 2 * 48 * KIB as u64;
-        OutputSettings {
+        let usual = OutputSettings {
             segment_bytes: 16 * KIB as u64,
             block_bytes: 2 * KIB,
             write_delay_ns: 30 * Nanos::MILLISECOND / self.pace,
             sync_interval_ns: 300 * Nanos::MILLISECOND / self.pace,
             backlog_bytes: 32 * KIB,
             queue_bytes: 32 * KIB,
-            entry_bytes: 16 * KIB,
+            // With bursts, it fills inside runs.
+            entry_bytes: if self.bursts() && !self.streams { 31 * KIB } else { 16 * KIB },
             mutants: self.mutants(),
             ..OutputSettings::new(GROUP, OutputRetention { size_bytes, age_ns: 0 })
-        }
+        };
+        // The stream campaign has few messages, and keeps all.
+        let for_streams = OutputSettings {
+            segment_bytes: 4 * KIB as u64,
+            block_bytes: KIB,
+            backlog_bytes: 2 * KIB,
+            reserve_bytes: super::streams::RESERVE_BYTES,
+            retention: OutputRetention::default(),
+            ..usual
+        };
+        if self.streams { for_streams } else { usual }
     }
 }
 
@@ -85,16 +101,21 @@ pub(super) fn output_failed(error: std::io::Error) -> RecoveryError {
 pub(super) fn open_output(
     plan: &Plan,
     (log, build): (&ReplayLog<'_, MemoryDisk>, u32),
-    (state, at): (&State<Ledger>, Place),
+    (state, at): (&State<SimService>, Place),
     commit: Position,
     wake_flag: &Arc<WakeFlag>,
 ) -> Result<OutputStart<MemoryDisk>, RecoveryError> {
     let wakers = QueueWakers { core: Arc::new(NoWake), writer: wake_flag.clone() };
     let limit = commit.max(at.before.position);
     let mut start =
-        OutputStart::open(log, plan.output_settings(), wakers, limit).map_err(output_failed)?;
-    let fresh =
-        || State::new(Ledger::of(plan, Arc::default(), build), super::machine::limits(plan));
+        OutputStart::open(log, plan.output_settings(), wakers, limit, state.output().lineage())
+            .map_err(output_failed)?;
+    let fresh = || {
+        State::new(
+            SimService::of(plan, build, Ledger::of(plan, Arc::default(), build)),
+            super::machine::limits(plan),
+        )
+    };
     start.reach(log, (state, at), &Skipped::default(), &fresh).map_err(output_failed)?;
     Ok(start)
 }
@@ -167,7 +188,10 @@ impl World {
             wrote = true;
         }
         for event in store.events.try_iter() {
-            machine.output_lost |= matches!(event, OutputEvent::Dropped { .. });
+            self.trace.line(self.now, || format!("node {node}: output: {event:?}"));
+            let dropped = matches!(event, OutputEvent::Dropped { .. });
+            machine.output_lost |= dropped;
+            self.coverage.hit("output-dropped", dropped.into());
             self.coverage.hit("output-filled", matches!(event, OutputEvent::Filled { .. }).into());
             self.coverage.hit("output-purged", matches!(event, OutputEvent::Purged { .. }).into());
         }

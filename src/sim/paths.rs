@@ -106,7 +106,8 @@ impl Paths {
             let detour =
                 if chance(random, plan.detour.0) { random.below(plan.detour.1) } else { 0 };
             let corrupt = chance(random, plan.corrupt);
-            let after_ns = least + random.below(more) + detour + far.0;
+            let after_ns =
+                least + random.below(more) + detour + far.0 + plan.site_link_ns(from, to);
             *delivery = Some(Delivery { after_ns, corrupt });
         }
         fates

@@ -5,6 +5,7 @@
 //! not consume numbers from the main generator, so they leave a seed's other parameters unchanged.
 
 use super::faults::Fault;
+use super::guest::Guest;
 use super::odd_network::OddNetwork;
 use super::stories::Story;
 use crate::client::SESSION_TIMEOUT_NS_DEFAULT;
@@ -20,6 +21,8 @@ use crate::types::Nanos;
 pub struct Plan {
     /// Seeds every random generator of the run.
     pub seed: u64,
+    /// A user's service that replaces the ledger. No seed sets it.
+    pub guest: Option<Guest>,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of clients.
@@ -99,6 +102,8 @@ pub struct Plan {
     pub retention_bytes: u64,
     /// Whether members are added, removed, promoted and demoted.
     pub members_change: bool,
+    /// See [`Plan::with_sites`]. No seed sets it.
+    pub sites: bool,
     /// Whether there is a designated primary: in two thirds of the two-node clusters.
     pub solo: bool,
     /// Whether the run ends with a group stop and a restart: in a third of the seeds.
@@ -113,6 +118,8 @@ pub struct Plan {
     pub crash_hints: bool,
     /// See [`Plan::with_upgrade`]. No seed sets it.
     pub upgrade: bool,
+    /// See [`Plan::for_streams`]. No seed sets it.
+    pub streams: bool,
 }
 
 /// The denominator of probabilities.
@@ -158,12 +165,12 @@ impl Plan {
     pub(super) fn is_plain(&self) -> bool {
         let flags =
             self.loses_quorum || self.host_faults || self.upgrade || self.odd_network.is_some();
-        !flags && !self.members_change && !self.solo && self.far.0 == 0
+        !flags && self.guest.is_none() && !self.members_change && !self.solo && self.far.0 == 0
     }
 
     /// Whether the service uses timers and events.
     pub(super) fn effects(&self) -> bool {
-        self.seed % 4 == EFFECTS_OF_FOUR
+        self.seed % 4 == EFFECTS_OF_FOUR || self.guest.is_some()
     }
 
     /// Draws the plan of a seed. `nodes` fixes the cluster size.
@@ -179,6 +186,7 @@ impl Plan {
         let clients = 1 + index(&mut random, 4);
         let mut plan = Self {
             seed,
+            guest: None,
             nodes,
             clients,
             segment_bytes: 256 * 1024,
@@ -225,6 +233,7 @@ impl Plan {
             stories: Vec::new(),
             retention_bytes: 0,
             members_change: false,
+            sites: false,
             solo: nodes == 2 && !seed.is_multiple_of(3),
             stops: seed % STOPS_EVERY == 1,
             loses_quorum: false,
@@ -232,6 +241,7 @@ impl Plan {
             host_faults: false,
             crash_hints: Prng::new(seed ^ 0x4849_4E53).below(3) > 0,
             upgrade: false,
+            streams: false,
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);
@@ -305,9 +315,12 @@ impl Plan {
     /// lose state, because the fault budget would depend on the changing member list.
     fn draw_member_changes(&mut self) {
         let mut random = Prng::new(self.seed ^ 0x4D45_4D42);
-        if self.nodes < 3 || random.below(6) > 0 {
-            return;
+        if self.nodes >= 3 && random.below(6) == 0 {
+            self.allow_member_changes();
         }
+    }
+
+    pub(super) fn allow_member_changes(&mut self) {
         self.members_change = true;
         let forgets = [
             Fault::PowerLoss,

@@ -1,7 +1,7 @@
-//! Mixed releases. A node with an older release runs this code, but reports feature level 2.
+//! Mixed releases. A node with an older release runs this code, but reports feature level 2 or 3.
 //!
-//! Runs with an upgrade (`upgrade.rs`) begin with the older release everywhere. In half of the other
-//! runs, a node whose disk is replaced comes back with it for a while.
+//! Runs with an upgrade (`upgrade.rs`) begin with older releases everywhere. In half of the other
+//! runs, a node whose disk is replaced comes back with one for a while.
 //!
 //! # Invariants
 //!
@@ -14,6 +14,8 @@ use super::nemesis::Phase;
 use super::plan::Plan;
 use super::upgrade::NEW_VERSION;
 use super::world::World;
+use crate::control::cluster::feature_level::SERVICE_LEVEL;
+use crate::control::message::FEATURE_LEVEL;
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::mutants::Mutant;
 use crate::types::Nanos;
@@ -25,17 +27,23 @@ impl Machine {
     /// The feature level of the node's release.
     pub(super) fn feature_level(&self, plan: &Plan) -> u64 {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
-        OUTPUT_LEVEL - u64::from(is_old)
+        match (plan.seed % 3, self.node) {
+            _ if !is_old || plan.guest.is_some() => FEATURE_LEVEL,
+            // A third of the runs mix both older releases, and may switch twice.
+            (1, _) | (2, 0) => OUTPUT_LEVEL,
+            _ => SERVICE_LEVEL,
+        }
     }
 }
 
 impl World {
     /// May install the older release on a wiped node, which starts at `at`.
     pub(super) fn install_old_release(&mut self, node: usize, at: Nanos) {
-        let chosen =
-            self.plan.seed.is_multiple_of(2) && self.plan.allows(&[Mutant::AdmitOldRelease]);
+        let chosen = self.plan.seed.is_multiple_of(2)
+            && self.plan.guest.is_none()
+            && self.plan.allows(&[Mutant::AdmitOldRelease]);
         let mut others = self.machines.iter().filter(|machine| machine.node != node);
-        if chosen && others.all(|machine| machine.files.0.has_level(OUTPUT_LEVEL)) {
+        if chosen && others.all(|machine| machine.files.0.has_level(FEATURE_LEVEL)) {
             self.machines[node].old_release_until = Some(at.plus(OLD_NS / self.plan.pace));
         }
     }
@@ -47,6 +55,12 @@ impl World {
         if replaced {
             self.stop(node);
         }
+    }
+
+    /// Whether the log uses a level that the release of `node` lacks.
+    pub(super) fn is_release_too_old(&self, node: usize) -> bool {
+        let next = self.machines[node].feature_level(&self.plan) + 1;
+        self.machines.iter().any(|machine| machine.files.0.has_level(next))
     }
 
     /// Checks a leader's request to switch to `level`.

@@ -6,6 +6,7 @@ use super::backlog::SlowReplay;
 use super::ledger::Ledger;
 use super::machine::{GROUP, Machine, limits};
 use super::plan::Plan;
+use super::service::SimService;
 use super::world::World;
 use crate::control::holdings::Holdings;
 use crate::control::lane::{Fetched, LaneAnswer, LaneInput, SnapshotRequest};
@@ -24,7 +25,7 @@ use crate::types::{Nanos, NodeId, Position, Timestamp};
 
 /// The replay worker: it takes snapshots and deletes old segments.
 pub(super) struct Worker {
-    pub(super) snapshotter: Snapshotter<MemoryDisk, Ledger>,
+    pub(super) snapshotter: Snapshotter<MemoryDisk, SimService>,
     retainer: Retainer<MemoryDisk>,
     /// The durable positions that the peers have reported.
     pub(super) holdings: Holdings,
@@ -53,7 +54,7 @@ impl Worker {
             interval_bytes: bytes,
             kept: 2,
         };
-        let first = Ledger::of(plan, Arc::default(), *build);
+        let first = SimService::of(plan, *build, Ledger::of(plan, Arc::default(), *build));
         let (disk, shared) = (disk.clone(), Arc::clone(shared));
         let snapshotter = Snapshotter::new(disk.clone(), Arc::clone(&shared), settings, first);
         let settings = RetainerSettings {

@@ -20,10 +20,13 @@ use super::nemesis::Phase;
 use super::plan::Plan;
 use super::steps::SUPERVISOR_NS;
 use super::world::{Event, World};
+use crate::client::Outcome;
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
+use crate::frame::run::is_inner;
 use crate::frame::skip::Resolution;
 use crate::mutants::Mutant;
+use crate::service::Rejection;
 use crate::types::Nanos;
 
 /// Time allowed for the phase, ns.
@@ -74,6 +77,8 @@ pub(super) struct Skipping {
     /// The commands before the phase, and those that were acknowledged in it.
     before: Vec<u64>,
     answered: BTreeSet<u64>,
+    /// The commands that were answered as skipped.
+    skipped: u64,
 }
 
 impl Skipping {
@@ -81,13 +86,15 @@ impl Skipping {
         if let ClientResult::Placed { number, .. } = ended.told {
             self.answered.insert(number);
         }
+        let skipped = Outcome::Rejected { code: Rejection::SKIPPED.0 };
+        self.skipped += u64::from(ended.told == ClientResult::Wrong(skipped));
     }
 }
 
 impl Plan {
     /// Whether the run includes this phase.
     pub(super) fn skips_an_entry(&self) -> bool {
-        let planted = [Mutant::SkipUnproven, Mutant::IgnoreSkipCount];
+        let planted = [Mutant::SkipUnproven, Mutant::IgnoreSkipCount, Mutant::SkipWholeRun];
         let writes = self.readers < self.clients;
         self.seed % 9 == 2
             && writes
@@ -106,7 +113,9 @@ impl World {
         self.paths.heal();
         self.checks.suspend();
         let before = self.process(0).core.state().service().entries().to_vec();
-        self.machines[0].poison.index.store(before.len() as u64 + 1, Relaxed);
+        // The second command of a burst is inside a run.
+        let index = before.len() as u64 + u64::from(self.plan.bursts());
+        self.machines[0].poison.index.store(index + 1, Relaxed);
         if self.plan.nodes > 1 && self.fault_random.below(3) == 0 {
             let node = self.fault_random.below(self.plan.nodes as u64) as usize;
             self.machines[node].is_fixed = true;
@@ -121,6 +130,7 @@ impl World {
             applied: false,
             before,
             answered: BTreeSet::new(),
+            skipped: 0,
         });
         self.enter(Phase::Skipping { until: self.now.plus(SKIP_NS) })
     }
@@ -140,6 +150,7 @@ impl World {
         if let Some(process) = &self.machines[node].process {
             process.unapplied.record(entry).expect("the files are in memory");
         }
+        self.coverage.hit("panic-inside-run", is_inner(entry.position).into());
         self.end(node, "panicked");
         let until = self.now.plus(self.fault_random.below(2 * SUPERVISOR_NS));
         let stage = &mut self.skipping().stage;
@@ -256,7 +267,10 @@ impl World {
         if self.has_skipped() && first.contains(&poison) {
             return violation(format!("the skipped command {poison:x} took effect"));
         }
-        let Skipping { before, answered, .. } = self.skipping();
+        let Skipping { before, answered, skipped, .. } = self.skipping();
+        if *skipped > 1 {
+            return violation(format!("one skip has rejected {skipped} commands"));
+        }
         if !first.starts_with(before) || answered.iter().any(|number| !first.contains(number)) {
             return violation("a command that was not skipped is lost".to_owned());
         }

@@ -68,6 +68,11 @@ impl World {
         let clock = machine.clock;
         Violation::keyed(machine.port.borrow_mut().witness.wrong())?;
         self.checks.core_stepped(self.now, node, &process.core, &observed, &process.shared)?;
+        let next = process.core.log().frames(observed.applied.0, observed.commit.0).next();
+        let is_inside = next.is_some_and(|(_, run, _)| {
+            run.is_run() && run.first_sequence() <= process.core.state().sequence()
+        });
+        self.coverage.hit("stopped-inside-run", is_inside.into());
         self.checks.effects(node, self.now, process, &mut self.coverage)?;
         self.follow_output(node)?;
         self.check_cluster_time(node)?;
@@ -147,6 +152,7 @@ impl World {
         self.step_worker(node, local);
         let Some(process) = &mut self.machines[node].process else { return };
         let worked = process.allocator.step(local) > 0;
+        self.coverage.hit("segment-recycled", core::mem::take(&mut process.allocator.recycled));
         let mail = process.core.has_mail();
         self.step_repair_worker(node, local);
         let Some(process) = &mut self.machines[node].process else { return };
@@ -292,6 +298,12 @@ impl World {
                 self.schedule(at, Event::Start(node));
                 Ok(())
             }
+            // An injected sync failure has hit the recovery. The operator repairs the disk.
+            Err(error) if error.to_string().ends_with("sync failed") => {
+                self.machines[node].disk.syncs_succeed();
+                self.schedule(self.now.plus(SUPERVISOR_NS), Event::Start(node));
+                Ok(())
+            }
             Err(error @ (RecoveryError::Damage { .. } | RecoveryError::Header { .. }))
                 if self.is_blank(node) =>
             {
@@ -329,6 +341,9 @@ impl World {
         self.coverage.hit("redirect", more);
         let more = self.clients[client].forwarded().saturating_sub(forwarded);
         self.coverage.hit("forwarded", more);
+        if self.plan.has_gateway(client) {
+            self.coverage.hit("gateway-answered", ended.len() as u64);
+        }
         self.coverage.hit("resolved-later", self.clients[client].resolved - resolved);
         for ended in &ended {
             self.trace.line(self.now, || format!("client {client}: {ended:?}"));

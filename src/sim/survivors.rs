@@ -389,7 +389,7 @@ impl World {
     }
 
     /// Whether all configured voters vote again. If not, asks the leader to promote one.
-    fn are_voters_again(&mut self) -> bool {
+    pub(super) fn are_voters_again(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let voters: Vec<usize> = self.plan.voters().collect();
         let local = self.machines[leader].clock.local(self.now);

@@ -1,7 +1,7 @@
 //! A service upgrade amid the faults: each node restarts with a build that runs versions 1 and 2,
 //! and leaders ask for version 2 until it is in force. Nodes also record replay hashes, which must
-//! never raise a false alarm. The old build reports feature level 2, so these runs also switch to
-//! level 3 in the middle of the log.
+//! never raise a false alarm. The old build reports feature level 2 or 3, so these runs also
+//! switch levels in the middle of the log.
 //!
 //! The restart times come from a separate random generator.
 
@@ -90,7 +90,9 @@ impl World {
         }
         let in_chaos = self.now.0 < self.plan.chaos_ns;
         // A node that was added after the switch is excluded until it is upgraded.
-        let must = in_chaos || self.coverage.of("level-switch-requested") > 0;
+        let must = in_chaos
+            || self.coverage.of("level-switch-requested") > 0
+            || self.is_release_too_old(node);
         if must && self.needs_new_build(node) {
             self.stop(node);
         } else if in_chaos {
@@ -117,6 +119,7 @@ impl World {
 
     fn ask_for_new_version(&mut self, node: usize) {
         let (now, unasked) = (self.now, self.plan.mutants().has(Mutant::UpgradeUnasked));
+        let version = self.plan.guest.as_ref().map_or(NEW_VERSION, |guest| guest.version);
         let builds: Vec<_> = self.machines.iter().map(|machine| machine.build).collect();
         let process = self.process(node);
         let in_force = process.core.state().service_version();
@@ -126,13 +129,13 @@ impl World {
             build == NEW_VERSION || list.members().any(|member| member.node() == NodeId(spare))
         };
         let due = process.controller.election().leads()
-            && in_force < NEW_VERSION
+            && in_force < version
             && now >= process.ask_version_at;
         if !due || !(0..).zip(builds).all(ready) {
             return;
         }
         process.ask_version_at = now.plus(ASK_NS);
-        let (version, by) = (NEW_VERSION, Who::default());
+        let by = Who::default();
         if unasked {
             let _ =
                 process.control_link.to_core.try_send(ControlToCore::RaiseVersion { version, by });

@@ -190,7 +190,7 @@ pub(super) struct World {
 pub fn run(plan: &Plan, text: bool) -> Outcome {
     let mut world = World::new(plan, text);
     world.begin();
-    play_out(world)
+    if plan.streams { super::streams::play(world) } else { play_out(world) }
 }
 
 /// Runs a plan with additional faults at the given times, in nanoseconds.

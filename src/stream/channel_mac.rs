@@ -26,6 +26,8 @@ pub(super) enum Side {
 
 /// The counterpart of [`Side`] in the MAC of a welcome.
 const WELCOME: u8 = 3;
+/// Starts the MAC of a carried session's message.
+const MESSAGE: u8 = 4;
 
 /// One end's key and counter.
 #[derive(Clone, Copy)]
@@ -34,6 +36,8 @@ pub struct ChannelMac {
     side: Side,
     invitation: u64,
     sent: u64,
+    /// The messages of a carried session that have arrived.
+    received: u64,
 }
 
 impl fmt::Debug for ChannelMac {
@@ -46,7 +50,7 @@ impl ChannelMac {
     pub(super) fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
         let (words, _) = key.as_chunks::<8>();
         let key = core::array::from_fn(|n| u64::from_le_bytes(words[n]));
-        Self { key, side, invitation, sent: 0 }
+        Self { key, side, invitation, sent: 0, received: 0 }
     }
 
     /// The invitation from which the key was derived.
@@ -55,7 +59,26 @@ impl ChannelMac {
     }
 
     pub(super) fn welcome_mac(&self, welcome: &WelcomeBody) -> u64 {
-        self.tag(&[&[WELCOME], welcome.as_bytes()])
+        self.tag(&[&[WELCOME][..], welcome.as_bytes()])
+    }
+
+    /// The MAC of the next message of a carried session. It covers the message's place in the order.
+    pub(crate) fn sign_message(&mut self, header: &[u8], payload: &[&[u8]]) -> u64 {
+        self.sent += 1;
+        self.message_mac((self.side, self.sent), header, payload)
+    }
+
+    /// Whether `tag` is the other end's MAC of its next message.
+    pub(crate) fn verify_message(&mut self, header: &[u8], payload: &[u8], tag: u64) -> bool {
+        self.received += 1;
+        let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
+        self.message_mac((sender, self.received), header, &[payload]) == tag
+    }
+
+    fn message_mac(&self, (sender, number): (Side, u64), header: &[u8], payload: &[&[u8]]) -> u64 {
+        self.tag(
+            [&[MESSAGE, sender as u8][..], &number.to_le_bytes(), header].iter().chain(payload),
+        )
     }
 
     /// As [`Network::send`], in datagrams of at most `datagram_bytes` that each have a MAC.
@@ -114,14 +137,31 @@ impl ChannelMac {
         bytes: &[u8],
     ) -> u64 {
         let header = DatagramHeader { key_id: 0, counter, ..*header };
-        self.tag(&[&[sender as u8], header.as_bytes(), bytes])
+        self.tag(&[&[sender as u8][..], header.as_bytes(), bytes])
     }
 
-    fn tag(&self, parts: &[&[u8]]) -> u64 {
+    fn tag<'a>(&self, parts: impl IntoIterator<Item = &'a &'a [u8]>) -> u64 {
         let mut hasher = HighwayHasher::new(highway::Key(self.key));
         for part in parts {
             hasher.append(part);
         }
         hasher.finalize64()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn carried_message_is_valid_once_unchanged_and_in_one_direction() {
+        let end = |side| ChannelMac::new([7; 32], side, 1);
+        let tag = end(Side::Client).sign_message(b"head", &[b"bo", b"dy"]);
+        let mut leader = end(Side::Leader);
+        assert!(leader.verify_message(b"head", b"body", tag));
+        assert!(!leader.verify_message(b"head", b"body", tag));
+        assert!(!end(Side::Leader).verify_message(b"head", b"bodx", tag));
+        assert!(!end(Side::Leader).verify_message(b"heax", b"body", tag));
+        assert!(!end(Side::Client).verify_message(b"head", b"body", tag));
     }
 }

@@ -27,6 +27,9 @@ pub const FLAG_LANE: u8 = 4;
 /// Heartbeat: `position` is the end of the sender's log, so a frame ends there.
 pub const FLAG_WHOLE: u8 = 8;
 
+/// Welcome, client channel: the group is at feature level 4, so it takes runs and gateway messages.
+pub(crate) const FLAG_RUNS: u8 = 8;
+
 /// Hello: the client cannot reach the leader, and asks this node to forward its datagrams.
 pub const FLAG_FORWARD: u8 = 16;
 

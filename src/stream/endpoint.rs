@@ -22,13 +22,17 @@ use super::path_mtu::PathMtu;
 use super::pool::Pool;
 use super::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
 use super::replay::LaneWindow;
+use super::reply_time::ReplyTime;
 use super::sender::{Sender, SenderSettings, Transmit};
 use crate::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
 use crate::types::{Nanos, Position, Received, SessionId};
 
-/// Longest interval between statuses while data arrives, in nanoseconds. Only statuses measure the
+/// Interval between statuses while data arrives, in nanoseconds. Only statuses measure the
 /// round trip.
 const STATUS_EVERY_NS: u64 = 20 * Nanos::MILLISECOND;
+
+/// After that interval, so many more sends pass first. A slow client would otherwise add a status to each.
+const STATUS_EVERY_SENDS: u8 = 15;
 
 /// Settings of a [`LaneEnd`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -110,6 +114,8 @@ pub struct LaneEnd {
     status_due: Nanos,
     /// When the last status was sent.
     status_sent: Nanos,
+    /// The sends that remain before a periodic status.
+    status_in: u8,
     /// The window end that was last advertised.
     advertised_window_end: Position,
 }
@@ -153,6 +159,7 @@ impl LaneEnd {
             echo: (Nanos(0), Nanos(0)),
             status_due: Nanos(u64::MAX),
             status_sent: Nanos(0),
+            status_in: 0,
             advertised_window_end: Position(0),
         };
         end.begin(Nanos(0), SessionId(0), 0, nowhere);
@@ -173,7 +180,7 @@ impl LaneEnd {
         self.last_received = now;
         self.echo = (Nanos(0), now);
         self.status_due = Nanos(u64::MAX);
-        self.status_sent = now;
+        (self.status_sent, self.status_in) = (now, 0);
         self.advertised_window_end = self.receiver.window_end();
     }
     /// Makes the lane that has just begun send and require this MAC.
@@ -182,6 +189,38 @@ impl LaneEnd {
     }
     pub(crate) fn mac(&self) -> Option<&ChannelMac> {
         self.mac.as_ref()
+    }
+    pub(super) fn mac_mut(&mut self) -> Option<&mut ChannelMac> {
+        self.mac.as_mut()
+    }
+    /// Allows for the peer's delay of acknowledgements before anything is repeated.
+    #[inline(always)]
+    pub(crate) fn set_reply_time(&mut self, time: ReplyTime) {
+        self.sender.ack_delay_ns = time.long_ns();
+    }
+    /// Sets how long an acknowledgement may wait for a datagram to carry it.
+    #[inline(always)]
+    pub(super) fn set_status_delay(&mut self, delay_ns: u64) {
+        self.status_delay_ns = delay_ns;
+    }
+    /// Lets the pending acknowledgement wait for `delay_ns`, unless it is urgent.
+    #[inline(always)]
+    pub(crate) fn delay_status(&mut self, now: Nanos, delay_ns: u64) {
+        if self.status_due > now {
+            self.status_due = self.status_due.max(now.plus(delay_ns));
+        }
+    }
+    /// Appends bytes to the input of a carried session, which gets no datagrams.
+    pub(super) fn feed(
+        &mut self,
+        now: Nanos,
+        pool: &mut Pool,
+        bytes: &[u8],
+    ) -> Result<(), LaneError> {
+        // The first piece extends the window to the end of a long message.
+        bytes.chunks((self.window_bytes as usize).div_ceil(2)).try_for_each(|piece| {
+            self.on_data(now, (self.receiver.received().position(), 0), piece, pool)
+        })
     }
     /// Returns the input buffer's chunks to the pool.
     pub fn clear_input(&mut self, pool: &mut Pool) {
@@ -221,7 +260,7 @@ impl LaneEnd {
             return Err(LaneError::Future);
         }
         let outcome = match kind {
-            DatagramKind::Data => self.on_data(now, header, body, pool),
+            DatagramKind::Data => self.on_data(now, (header.position(), header.flags), body, pool),
             DatagramKind::Heartbeat => {
                 self.receiver.on_tail(now, header.position());
                 // This may be a window probe: the last window update may have been lost.
@@ -358,7 +397,7 @@ impl LaneEnd {
             return calls;
         }
         let spoke = calls > 0;
-        if spoke && !self.window_update_is_due() && !self.has_long_been_silent(now) {
+        if spoke && !self.window_update_is_due() && !self.status_is_due(now) {
             // The datagrams just sent carried the acknowledgement, so no status is needed.
             self.status_due = Nanos(u64::MAX);
         } else if spoke || now >= self.status_due {
@@ -371,6 +410,7 @@ impl LaneEnd {
             }
             calls += 1;
             (self.status_sent, self.advertised_window_end) = (now, window_end);
+            self.status_in = STATUS_EVERY_SENDS;
             self.status_due = Nanos(u64::MAX);
         }
         calls
@@ -416,16 +456,16 @@ impl LaneEnd {
         &self.receiver
     }
 
+    #[inline(always)]
     fn on_data(
         &mut self,
         now: Nanos,
-        header: &DatagramHeader,
+        (from, flags): (Position, u8),
         body: &[u8],
         pool: &mut Pool,
     ) -> Result<(), LaneError> {
         // Acknowledge duplicates too, or the peer would retransmit them forever.
         self.status_due = self.status_due.min(now.plus(self.status_delay_ns));
-        let from = header.position();
         let Some(to) = from.0.checked_add(body.len() as u64).map(Position) else {
             return Err(LaneError::Body);
         };
@@ -434,7 +474,7 @@ impl LaneEnd {
             let covered = self.input.cover(pool, to, from <= before);
             covered.map_err(|_| LaneError::PoolEmpty)?;
         }
-        let repair = header.flags & FLAG_REPAIR != 0;
+        let repair = flags & FLAG_REPAIR != 0;
         let input = &mut self.input;
         let outcome = self.receiver.on_data(now, from, to, repair, |start, end| {
             let bytes = &body[start.since(from) as usize..end.since(from) as usize];
@@ -483,8 +523,14 @@ impl LaneEnd {
     fn window_update_is_due(&self) -> bool {
         self.receiver.window_end().since(self.advertised_window_end) >= self.window_bytes / 2
     }
-    fn has_long_been_silent(&self, now: Nanos) -> bool {
-        now.since(self.status_sent) >= STATUS_EVERY_NS
+    /// Counts a send, and returns whether a periodic status must follow it.
+    #[inline]
+    fn status_is_due(&mut self, now: Nanos) -> bool {
+        if now.since(self.status_sent) < STATUS_EVERY_NS {
+            return false;
+        }
+        self.status_in = self.status_in.saturating_sub(1);
+        self.status_in == 0
     }
 
     fn status(&self, now: Nanos) -> (StatusBody, Position) {

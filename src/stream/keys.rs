@@ -139,7 +139,16 @@ impl fmt::Debug for Key {
 
 /// All keys that are in use.
 #[derive(Clone, Debug, Default)]
-pub struct Keyring([Option<Key>; KEYS_MAX], IdentityKeys, Encryption);
+pub struct Keyring {
+    keys: [Option<Key>; KEYS_MAX],
+    identity: IdentityKeys,
+    encryption: Encryption,
+    /// The client key that a rotation has added, and with which the nodes do not sign yet.
+    next_client_key: Option<u8>,
+}
+
+/// Precedes the id of the next client key. It is a comment, so that earlier releases read the file.
+const NEXT_CLIENT_KEY: &str = "# next client key: ";
 
 /// Why a key file is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -182,13 +191,16 @@ impl Keyring {
     pub fn parse(text: &str) -> Result<Self, (usize, KeyFault)> {
         let mut keys = Self::default();
         for (line, number) in text.lines().zip(1..) {
+            if let Some(id) = line.trim().strip_prefix(NEXT_CLIENT_KEY) {
+                keys.next_client_key = id.parse().ok();
+            }
             let line = line.split('#').next().unwrap_or_default().trim();
             if line.split_ascii_whitespace().eq(ENCRYPTION_LINE) {
-                keys.2 = Encryption::Required;
+                keys.encryption = Encryption::Required;
             } else if !line.is_empty() {
                 let added = parse_key(line).and_then(|(kind, id, secret)| match kind {
                     Some(kind) => keys.add(Key::new(kind, id, secret)),
-                    None => keys.1.add(id, secret),
+                    None => keys.identity.add(id, secret),
                 });
                 added.map_err(|fault| (number, fault))?;
             }
@@ -204,7 +216,7 @@ impl Keyring {
         if self.find(key.kind, key.id).is_some() {
             return Err(KeyFault::Twice);
         }
-        let free = self.0.iter_mut().find(|place| place.is_none());
+        let free = self.keys.iter_mut().find(|place| place.is_none());
         *free.ok_or(KeyFault::TooMany)? = Some(key);
         Ok(())
     }
@@ -212,17 +224,33 @@ impl Keyring {
     /// Makes a key the signing key of its kind. Returns false if there is no such key.
     pub fn put_first(&mut self, kind: KeyKind, id: u8) -> bool {
         let is_it = |key: &Key| key.kind == kind && key.id == id;
-        let found = self.0.iter().position(|place| place.as_ref().is_some_and(is_it));
+        let found = self.keys.iter().position(|place| place.as_ref().is_some_and(is_it));
         if let Some(place) = found {
-            self.0[..=place].rotate_right(1);
+            self.keys[..=place].rotate_right(1);
         }
         found.is_some()
+    }
+
+    /// Records that a rotation has added this client key.
+    pub const fn set_next_client_key(&mut self, id: u8) {
+        self.next_client_key = Some(id);
+    }
+
+    /// The text of a key file for clients. During a rotation it signs with the new key, and so
+    /// stays valid when the old key is removed.
+    #[must_use]
+    pub fn client_text(&self) -> String {
+        let mut keys = self.clone();
+        if let Some(id) = self.next_client_key {
+            keys.put_first(KeyKind::Client, id);
+        }
+        keys.text(&[KeyKind::Client])
     }
 
     /// Removes a key. Returns false if there is no such key.
     pub fn remove(&mut self, kind: KeyKind, id: u8) -> bool {
         let is_it = |key: &mut Key| key.kind == kind && key.id == id;
-        self.0.iter_mut().any(|place| place.take_if(is_it).is_some())
+        self.keys.iter_mut().any(|place| place.take_if(is_it).is_some())
     }
 
     /// The key that signs.
@@ -238,36 +266,36 @@ impl Keyring {
 
     /// The keys of a kind, starting with the signing key.
     pub fn of(&self, kind: KeyKind) -> impl Iterator<Item = &Key> {
-        self.0.iter().flatten().filter(move |key| key.kind == kind)
+        self.keys.iter().flatten().filter(move |key| key.kind == kind)
     }
 
     /// The keys from which client credentials are derived.
     #[must_use]
     pub const fn identity(&self) -> &IdentityKeys {
-        &self.1
+        &self.identity
     }
 
     /// Mutable access to the identity keys.
     pub const fn identity_mut(&mut self) -> &mut IdentityKeys {
-        &mut self.1
+        &mut self.identity
     }
 
     /// Whether datagrams are encrypted with these keys.
     #[must_use]
     pub const fn encryption(&self) -> Encryption {
-        self.2
+        self.encryption
     }
 
     /// Changes [`Keyring::encryption`].
     pub const fn set_encryption(&mut self, encryption: Encryption) {
-        self.2 = encryption;
+        self.encryption = encryption;
     }
 
     /// The text of a key file with the keys of these kinds. The identity keys go with the group keys.
     #[must_use]
     pub fn text(&self, kinds: &[KeyKind]) -> String {
         let keys = kinds.iter().flat_map(|&kind| self.of(kind));
-        let identity = self.1.iter().filter(|_| kinds.contains(&KeyKind::Group));
+        let identity = self.identity.iter().filter(|_| kinds.contains(&KeyKind::Group));
         let lines = keys
             .map(|key| (key.kind.name(), key.id, key.secret))
             .chain(identity.map(|(id, secret)| (IDENTITY_KEY_KIND, id, secret)));
@@ -275,7 +303,11 @@ impl Keyring {
         for (kind, id, secret) in lines {
             let _ = writeln!(text, "{kind} {id} {}", hex::encode(secret));
         }
-        if self.2 == Encryption::Required {
+        let mut waiting = self.of(KeyKind::Client).skip(1);
+        if let Some(key) = waiting.find(|key| Some(key.id) == self.next_client_key) {
+            let _ = writeln!(text, "{NEXT_CLIENT_KEY}{}", key.id);
+        }
+        if self.encryption == Encryption::Required {
             let _ = writeln!(text, "{}", ENCRYPTION_LINE.join(" "));
         }
         text

@@ -263,16 +263,38 @@ impl LaneOut {
     ) -> Result<Position, LaneRefusal> {
         let payload_bytes = parts.iter().map(|part| part.len()).sum();
         let length = message_length(payload_bytes).ok_or(LaneRefusal::TooLong { payload_bytes })?;
-        let end = self.written.plus(message_span(length));
-        let held = self.written.since(self.acknowledged);
-        if held > 0 && end.since(self.acknowledged) > self.buffer_bytes {
+        if self.lacks_room(message_span(length)) {
             return Err(LaneRefusal::LaneFull);
         }
+        self.reserve(pool, message_span(length))?;
+        Ok(self.append(pool, AnswerHeader { length: length.into(), ..header }, parts))
+    }
+    /// The bytes that are written and not acknowledged.
+    #[inline(always)]
+    pub(super) fn held(&self) -> u64 {
+        self.written.since(self.acknowledged)
+    }
+    /// Whether `bytes` more would exceed the buffer's limit.
+    #[inline(always)]
+    pub(super) fn lacks_room(&self, bytes: u64) -> bool {
+        self.held() > 0 && self.held() + bytes > self.buffer_bytes
+    }
+    /// Allocates memory for `bytes` more, whatever the buffer's limit.
+    #[inline(always)]
+    pub(super) fn reserve(&mut self, pool: &mut Pool, bytes: u64) -> Result<(), PoolEmpty> {
         // A message that is alone in its buffer may use the reserve, so that a full pool starves no channel.
-        let claim = if held == 0 { Claim::Front(self.lane) } else { Claim::Ordinary };
-        self.chain.cover(pool, end, claim)?;
-        let header = AnswerHeader { length: length.into(), ..header };
-        let span = message_span(length) as usize;
+        let claim = if self.held() == 0 { Claim::Front(self.lane) } else { Claim::Ordinary };
+        self.chain.cover(pool, self.written.plus(bytes), claim)
+    }
+    /// Writes a message, whose header has its length, into reserved memory. Returns the new end.
+    #[inline(always)]
+    pub(super) fn append(
+        &mut self,
+        pool: &mut Pool,
+        header: AnswerHeader,
+        parts: &[&[u8]],
+    ) -> Position {
+        let span = message_span(header.length.get()) as usize;
         if let Some(room) = self.chain.slice_mut(pool, self.written, span) {
             if let Some(end) = room.last_chunk_mut() {
                 *end = [0; LANE_MESSAGE_ALIGNMENT];
@@ -287,8 +309,8 @@ impl LaneOut {
         } else {
             self.write_across_chunks(pool, header, parts);
         }
-        self.written = end;
-        Ok(end)
+        self.written = self.written.plus(span as u64);
+        self.written
     }
     #[inline(never)]
     fn write_across_chunks(&mut self, pool: &mut Pool, header: AnswerHeader, parts: &[&[u8]]) {

@@ -7,11 +7,15 @@
 //!                            deadlines  /
 //! ```
 
+mod carried;
+
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
 use zerocopy::FromBytes;
 
+use self::carried::Route;
+pub(crate) use self::carried::{Unpacked, Via};
 use super::channel_mac::ChannelMac;
 use super::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
 use super::deadlines::Deadlines;
@@ -21,8 +25,11 @@ use super::lane::{BadMessage, LaneOut, LaneRefusal, Message, Messages};
 use super::message::AnswerHeader;
 use super::network::Network;
 use super::pool::Pool;
+use super::reply_time::ReplyTime;
+use super::room::Room;
 use crate::limits::{
-    LANE_CHUNK_BYTES_DEFAULT, LANE_POOL_BYTES_DEFAULT, LANE_WINDOW_BYTES_DEFAULT, SESSIONS_MAX,
+    LANE_CHUNK_BYTES_DEFAULT, LANE_MESSAGE_BYTES_MAX, LANE_POOL_BYTES_DEFAULT,
+    LANE_WINDOW_BYTES_DEFAULT, SESSIONS_MAX,
 };
 use crate::types::{Nanos, Position, SessionId};
 
@@ -95,6 +102,9 @@ struct NodeChannel {
     end: LaneEnd,
     output: LaneOut,
     state: ChannelState,
+    route: Route,
+    /// Counts the channels that this element has held.
+    serial: u64,
     /// Whether it is in the ready list.
     ready: bool,
     /// Whether it is in the dirty list.
@@ -124,6 +134,11 @@ pub struct NodeLanes {
     dirty: VecDeque<u32>,
     deadlines: Deadlines,
     scratch: Box<[u8]>,
+    /// The message that is moving from a gateway's channel to its session's.
+    in_transit: Room,
+    reply_time: ReplyTime,
+    /// The shortest delay of an acknowledgement, ns.
+    status_delay_ns: u64,
 }
 
 impl NodeLanes {
@@ -135,6 +150,8 @@ impl NodeLanes {
             end: LaneEnd::new(&settings.end, lane, settings.seed ^ u64::from(lane)),
             output: LaneOut::new(lane, settings.buffer_bytes),
             state: ChannelState::Closed,
+            route: Route::Direct,
+            serial: 0,
             ready: false,
             dirty: false,
         };
@@ -150,6 +167,9 @@ impl NodeLanes {
             dirty: VecDeque::with_capacity(settings.lanes),
             deadlines: Deadlines::new(settings.lanes),
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
+            in_transit: Room::new(LANE_MESSAGE_BYTES_MAX),
+            reply_time: ReplyTime::default(),
+            status_delay_ns: settings.end.status_delay_ns,
         }
     }
 
@@ -189,9 +209,11 @@ impl NodeLanes {
     }
     /// Closes a channel and frees its buffers.
     pub fn close(&mut self, lane: LaneIndex) {
+        self.detach(lane);
         let slot = &mut self.lanes[lane.0 as usize];
         assert!(slot.state != ChannelState::Closed, "a lane is closed once");
-        slot.state = ChannelState::Closed;
+        (slot.state, slot.route) = (ChannelState::Closed, Route::Direct);
+        slot.serial += 1;
         slot.end.clear_input(&mut self.input_pool);
         slot.output.clear(&mut self.output_pool);
         self.index.remove(slot.end.session().0);
@@ -222,7 +244,7 @@ impl NodeLanes {
         self.dirty.clear();
         for number in 0..self.lanes.len() as u32 {
             let slot = &mut self.lanes[number as usize];
-            (slot.ready, slot.dirty) = (false, false);
+            (slot.ready, slot.dirty, slot.route) = (false, false, Route::Direct);
             if slot.state != ChannelState::Closed {
                 self.close(LaneIndex(number));
             }
@@ -249,12 +271,12 @@ impl NodeLanes {
             .filter(|(_, lane)| lane.state != ChannelState::Closed)
             .map(|(number, _)| LaneIndex(number))
     }
-    /// The first open channel whose index is at least `from`.
+    /// The first open channel whose index is at least `from`, except those that a gateway carries.
     #[must_use]
     pub fn open_from(&self, from: LaneIndex) -> Option<LaneIndex> {
         let mut numbers = (from.0..).zip(&self.lanes[from.0 as usize..]);
         numbers
-            .find(|(_, lane)| lane.state != ChannelState::Closed)
+            .find(|(_, lane)| lane.state != ChannelState::Closed && !lane.route.is_carried())
             .map(|(number, _)| LaneIndex(number))
     }
     #[must_use]
@@ -285,9 +307,11 @@ impl NodeLanes {
         if slot.end.epoch() != prefix.epoch.get() {
             return Err(LaneError::StaleEpoch);
         }
-        if slot.end.peer() != from {
+        if slot.end.peer() != from || slot.route.is_carried() {
             return Err(LaneError::ForeignAddress);
         }
+        slot.end.set_reply_time(self.reply_time);
+        slot.end.set_status_delay(self.status_delay_ns.max(self.reply_time.long_ns()));
         let outcome = slot.end.on_datagram(now, header, kind, body, &mut self.input_pool);
         slot.output.acknowledge(&mut self.output_pool, slot.end.acknowledged());
         if slot.end.has_message() && !slot.ready {
@@ -296,6 +320,12 @@ impl NodeLanes {
         }
         self.attend(now, lane);
         outcome.map(|()| lane)
+    }
+
+    /// Records the time from a command's append to its reply.
+    #[inline(always)]
+    pub(crate) fn reply_took(&mut self, took_ns: u64) {
+        self.reply_time.sample(took_ns);
     }
 
     /// Pops the next channel with a complete message, round-robin. [`NodeLanes::consume`] queues it
@@ -348,7 +378,9 @@ impl NodeLanes {
             slot.ready = true;
             self.ready.push_back(lane.0);
         }
-        self.attend(now, lane);
+        if !slot.route.is_carried() {
+            self.attend(now, lane);
+        }
     }
 
     /// Queues an answer whose payload is the concatenated `parts`.
@@ -363,6 +395,9 @@ impl NodeLanes {
         parts: &[&[u8]],
     ) -> Result<(), LaneRefusal> {
         let slot = &mut self.lanes[lane.0 as usize];
+        if slot.route.is_carried() {
+            return self.answer_carried(lane, header, parts);
+        }
         let tail = slot.output.write(&mut self.output_pool, header, parts)?;
         slot.end.set_tail(tail);
         if !slot.dirty {
@@ -403,8 +438,15 @@ impl NodeLanes {
         let mut done = 0;
         while done < lanes_max {
             let Some(number) = self.dirty.pop_front() else { break };
-            let NodeChannel { end, output, dirty, state, .. } = &mut self.lanes[number as usize];
+            let NodeChannel { end, output, dirty, state, route, .. } =
+                &mut self.lanes[number as usize];
             *dirty = false;
+            if route.is_carried() {
+                if *state == ChannelState::Closing {
+                    self.close(LaneIndex(number));
+                }
+                continue;
+            }
             let scratch = &mut self.scratch[..whole.min(SCRATCH_BYTES)];
             let mut bytes = PoolBytes { output, pool: &self.output_pool, scratch };
             end.transmit(now, network, template, &mut bytes);

@@ -15,6 +15,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// In [`LocalQueryBody::within`]: any staleness is fine. In [`LocalAnswerBody::lag`] and `heard`: unknown.
 pub const ANY_AGE_NS: u64 = u64::MAX;
+/// With `at_least` of `u64::MAX`, asks for the payload of the last applied member list.
+pub(crate) const MEMBERS_QUERY: &[u8] = b"quorate members 1?";
 /// Flag in [`LocalAnswerBody::reserved`]: the node's control port answers diagnostic requests.
 pub(crate) const ANSWERS_DIAGNOSTICS: u8 = 1;
 

@@ -149,6 +149,8 @@ pub struct Sender {
     sent: VecDeque<Repair>,
     last_sent: Nanos,
     heartbeat_due: Nanos,
+    /// How long a receiver may hold an acknowledgement back, in nanoseconds.
+    pub(super) ack_delay_ns: u64,
     counters: SenderCounters,
 }
 
@@ -172,6 +174,7 @@ impl Sender {
             sent: VecDeque::with_capacity(settings.repairs_max),
             last_sent: Nanos(0),
             heartbeat_due: Nanos(0),
+            ack_delay_ns: 0,
             counters: SenderCounters::default(),
         };
         sender.move_limit();
@@ -438,13 +441,18 @@ impl Sender {
 
     /// Sets the heartbeat deadline. While a receiver lacks bytes, the interval is 1.5 of its round
     /// trips, doubled for each heartbeat without progress, up to `heartbeat_ns`. Otherwise it is
-    /// `idle_heartbeat_ns`.
+    /// `idle_heartbeat_ns`. The first heartbeat also waits for a delayed acknowledgement.
     fn schedule_heartbeat(&mut self) {
         let mut silence = self.settings.idle_heartbeat_ns;
         for peer in self.peers.iter().filter(|peer| peer.received < self.tail) {
             let repeat = peer.round_trip.repeat_ns();
-            let doubled = repeat.saturating_mul(1 << peer.repeats.min(REPEATS_MAX));
-            silence = silence.min(doubled.min(self.settings.heartbeat_ns));
+            let longest = self.settings.heartbeat_ns;
+            silence = silence.min(match peer.repeats {
+                0 => repeat.min(longest).wrapping_add(self.ack_delay_ns),
+                repeats => repeat
+                    .saturating_mul(1 << repeats.min(REPEATS_MAX))
+                    .min(longest.max(self.ack_delay_ns)),
+            });
         }
         self.heartbeat_due = self.last_sent.plus(silence);
     }

@@ -3,9 +3,13 @@
 use core::ops::Range;
 
 use super::history::{Claim, Start};
-use super::notice::{Notice, Reason, Refusal};
+use super::notice::{
+    MEMBERS_NOTICE, Notice, Reason, Refusal, fingerprint_notice, parse_fingerprint,
+};
+use super::position::StreamPosition;
 use super::server::HEARTBEAT_NS;
 use super::soup::{NOT_AUTHORIZED, PAYLOAD_BYTES_MAX, Packet};
+use crate::frame::lineage::Fingerprint;
 use crate::frame::output::StreamName;
 use crate::limits::FRAME_BYTES_MAX;
 use crate::text::escape;
@@ -16,14 +20,14 @@ pub const SILENCE_NS: u64 = 3 * HEARTBEAT_NS;
 /// The pause after every node has failed once.
 const RETRY_NS: u64 = 100 * Nanos::MILLISECOND;
 const BUFFER_BYTES: usize = 256 * 1024;
-/// The largest message: a log entry and its position.
-const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX + 8;
+/// The largest message: a log entry, its position and its fingerprint.
+const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX + 8 + Fingerprint::BYTES;
 
 /// Why a subscriber cannot continue. After an error, the next call tries again.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubscribeError {
-    /// Retention has deleted the message on every node that answered.
+    /// At least half of the nodes answered, and none has the message or is restoring it.
     #[error("message {wanted} is no longer kept; the oldest available is {oldest}")]
     #[non_exhaustive]
     TooOld {
@@ -32,11 +36,11 @@ pub enum SubscribeError {
         /// The lowest number that any of those nodes stores.
         oldest: u64,
     },
-    /// A forced recovery discarded messages that the subscriber may have read. Undo the messages
-    /// after `last`, and subscribe again from `last + 1`.
+    /// The cluster has lost messages that the subscriber may have read. Undo the messages after
+    /// `last`, and subscribe again from `last + 1` in `generation`.
     #[error(
-        "cannot resume at {wanted}: a forced recovery cut the history after {last}, and \
-         generation {generation} uses the later numbers for other messages"
+        "cannot resume at {wanted}: a power loss, a restore or a forced recovery cut the history \
+         after {last}, and generation {generation} may use the later numbers for other messages"
     )]
     #[non_exhaustive]
     Cut {
@@ -72,9 +76,15 @@ pub struct Follower {
     /// After the first login this is always [`Start::At`].
     start: Start,
     claim: Claim,
+    /// Covers the messages before `start`.
+    fingerprint: Fingerprint,
+    /// The current connection's answer to it. Nodes of version 0.1.1 send none, also with messages.
+    offered_fingerprint: Option<Fingerprint>,
     /// Each node with its refusal since the last successful login.
     nodes: Vec<(NodeId, Option<Refusal>)>,
     current: usize,
+    /// The last unprocessed list of members, which is empty if there is none. `None` does not ask for lists.
+    members: Option<String>,
     phase: Phase,
     timeout_ns: u64,
     /// When the search for a node began, and its failed attempts.
@@ -90,7 +100,7 @@ pub struct Follower {
     last_at_login: Option<u64>,
     input: Box<[u8]>,
     unread: Range<usize>,
-    /// The current message in `input`, unless it has several `parts`.
+    /// The current message in `input`, or in `parts` if it has several.
     message: Range<usize>,
     parts: Vec<u8>,
     parts_complete: bool,
@@ -106,8 +116,11 @@ impl Follower {
             stream,
             start: if start == Start::At(0) { Start::New } else { start },
             claim: Claim::Unstated,
+            fingerprint: Fingerprint::default(),
+            offered_fingerprint: None,
             nodes: nodes.iter().map(|&node| (node, None)).collect(),
             current: 0,
+            members: None,
             phase: Phase::Disconnected { retry_at: Nanos(0) },
             timeout_ns,
             search: None,
@@ -128,6 +141,25 @@ impl Follower {
 
     pub fn set_claim(&mut self, claim: Claim) {
         self.claim = claim;
+    }
+
+    /// Starts after `position`. No connection may be open.
+    pub fn resume(&mut self, position: &StreamPosition) {
+        (self.stream, self.start) = (position.stream, Start::At(position.number + 1));
+        (self.claim, self.fingerprint) =
+            (Claim::Generation(position.generation), position.fingerprint);
+    }
+
+    /// The position after the last message, once a login was accepted.
+    #[inline]
+    #[must_use]
+    pub fn position(&self) -> StreamPosition {
+        StreamPosition {
+            stream: self.stream,
+            number: self.next_number().saturating_sub(1),
+            generation: self.generation().unwrap_or_default(),
+            fingerprint: self.fingerprint,
+        }
     }
 
     /// Makes `node` the first one to try, if it is known and no connection is open.
@@ -187,6 +219,10 @@ impl Follower {
         let from_oldest = self.start == Start::Oldest;
         let notice = Notice::Subscribe { stream: self.stream, claim: self.claim, from_oldest };
         Packet::Debug(notice.to_string().as_bytes()).append(&mut self.output);
+        Packet::Debug(fingerprint_notice(self.fingerprint).as_bytes()).append(&mut self.output);
+        if self.members.is_some() {
+            Packet::Debug(MEMBERS_NOTICE.as_bytes()).append(&mut self.output);
+        }
         let next = self.next_number();
         Packet::Login { user, password, session: &[], next }.append(&mut self.output);
         Some(self.nodes[self.current].0)
@@ -258,7 +294,12 @@ impl Follower {
                     self.message = self.unread.start - part.len()..self.unread.start;
                     if !self.parts.is_empty() {
                         self.parts.extend_from_slice(part);
-                        self.parts_complete = true;
+                        (self.message, self.parts_complete) = (0..self.parts.len(), true);
+                    }
+                    if !self.take_fingerprint() {
+                        break Refusal::unavailable(
+                            "the node sent a message without a fingerprint",
+                        );
                     }
                     self.start = Start::At(self.next_number().saturating_add(1));
                     self.served = true;
@@ -277,6 +318,14 @@ impl Follower {
                     Some(Notice::NoLeader) if self.nodes.len() > 1 => {
                         break Refusal::unavailable("the node has no leader");
                     }
+                    None if self.phase == Phase::LoggingIn => {
+                        self.offered_fingerprint =
+                            parse_fingerprint(text).or(self.offered_fingerprint);
+                    }
+                    None if text.starts_with(MEMBERS_NOTICE.as_bytes()) => {
+                        let list = String::from_utf8_lossy(&text[MEMBERS_NOTICE.len()..]);
+                        self.members = Some(list.into_owned());
+                    }
                     _ => {}
                 },
                 (Packet::Accepted { next, .. }, Phase::LoggingIn) => {
@@ -293,10 +342,24 @@ impl Follower {
         self.failed(refusal, self.heard_at).map(|()| false)
     }
 
+    /// Removes the fingerprint from the start of the current message. False if it is missing.
+    #[inline]
+    fn take_fingerprint(&mut self) -> bool {
+        if self.offered_fingerprint.is_none() {
+            self.fingerprint = Fingerprint::default();
+            return true;
+        }
+        let Some(&bytes) = self.message().1.first_chunk() else { return false };
+        self.fingerprint = Fingerprint::from_bytes(bytes);
+        self.message.start += Fingerprint::BYTES;
+        true
+    }
+
     fn accept(&mut self, next: u64) -> bool {
         let expected = next > 0 && [0, next].contains(&self.next_number());
         let Some((generation, last)) = self.offered.filter(|_| expected) else { return false };
         (self.start, self.claim) = (Start::At(next), Claim::Generation(generation));
+        self.fingerprint = self.offered_fingerprint.unwrap_or(self.fingerprint);
         if !self.offer_is_stale {
             self.last_at_login.get_or_insert(last);
         }
@@ -308,9 +371,8 @@ impl Follower {
     #[inline]
     #[must_use]
     pub fn message(&self) -> (u64, &[u8]) {
-        let bytes =
-            if self.parts_complete { &self.parts[..] } else { &self.input[self.message.clone()] };
-        (self.next_number() - 1, bytes)
+        let bytes = if self.parts_complete { &self.parts[..] } else { &self.input[..] };
+        (self.next_number() - 1, &bytes[self.message.clone()])
     }
 
     /// Abandons the current connection and selects the next node.
@@ -338,13 +400,19 @@ impl Follower {
             _ => None,
         };
         let pause = if round_ended || error.is_some() { RETRY_NS } else { 0 };
-        self.phase = Phase::Disconnected { retry_at: now.plus(pause) };
-        (self.unread, self.offered, self.offer_is_stale) = (0..0, None, false);
-        self.parts.clear();
-        self.output.clear();
+        self.disconnect(now.plus(pause));
         let Some(error) = error else { return Ok(()) };
         self.end_search();
         Err(error)
+    }
+
+    /// Abandons the current connection without blaming its node.
+    pub(crate) fn disconnect(&mut self, retry_at: Nanos) {
+        self.phase = Phase::Disconnected { retry_at };
+        (self.unread, self.offered, self.offer_is_stale) = (0..0, None, false);
+        (self.message, self.offered_fingerprint) = (0..0, None);
+        self.parts.clear();
+        self.output.clear();
     }
 
     fn end_search(&mut self) {
@@ -364,7 +432,10 @@ impl Follower {
             })
         };
         // A node that is down may have the history, so it gets until the timeout.
-        if let Some(oldest) = kept().min() {
+        if let Some(oldest) = kept().min()
+            && 2 * kept().count() >= self.nodes.len()
+            && !refusals().any(|(_, refusal)| refusal.is_restoring())
+        {
             let error = SubscribeError::TooOld { wanted: self.next_number(), oldest };
             return (timed_out || kept().count() == self.nodes.len()).then_some(error);
         }
@@ -379,5 +450,32 @@ impl Follower {
                 refusals().map(|(node, why)| format!("node {node}: {}", escape::text(&why.text)));
             SubscribeError::Unavailable(reasons.collect::<Vec<_>>().join("; "))
         })
+    }
+}
+
+#[cfg(feature = "io")]
+impl Follower {
+    pub(crate) fn ask_for_members(&mut self) {
+        self.members = Some(String::new());
+    }
+
+    /// The output addresses that a node has sent since the last call.
+    pub(crate) fn take_members(&mut self) -> Option<String> {
+        self.members.as_mut().filter(|list| !list.is_empty()).map(core::mem::take)
+    }
+
+    /// Replaces the nodes, of which there must be at least one. No connection may be open.
+    pub(crate) fn set_nodes(&mut self, nodes: &[NodeId]) {
+        if self.nodes.iter().map(|(node, _)| node).ne(nodes) {
+            let next = self.nodes[self.current].0;
+            self.nodes = nodes.iter().map(|&node| (node, None)).collect();
+            self.current = nodes.iter().position(|&node| node == next).unwrap_or(0);
+            self.search = self.search.map(|(began, _)| (began, 0));
+        }
+    }
+
+    /// The newest message at the first login to a current node.
+    pub(crate) fn last_at_login(&self) -> Option<u64> {
+        self.last_at_login
     }
 }

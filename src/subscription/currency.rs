@@ -3,8 +3,15 @@
 //! A node is current if it is a member, has not diverged, has a leader, and has applied what that
 //! leader recently reported as committed. Readiness, subscriptions and MoldUDP64 share this verdict.
 
-use crate::types::Nanos;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 
+use crate::control::controller::Controller;
+use crate::link::SharedWords;
+use crate::types::{Nanos, NodeId};
+
+/// An idle leader stretches its heartbeat interval by up to this factor.
+const IDLE_HEARTBEATS: u64 = 3;
 /// How old the newest report that a current node has applied may be, apart from the leader's
 /// heartbeat interval.
 const LAG_MAX_NS: u64 = 2 * Nanos::SECOND;
@@ -19,17 +26,33 @@ pub(crate) enum Stale {
     Removed,
     #[error("the node's log has diverged from the group's")]
     Diverged,
+    #[error("split brain: the generation of node {0} has its own leader (Q-1420)")]
+    SplitBrain(NodeId),
     #[error("the node has no quorum")]
     NoQuorum,
     #[error("the node has not caught up")]
     Behind,
 }
 
+impl Stale {
+    /// The cause that holds whatever the node's lag is, if there is one.
+    pub(crate) fn of(controller: &Controller) -> Option<Self> {
+        let histories = controller.histories();
+        match histories.rival() {
+            _ if histories.has_diverged() => Some(Self::Diverged),
+            _ if controller.is_removed() => Some(Self::Removed),
+            Some(rival) => Some(Self::SplitBrain(rival.node)),
+            None if !controller.view().quorum() => Some(Self::NoQuorum),
+            None => controller.catch_up().is_behind().then_some(Self::Behind),
+        }
+    }
+}
+
 /// A commit position, and when the leader stated it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Report {
-    pub(crate) commit: u64,
-    pub(crate) at: Nanos,
+struct Report {
+    commit: u64,
+    at: Nanos,
 }
 
 /// Measures in time how far the applied state trails the leader, so that the verdict does not
@@ -44,13 +67,32 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// An idle leader reports at least every `report_interval_ns`.
-    pub(crate) fn new(report_interval_ns: u64) -> Self {
-        Self { max_ns: LAG_MAX_NS + report_interval_ns, target: None, current_as_of: None }
+    pub(crate) fn new(heartbeat_ns: u64) -> Self {
+        Self {
+            max_ns: LAG_MAX_NS + IDLE_HEARTBEATS * heartbeat_ns,
+            target: None,
+            current_as_of: None,
+        }
+    }
+
+    /// A leader must apply its own log, and a follower what its leader has committed.
+    pub(crate) fn look(&mut self, leads: bool, quorum: bool, words: &SharedWords) {
+        let load = |word: &AtomicU64| word.load(Relaxed);
+        let (at, commit) = if leads {
+            (&words.core_clock, &words.verified)
+        } else {
+            (&words.leader_heard, &words.leader_commit)
+        };
+        let report = Report { at: Nanos(load(at)), commit: load(commit) };
+        // Positions are comparable only once the log ends in the leader's term.
+        let matches = load(&words.last_generation) == load(&words.generation)
+            && load(&words.last_term) == load(&words.term);
+        let report = (quorum && matches && report.commit > 0).then_some(report);
+        self.sample(load(&words.applied), report);
     }
 
     /// `newest` is `None` unless the node's log matches its leader's.
-    pub(crate) fn sample(&mut self, applied: u64, newest: Option<Report>) {
+    fn sample(&mut self, applied: u64, newest: Option<Report>) {
         let Some(newest) = newest else {
             self.target = None;
             return;
@@ -125,7 +167,7 @@ impl Currency {
     pub(crate) fn dismissal(&self, at_end: bool, now: Nanos) -> Option<Stale> {
         self.stale.filter(|stale| match stale {
             Stale::Diverged => true,
-            Stale::Removed => at_end,
+            Stale::Removed | Stale::SplitBrain(_) => at_end,
             Stale::NoQuorum | Stale::Behind => at_end && now.since(self.last_current) >= GRACE_NS,
         })
     }

@@ -2,16 +2,20 @@
 //!
 //! A forced recovery can discard the end of a stream, whose numbers the next generation then uses
 //! for other messages. So a subscriber states in which generation it read the earlier messages.
+//! `resume` refines this rule with what feature level 4 records.
 
 use super::notice::{Reason, Refusal};
 use super::soup::SESSION_BYTES;
+use crate::frame::lineage::{TAG_BASE, derived_tag};
 use crate::frame::output::StreamName;
 use crate::types::{Generation, NodeId};
 
 /// The part of a session name that holds the stream's name. The rest is the generation's tag.
-const NAME_BYTES: usize = SESSION_BYTES - 2;
+pub(super) const NAME_BYTES: usize = SESSION_BYTES - 2;
 const PADDING: u8 = b':';
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+/// Replaces the `@` of a session name that would otherwise also be the name of a stream.
+pub(super) const PRIVATE_SESSION: u8 = b'+';
 /// The session name of the subscriber's own private stream.
 pub const OWN_STREAM: &[u8] = b"@";
 
@@ -36,7 +40,8 @@ pub enum Claim {
 pub enum Start {
     /// At the message with this number. Streams are numbered from 1, and 0 means [`Start::New`].
     At(u64),
-    /// At the oldest message that the first node to answer still stores.
+    /// At the oldest message that the first node to answer still stores, after any gap that
+    /// retention has left. A node that is restoring older messages refuses.
     Oldest,
     /// At the next message that is published.
     New,
@@ -160,6 +165,9 @@ pub fn split_session(session: &[u8]) -> (Vec<u8>, Claim) {
     let [_, _, _, _, _, _, _, _, first, second] = name[..] else { return (name, Claim::Unstated) };
     name.truncate(NAME_BYTES);
     name.retain(|&byte| byte != PADDING);
+    if let [sign @ PRIVATE_SESSION, _, ..] = &mut name[..] {
+        *sign = b'@';
+    }
     (name, Claim::Tag([first, second]))
 }
 
@@ -173,5 +181,9 @@ pub fn random_for_recovery(node: NodeId, random: u32) -> u32 {
 
 /// The counter makes 36 successive generations distinct; see also [`random_for_recovery`].
 fn tag(generation: Generation) -> [u8; 2] {
-    [generation.counter, generation.random].map(|part| DIGITS[part as usize % DIGITS.len()])
+    tag_digits(derived_tag(generation))
+}
+
+pub(super) fn tag_digits(tag: u64) -> [u8; 2] {
+    [tag / TAG_BASE, tag].map(|part| DIGITS[(part % TAG_BASE) as usize])
 }

@@ -110,12 +110,21 @@ pub enum Answer {
 /// Decides how to answer a request. Returns `None` if it must be ignored.
 #[must_use]
 pub fn answer(request: &[u8], history: &History) -> Option<Answer> {
+    answer_within(request, history, |claim| history.last_valid(claim))
+}
+
+/// As [`answer`]. `last_valid` returns the last number of the requested session, if it is known.
+pub(crate) fn answer_within(
+    request: &[u8],
+    history: &History,
+    last_valid: impl FnOnce(Claim) -> Option<u64>,
+) -> Option<Answer> {
     let (header, []) = Header::read(request)? else { return None };
     let (name, claim) = split_session(header.session.trim_ascii());
     if name != history.stream.as_str().as_bytes() || header.number == 0 || header.count == 0 {
         return None;
     }
-    let last = history.last_valid(claim)?;
+    let last = last_valid(claim)?;
     if header.number > last {
         return Some(Answer::Notice(Header { number: last + 1, count: END_OF_SESSION, ..header }));
     }

@@ -4,9 +4,18 @@
 use core::fmt;
 
 use super::history::Claim;
+use super::position::from_hex;
 use super::soup::{NOT_AUTHORIZED, SESSION_NOT_AVAILABLE};
+use crate::frame::lineage::Fingerprint;
 use crate::frame::output::StreamName;
 use crate::types::Generation;
+
+pub(super) const FINGERPRINT_NOTICE: &str = "fingerprint value=";
+/// A client sends this before its login. The server then sends it with the members' output addresses,
+/// as words of the form `ID=HOST:PORT`, and again when they change.
+pub(super) const MEMBERS_NOTICE: &str = "members ";
+/// Starts the text of a `too-old` notice for a hole that is being filled. Clients match it.
+const RESTORING: &str = "the node is restoring missing messages";
 
 /// The payload of a debug packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,9 +45,9 @@ pub struct Refusal {
 pub enum Reason {
     /// The credentials are wrong, or do not allow reading the stream.
     Denied,
-    /// The node no longer stores the requested message.
+    /// The node does not store the requested message.
     TooOld { oldest: u64 },
-    /// A forced recovery discarded the subscriber's history after `last`.
+    /// The subscriber's history may differ from the node's after `last`.
     Cut { last: u64, generation: Generation },
     /// Anything else. Another node or a later attempt may succeed.
     Unavailable,
@@ -57,6 +66,14 @@ impl Refusal {
     pub fn too_old(oldest: u64) -> Self {
         let text = format!("the message is no longer kept; the oldest available is {oldest}");
         Self::new(Reason::TooOld { oldest }, text)
+    }
+
+    pub(super) fn restoring(oldest: u64) -> Self {
+        Self::new(Reason::TooOld { oldest }, format!("{RESTORING}; the next available is {oldest}"))
+    }
+
+    pub(super) fn is_restoring(&self) -> bool {
+        self.text.starts_with(RESTORING)
     }
 
     /// The code in the login rejected packet.
@@ -124,6 +141,18 @@ impl fmt::Display for Notice {
             },
         }
     }
+}
+
+/// The notice with the fingerprint of the messages before the start. A client sends it before its
+/// login. A server that understands it answers likewise, and starts each message with its fingerprint.
+pub(super) fn fingerprint_notice(fingerprint: Fingerprint) -> String {
+    format!("{FINGERPRINT_NOTICE}{}", hex::encode(fingerprint.to_bytes()))
+}
+
+/// The inverse of [`fingerprint_notice`]. Further words are ignored.
+pub(super) fn parse_fingerprint(bytes: &[u8]) -> Option<Fingerprint> {
+    let words = str::from_utf8(bytes).ok()?.strip_prefix(FINGERPRINT_NOTICE)?;
+    from_hex(words.split(' ').next()?).map(Fingerprint::from_bytes)
 }
 
 /// Parses a generation as it is displayed, such as `1.9f03c2aa`.

@@ -1,8 +1,11 @@
 //! The server's side of one SoupBinTCP connection.
 
 use super::history::{Claim, History, Start, session_name, split_session};
-use super::notice::{Notice, Refusal};
-use super::soup::{PAYLOAD_BYTES_MAX, Packet};
+use super::notice::{
+    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, Refusal, fingerprint_notice, parse_fingerprint,
+};
+use super::soup::{PAYLOAD_BYTES_MAX, Packet, append_sequenced};
+use crate::frame::lineage::Fingerprint;
 use crate::types::Nanos;
 
 /// The largest payload that a subscriber may send.
@@ -63,6 +66,10 @@ pub struct Connection {
     packets: (Nanos, u32),
     /// The subscriber's [`Notice::Subscribe`], if it sent one.
     notice: Option<Notice>,
+    /// The fingerprint that the subscriber sent, if it did.
+    fingerprint: Option<Fingerprint>,
+    /// The members that the subscriber knows, if it has asked for them.
+    members: Option<String>,
     request: Option<Request>,
     /// The login's session field, unless a notice has replaced it.
     session: Option<Vec<u8>>,
@@ -82,6 +89,8 @@ impl Connection {
             heartbeat_at: now,
             packets: (now, 0),
             notice: None,
+            fingerprint: None,
+            members: None,
             request: None,
             session: None,
             refusal: None,
@@ -153,6 +162,14 @@ impl Connection {
             (Packet::Debug(text), Phase::Connected) => {
                 if let notice @ Some(Notice::Subscribe { .. }) = Notice::parse(text) {
                     self.notice = notice;
+                } else if text.starts_with(MEMBERS_NOTICE.as_bytes()) {
+                    self.members = Some(String::new());
+                } else if text.starts_with(FINGERPRINT_NOTICE.as_bytes()) {
+                    self.fingerprint = parse_fingerprint(text);
+                    if self.fingerprint.is_none() {
+                        let text = "a fingerprint must have 48 hexadecimal digits";
+                        self.refuse(Refusal::unavailable(text), now);
+                    }
                 }
             }
             (Packet::Login { user, password, session, next }, Phase::Connected) => {
@@ -197,10 +214,21 @@ impl Connection {
     }
 
     /// Tells a library, before the acceptance, that the node's newest message may not be the stream's.
-    #[cfg(any(test, feature = "io"))]
     pub(crate) fn warn_of_staleness(&mut self) {
         if self.notice.is_some() {
             self.send(&Notice::NoLeader);
+        }
+    }
+
+    /// Sends the members' output addresses to a subscriber that wants them and has other ones.
+    #[cfg(feature = "io")]
+    pub(crate) fn announce_members(&mut self, outputs: &str) {
+        if let Some(known) = &mut self.members
+            && known != outputs
+            && self.phase == Phase::Streaming
+        {
+            outputs.clone_into(known);
+            Packet::Debug(format!("{MEMBERS_NOTICE}{outputs}").as_bytes()).append(&mut self.output);
         }
     }
 
@@ -283,5 +311,34 @@ impl Connection {
 
     fn send(&mut self, notice: &Notice) {
         Packet::Debug(notice.to_string().as_bytes()).append(&mut self.output);
+    }
+}
+
+/// Fingerprints, which only subscribers that have sent one receive.
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+impl Connection {
+    /// The subscriber's fingerprint of the messages before its start.
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
+        self.fingerprint.unwrap_or_default()
+    }
+
+    /// Answers with the node's, before the acceptance. Use [`Connection::push_with`] from then on.
+    pub(crate) fn confirm_fingerprint(&mut self, fingerprint: Fingerprint) {
+        if self.fingerprint.is_some() {
+            Packet::Debug(fingerprint_notice(fingerprint).as_bytes()).append(&mut self.output);
+        }
+    }
+
+    /// As [`Connection::push`].
+    #[inline]
+    pub(crate) fn push_with(&mut self, fingerprint: Fingerprint, message: &[u8]) {
+        if self.fingerprint.is_none() {
+            self.push(message);
+        } else if Fingerprint::BYTES + message.len() <= PAYLOAD_BYTES_MAX {
+            append_sequenced(&mut self.output, &fingerprint.to_bytes(), message);
+        } else {
+            Packet::Unsequenced(&fingerprint.to_bytes()).append(&mut self.output);
+            self.push(message);
+        }
     }
 }

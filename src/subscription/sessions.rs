@@ -2,10 +2,15 @@
 //!
 //! The field has ten characters, so `@trader012` is both the stream of the identity `trader012`
 //! and a session of `trader0` with the tag `12`. A login never gets one if it may mean the other.
+//! Generations that begin at feature level 4 avoid this: they name that session `+trader012`.
 
-use super::history::{Claim, OWN_STREAM, session_name, split_session};
+use super::history::{
+    Claim, NAME_BYTES, OWN_STREAM, PRIVATE_SESSION, session_name, split_session, tag_digits,
+};
 use super::notice::Refusal;
+use super::server::{Connection, Request};
 use super::soup::SESSION_BYTES;
+use crate::frame::lineage::Lineage;
 use crate::frame::output::{IdentityName, StreamName};
 use crate::text::escape;
 use crate::types::Generation;
@@ -17,12 +22,24 @@ pub(crate) trait Reader {
     fn may_read(&self, stream: StreamName) -> bool;
     /// Whether the stream has messages, or some identity's name starts with its owner's name.
     fn is_in_use(&self, stream: StreamName) -> bool;
-    /// Whether the stream has had a session with this claim.
-    fn had_session(&self, stream: StreamName, claim: Claim) -> bool;
+    /// Whether `name` is or was a session name of the stream.
+    fn had_session(&self, stream: StreamName, name: &[u8]) -> bool;
+}
+
+/// The stream and the claim that a login names.
+pub(crate) fn requested(
+    connection: &Connection,
+    request: &Request,
+    reader: &impl Reader,
+) -> Result<(StreamName, Claim), Refusal> {
+    match connection.session_field() {
+        Some(field) => resolve(field, reader),
+        None => Ok((named_stream(&request.stream, reader)?, request.claim)),
+    }
 }
 
 /// The stream that `name` stands for: a stream's name, or the reader's own stream.
-pub(crate) fn named_stream(name: &[u8], reader: &impl Reader) -> Result<StreamName, Refusal> {
+fn named_stream(name: &[u8], reader: &impl Reader) -> Result<StreamName, Refusal> {
     match (reader.identity(), name) {
         (Some(identity), b"" | OWN_STREAM) => Ok(StreamName::private(identity)),
         _ => StreamName::parse(name).map_err(|error| {
@@ -33,35 +50,45 @@ pub(crate) fn named_stream(name: &[u8], reader: &impl Reader) -> Result<StreamNa
 }
 
 /// The stream and the claim in the session field of a standard client.
-pub(crate) fn resolve(field: &[u8], reader: &impl Reader) -> Result<(StreamName, Claim), Refusal> {
+fn resolve(field: &[u8], reader: &impl Reader) -> Result<(StreamName, Claim), Refusal> {
     let (name, claim) = split_session(field);
     let stream = named_stream(&name, reader)?;
     let whole = StreamName::parse(&field.to_ascii_lowercase()).ok();
     let Some(whole) = whole.filter(|&whole| whole != stream) else { return Ok((stream, claim)) };
-    let is_own = stream.owner() == reader.identity();
-    let is_session = if reader.is_in_use(whole) {
-        is_own && !reader.may_read(whole)
-    } else {
-        is_own || reader.had_session(stream, claim)
-    };
-    if is_session {
-        Ok((stream, claim))
-    } else if reader.had_session(stream, claim) && reader.may_read(stream) {
-        Err(Refusal::unavailable(format!(
-            "{whole} is both a stream and a session of {stream}; use the `subscribe` notice"
-        )))
-    } else {
-        Ok((whole, Claim::Unstated))
+    if !reader.had_session(stream, whole.as_str().as_bytes()) || !reader.may_read(stream) {
+        return Ok((whole, Claim::Unstated));
     }
+    let is_own = stream.owner() == reader.identity();
+    if !reader.is_in_use(whole) || is_own && !reader.may_read(whole) {
+        return Ok((stream, claim));
+    }
+    Err(Refusal::unavailable(format!(
+        "{whole} is both a stream and a session of {stream}; use the `subscribe` notice"
+    )))
 }
 
-/// The session name that leads `reader` back to `stream`. Another identity's long name has none.
-pub(crate) fn resumable_name(
+/// The session name of a stream in one of the generations of `lineage`, or in an earlier one.
+pub(crate) fn name(
     stream: StreamName,
     generation: Generation,
+    lineage: &Lineage,
+) -> [u8; SESSION_BYTES] {
+    let mut name = session_name(stream, generation);
+    if let Some(fork) = lineage.start_of(generation) {
+        name[NAME_BYTES..].copy_from_slice(&tag_digits(fork.tag));
+        if StreamName::parse(&name).is_ok() {
+            name[0] = PRIVATE_SESSION;
+        }
+    }
+    name
+}
+
+/// The session `name` of `stream`, if it leads `reader` back there. Another identity's long name does not.
+pub(crate) fn resumable_name(
+    stream: StreamName,
+    name: [u8; SESSION_BYTES],
     reader: Option<IdentityName>,
 ) -> Option<[u8; SESSION_BYTES]> {
-    let name = session_name(stream, generation);
     (split_session(&name).0 != OWN_STREAM || stream.owner() == reader).then_some(name)
 }
 
@@ -85,8 +112,8 @@ mod tests {
         fn is_in_use(&self, stream: StreamName) -> bool {
             self.2.contains(&stream.as_str())
         }
-        fn had_session(&self, _: StreamName, claim: Claim) -> bool {
-            claim == Claim::Tag(*b"1k")
+        fn had_session(&self, _: StreamName, name: &[u8]) -> bool {
+            name.ends_with(b"1k")
         }
     }
 
@@ -99,7 +126,8 @@ mod tests {
             (Login("risk", true, none), "@trader01k", Some("@trader0")),
             (Login("risk", true, both), "@trader01k", None),
             (Login("trader0", false, both), "@trader01k", Some("@trader0")),
-            (Login("trader0", false, none), "@trader09z", Some("@trader0")),
+            (Login("trader0", false, none), "@trader09z", Some("@trader09z")),
+            (Login("risk", true, both), "+trader012", Some("@trader0")),
             (Login("trader0", true, both), "@trader01k", None),
             (Login("trader01k", false, both), "@trader01k", Some("@trader01k")),
             (Login("risk", true, both), "@:::::::1k", Some("@risk")),
@@ -114,7 +142,8 @@ mod tests {
     #[test]
     fn only_the_owner_gets_a_session_name_for_a_long_name() {
         let name = |stream: &str, reader: &str| {
-            resumable_name(stream.parse().unwrap(), Generation::default(), reader.parse().ok())
+            let stream = stream.parse().unwrap();
+            resumable_name(stream, session_name(stream, Generation::default()), reader.parse().ok())
         };
         assert_eq!(name("@trader0", "risk"), Some(*b"@trader000"));
         assert_eq!(name("@trader01", "trader01"), Some(*b"@:::::::00"));

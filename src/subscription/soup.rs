@@ -161,12 +161,25 @@ impl<'a> Packet<'a> {
     }
 }
 
+/// Appends a sequenced packet whose payload has two parts.
+#[inline]
+pub(super) fn append_sequenced(out: &mut Vec<u8>, prefix: &[u8], rest: &[u8]) {
+    append_header(out, b'S', prefix.len() + rest.len());
+    out.extend_from_slice(prefix);
+    out.extend_from_slice(rest);
+}
+
 #[inline]
 fn append(out: &mut Vec<u8>, kind: u8, payload: &[u8]) {
-    let length = u16::try_from(payload.len() + 1).expect("the caller limits the payload");
+    append_header(out, kind, payload.len());
+    out.extend_from_slice(payload);
+}
+
+#[inline]
+fn append_header(out: &mut Vec<u8>, kind: u8, payload_bytes: usize) {
+    let length = u16::try_from(payload_bytes + 1).expect("the caller limits the payload");
     let [high, low] = length.to_be_bytes();
     out.extend_from_slice(&[high, low, kind]);
-    out.extend_from_slice(payload);
 }
 
 /// Writes a session and a number, both padded on the left.

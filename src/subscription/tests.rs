@@ -211,6 +211,24 @@ fn too_old_is_reported_only_when_no_node_has_the_message() {
 }
 
 #[test]
+fn message_that_may_return_is_unavailable_and_not_too_old() {
+    let (purged, down) = (Refusal::too_old(4), Refusal::unavailable("down"));
+    for (refusals, is_final) in [
+        ([&purged, &purged, &down], true),
+        ([&purged, &down, &down], false),
+        ([&purged, &purged, &Refusal::restoring(4)], false),
+    ] {
+        let nodes = [0, 1, 2].map(NodeId);
+        let mut follower = Follower::new(TRADES, Start::At(2), &nodes, Nanos::SECOND);
+        let mut round =
+            |now| refusals.iter().try_for_each(|&why| follower.failed(why.clone(), now));
+        assert_eq!(round(second(0)), Ok(()));
+        let error = round(second(1)).expect_err("the timeout has passed");
+        assert_eq!(matches!(error, SubscribeError::TooOld { .. }), is_final, "{error}");
+    }
+}
+
+#[test]
 fn follower_leaves_a_node_without_a_leader() {
     let mut follower = follower(Start::New);
     let mut server = log_in(&mut follower, &history(), second(0));

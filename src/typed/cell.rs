@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 
 use super::hasher::hash;
+use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
 
 /// A single value, initially `T::default()`.
@@ -49,6 +50,9 @@ impl<T: Value + Default> Replicated for Cell<T> {
     }
     fn state_hash(&self) -> u64 {
         hash(&self.value).wrapping_sub(hash(&T::default()))
+    }
+    fn state_shape(types: &mut Types, _: Option<&Self>) -> Shape {
+        Shape::Cell(types.of::<T>().into(), format!("{:016x}", hash(&T::default())))
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_value(writer, &self.value)

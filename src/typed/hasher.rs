@@ -17,7 +17,7 @@ pub(super) fn hash(value: &impl Serialize) -> u64 {
     hasher.0.finish()
 }
 
-struct Hasher(Fingerprint);
+pub(super) struct Hasher(Fingerprint);
 
 impl Hasher {
     #[inline]

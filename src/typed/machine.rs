@@ -1,15 +1,21 @@
 //! The typed state machine, and its implementation of [`Service`].
 
+use core::cell::Cell;
 use core::marker::PhantomData;
 use core::ops::{Deref, RangeInclusive};
 use core::time::Duration;
 use std::io::{self, ErrorKind, Read, Write};
 
+use super::schema::build::{Build, faults_in_use};
+use super::schema::{Types, schema};
 use super::{Message, Replicated};
-use crate::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX, NESTING_MAX};
+use crate::service::schema::{BuildSchema, TypeFaults};
 use crate::service::{
-    CloseReason, Context, MessageKind, Rejection, Reply, Service, StreamName, TextForm,
+    CloseReason, Context, MessageKind, QueryContext, Rejection, Reply, Service, StreamName,
+    TextForm,
 };
+use crate::types::Timestamp;
 
 /// The rejection code of a [`Machine::Error`]. The reply holds the encoded error.
 pub const MACHINE_ERROR: Rejection = Rejection(1);
@@ -51,6 +57,19 @@ pub trait Machine: Replicated + Sized {
     /// Answers a query.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
+    /// Answers a query that depends on its caller or on the log, or that can fail. If you implement
+    /// this method, the engine no longer calls [`Machine::query`].
+    ///
+    /// # Errors
+    /// The client receives the error from `try_query` or `query_local`.
+    fn query_with(
+        &self,
+        _cx: &QueryContext<'_>,
+        query: Self::Query,
+    ) -> Result<Self::Answer, Self::Error> {
+        Ok(Machine::query(self, query))
+    }
+
     /// Returns the version that introduced `command`. Under an earlier version the command is
     /// rejected with [`UNKNOWN_MESSAGE`], exactly as an older build would reject it.
     fn introduced_in(_command: &Self::Command) -> u32 {
@@ -69,6 +88,10 @@ pub trait Machine: Replicated + Sized {
     /// Migrates the state from version `from` to `cx.version()`, at the same entry on every node.
     fn upgrade(&mut self, _cx: &mut Cx<'_, Self>, _from: u32) {}
 
+    /// Adds the types of published messages to the [schema](super::Schema), with [`Types::stream`].
+    /// All other types are found without it.
+    fn declare(_types: &mut Types) {}
+
     /// Returns the text that `subscribe` prints for a published message, usually
     /// `Type::decode(message)?.to_text()`. With `None` it prints the bytes.
     #[must_use]
@@ -82,17 +105,29 @@ pub trait Machine: Replicated + Sized {
 ///
 /// If an engine limit is reached, such as a full event queue, the command is rejected with the
 /// engine's code and rolled back, and a timer fires again later. The session and upgrade hooks
-/// cannot be rejected; there, check [`Cx::failure`].
+/// cannot be rejected. There, check [`Cx::failure`], or the node reports the dropped call (Q-1505).
 #[derive(Debug)]
 pub struct Cx<'a, M> {
     context: &'a Context<'a>,
     failure: Option<Rejection>,
+    /// The service has asked for `failure` since it was set.
+    is_noticed: Cell<bool>,
     machine: PhantomData<fn(M)>,
 }
 
 impl<'a, M: Machine> Cx<'a, M> {
     fn new(context: &'a Context<'a>) -> Self {
-        Self { context, failure: None, machine: PhantomData }
+        Self { context, failure: None, is_noticed: Cell::new(false), machine: PhantomData }
+    }
+
+    /// Runs a hook, which cannot be rolled back.
+    fn hook(machine: &mut M, context: &'a Context<'a>, hook: impl FnOnce(&mut M, &mut Self)) {
+        let mut cx = Self::new(context);
+        hook(machine, &mut cx);
+        Replicated::keep(machine);
+        if let Some(why) = cx.failure.filter(|_| !cx.is_noticed.get()) {
+            context.count_dropped(why);
+        }
     }
 
     /// Emits an event. See [`Context::emit`].
@@ -116,7 +151,12 @@ impl<'a, M: Machine> Cx<'a, M> {
 
     /// Schedules [`Machine::timer`] with `id` after `delay`, replacing a pending timer of that id.
     pub fn schedule(&mut self, id: u64, delay: Duration) {
-        self.record(self.context.schedule(id, self.context.time + delay));
+        self.schedule_at(id, self.context.time + delay);
+    }
+
+    /// Like [`Cx::schedule`], at the cluster time `due`. A time in the past fires at once.
+    pub fn schedule_at(&mut self, id: u64, due: Timestamp) {
+        self.record(self.context.schedule(id, due));
     }
 
     /// Cancels the timer `id`, if it is pending.
@@ -127,10 +167,11 @@ impl<'a, M: Machine> Cx<'a, M> {
     /// Returns the first engine limit that a call on this context ran into.
     #[must_use]
     pub fn failure(&self) -> Option<Rejection> {
+        self.is_noticed.set(self.failure.is_some());
         self.failure
     }
 
-    fn record<T>(&mut self, result: Result<T, Rejection>) {
+    pub(crate) fn record<T>(&mut self, result: Result<T, Rejection>) {
         self.failure = self.failure.or(result.err());
     }
 }
@@ -157,6 +198,9 @@ impl<M: Machine> Service for M {
     fn text_form(&self) -> Option<&dyn TextForm> {
         Some(&Text::<M>(PhantomData))
     }
+    fn faults_in_use(&self) -> Option<TypeFaults> {
+        Some(faults_in_use(self))
+    }
     // Commits what a constructor or a hook changed outside a transaction.
     #[inline]
     fn begin(&mut self) {
@@ -176,19 +220,42 @@ impl<M: Machine> Service for M {
         command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        let command = M::Command::decode(command);
+        // A short command cannot nest too deeply. Earlier releases have no limit, and must agree.
+        let command = if command.len() > NESTING_MAX && context.has_level_4() {
+            M::Command::decode_limited(command)
+        } else {
+            M::Command::decode(command)
+        };
         let command = command.filter(|command| M::introduced_in(command) <= context.version());
         let mut cx = Cx::new(context);
         match Machine::apply(self, &mut cx, command.ok_or(UNKNOWN_MESSAGE)?) {
-            Ok(value) => cx.failure.map_or_else(|| encode(&value, reply), Err),
+            Ok(value) => cx.failure.map_or_else(|| encode_reply(value, reply), Err),
             Err(error) => {
-                encode(&error, reply)?;
+                encode_reply(error, reply)?;
                 Err(reply.reject(MACHINE_ERROR))
             }
         }
     }
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
-        encode(&Machine::query(self, M::Query::decode(request).ok_or(UNKNOWN_MESSAGE)?), reply)
+        Service::query_with(self, &QueryContext::alone(*M::VERSIONS.end()), request, reply)
+    }
+    fn query_with(
+        &self,
+        context: &QueryContext<'_>,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        match Machine::query_with(
+            self,
+            context,
+            M::Query::decode_limited(request).ok_or(UNKNOWN_MESSAGE)?,
+        ) {
+            Ok(answer) => encode_reply(answer, reply),
+            Err(error) => {
+                encode_reply(error, reply)?;
+                Err(reply.reject(MACHINE_ERROR))
+            }
+        }
     }
     fn timer(&mut self, context: &Context<'_>, id: u64) -> Result<(), Rejection> {
         let mut cx = Cx::new(context);
@@ -196,16 +263,13 @@ impl<M: Machine> Service for M {
         cx.failure.map_or(Ok(()), Err)
     }
     fn session_opened(&mut self, context: &Context<'_>) {
-        Machine::session_opened(self, &mut Cx::new(context));
-        Replicated::keep(self);
+        Cx::hook(self, context, Machine::session_opened);
     }
     fn session_closed(&mut self, context: &Context<'_>, why: CloseReason) {
-        Machine::session_closed(self, &mut Cx::new(context), why);
-        Replicated::keep(self);
+        Cx::hook(self, context, |machine, cx| Machine::session_closed(machine, cx, why));
     }
     fn upgrade(&mut self, context: &Context<'_>, from: u32) {
-        Machine::upgrade(self, &mut Cx::new(context), from);
-        Replicated::keep(self);
+        Cx::hook(self, context, |machine, cx| Machine::upgrade(machine, cx, from));
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         Replicated::snapshot(self, writer)
@@ -238,6 +302,37 @@ fn encode(message: &impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection
     message.encode(Sink(reply)).map_err(|_| Rejection::REPLY_TOO_LONG)
 }
 
+/// Like [`encode`], and measures a message that does not fit, for the client's error.
+#[inline]
+fn encode_reply(message: impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection> {
+    struct Size(usize);
+
+    impl Write for Size {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 += bytes.len();
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    // Without references as arguments, so that the message and the reply can stay in registers.
+    #[cold]
+    #[inline(never)]
+    #[allow(clippy::needless_pass_by_value)]
+    fn measure(message: impl Message) -> usize {
+        let mut size = Size(0);
+        let _ = message.encode(&mut size); // the size so far is a lower bound
+        size.0
+    }
+
+    encode(&message, reply).map_err(|_| {
+        reply.truncate(0);
+        reply.overflow(measure(message))
+    })
+}
+
 /// Encodes a message on the stack and passes it to `publish`. Most messages fit a small buffer,
 /// which is cheaper to initialize.
 fn with_encoded(
@@ -264,24 +359,27 @@ struct Text<M>(PhantomData<fn(M)>);
 
 impl<M: Machine> TextForm for Text<M> {
     fn parse(&self, kind: MessageKind, line: &str) -> Result<Vec<u8>, String> {
-        let mut bytes = Vec::new();
-        let encoded = match kind {
-            MessageKind::Command => M::Command::from_text(line)?.encode(&mut bytes),
-            _ => M::Query::from_text(line)?.encode(&mut bytes),
-        };
-        encoded.map(|()| bytes).map_err(|error| format!("cannot encode the message: {error}"))
+        let schema = schema::<M>();
+        match kind {
+            MessageKind::Command => schema.parse_request::<M::Command>(&schema.command, line),
+            _ => schema.parse_request::<M::Query>(&schema.query, line),
+        }
+    }
+
+    fn schema(&self) -> Option<&'static dyn BuildSchema> {
+        Some(Build::of::<M>())
     }
 
     fn describe(&self, kind: MessageKind, message: &[u8]) -> Option<String> {
         match kind {
-            MessageKind::Command => M::Command::decode(message)?.to_text(),
+            MessageKind::Command => M::Command::decode_limited(message)?.to_text(),
             MessageKind::Reply => M::Reply::decode(message)?.to_text(),
             MessageKind::Query => M::Query::decode(message)?.to_text(),
             MessageKind::Answer => M::Answer::decode(message)?.to_text(),
             MessageKind::Event => M::Event::decode(message)?.to_text(),
             MessageKind::Rejection(MACHINE_ERROR) => M::Error::decode(message)?.to_text(),
             MessageKind::Rejection(UNKNOWN_MESSAGE) => {
-                Some("the service version in force does not know this message".to_owned())
+                Some("the message cannot be decoded, or needs a later service version".to_owned())
             }
             MessageKind::Rejection(_) => None,
         }

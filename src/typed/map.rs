@@ -7,7 +7,26 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Write};
 
 use super::hasher::hash;
+use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
+
+trait Release {
+    /// Removes all entries, and frees the memory for more than `capacity` of them.
+    fn release(&mut self, capacity: usize);
+}
+
+impl<K: Eq + Hash, V> Release for HashMap<K, V> {
+    fn release(&mut self, capacity: usize) {
+        self.clear();
+        self.shrink_to(capacity);
+    }
+}
+
+impl<K, V> Release for BTreeMap<K, V> {
+    fn release(&mut self, _: usize) {
+        self.clear();
+    }
+}
 
 macro_rules! map {
     ($(#[$doc:meta])* $name:ident, $store:ident, $($key:tt)+) => {
@@ -19,11 +38,14 @@ macro_rules! map {
             undo: Vec<(K, Option<V>)>,
             hash: u64,
             kept_hash: u64,
+            /// The capacity that the service asked for. A restore keeps no more than this.
+            reserved: usize,
         }
 
         impl<K, V> Default for $name<K, V> {
             fn default() -> Self {
-                Self { entries: $store::new(), undo: Vec::new(), hash: 0, kept_hash: 0 }
+                let entries = $store::new();
+                Self { entries, undo: Vec::new(), hash: 0, kept_hash: 0, reserved: 0 }
             }
         }
 
@@ -86,6 +108,47 @@ macro_rules! map {
                 self.hash = self.hash.wrapping_sub(before).wrapping_add(hash(&(key, &*value)));
                 Some(result)
             }
+
+            /// Iterates over the keys, in order.
+            pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> {
+                self.iter().map(|(key, _)| key)
+            }
+
+            /// Iterates over the values, in the order of their keys.
+            pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
+                self.iter().map(|(_, value)| value)
+            }
+
+            /// Removes the entries for which `keep` returns false. Visits them in key order.
+            pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
+                let removed = self.iter().filter(|(key, value)| !keep(key, value));
+                for key in removed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                    self.remove(&key);
+                }
+            }
+
+            /// Removes all entries, and returns them in key order.
+            pub fn drain(&mut self) -> std::vec::IntoIter<(K, V)> {
+                let entries: Vec<_> =
+                    self.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+                self.clear();
+                entries.into_iter()
+            }
+
+            /// Removes all entries.
+            pub fn clear(&mut self) {
+                let entries = core::mem::take(&mut self.entries);
+                self.undo.extend(entries.into_iter().map(|(key, value)| (key, Some(value))));
+                self.hash = 0;
+            }
+        }
+
+        impl<K: Value + $($key)+, V: Value> Extend<(K, V)> for $name<K, V> {
+            fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
+                for (key, value) in entries {
+                    self.insert(key, value);
+                }
+            }
         }
 
         impl<K: Value + $($key)+, V: Value> Replicated for $name<K, V> {
@@ -109,6 +172,9 @@ macro_rules! map {
             fn state_hash(&self) -> u64 {
                 self.hash
             }
+            fn state_shape(types: &mut Types, _: Option<&Self>) -> Shape {
+                Shape::Map(types.of::<K>().into(), types.of::<V>().into())
+            }
             fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
                 let mut entries: Vec<_> = self.entries.iter().collect();
                 entries.sort_unstable_by_key(|(key, _)| *key);
@@ -116,7 +182,8 @@ macro_rules! map {
             }
             fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
                 let entries: Vec<(K, V)> = reader.map(read_value).transpose()?.unwrap_or_default();
-                self.entries.clear();
+                self.undo = Vec::new();
+                self.entries.release(self.reserved);
                 self.entries.extend(entries);
                 let hashes = self.entries.iter().map(|entry| hash(&entry));
                 self.hash = hashes.fold(0, u64::wrapping_add);
@@ -128,8 +195,8 @@ macro_rules! map {
 }
 
 map! {
-    /// A hash map. It cannot be iterated, because its order differs between nodes; use
-    /// [`OrderedMap`] for that.
+    /// A hash map. Iteration sorts all keys first, so that every node sees the same order; use
+    /// [`OrderedMap`] if commands iterate often.
     ///
     /// Growing rehashes all entries within one command. Call [`Map::reserve`] beforehand to avoid
     /// that pause.
@@ -145,10 +212,37 @@ impl<K: Value + Ord + Hash, V: Value> Map<K, V> {
     /// Allocates room for `additional` more entries.
     pub fn reserve(&mut self, additional: usize) {
         self.entries.reserve(additional);
+        self.reserved = self.reserved.max(self.entries.len() + additional);
+    }
+
+    /// Iterates over the entries in key order. Each call sorts them.
+    #[must_use]
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        let mut entries: Vec<_> = self.entries.iter().collect();
+        entries.sort_unstable_by_key(|(key, _)| *key);
+        entries.into_iter()
     }
 }
 
 impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
+    /// Iterates over the entries in key order.
+    #[must_use]
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        self.entries.iter()
+    }
+
+    /// Returns the entry with the lowest key.
+    #[must_use]
+    pub fn first_key_value(&self) -> Option<(&K, &V)> {
+        self.entries.first_key_value()
+    }
+
+    /// Returns the entry with the highest key.
+    #[must_use]
+    pub fn last_key_value(&self) -> Option<(&K, &V)> {
+        self.entries.last_key_value()
+    }
+
     /// Iterates over the entries whose keys are in `range`, in order. `..` selects all.
     pub fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         use core::ops::Bound::{Excluded, Included};
@@ -159,5 +253,20 @@ impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
             _ => false,
         };
         (!inverted).then(|| self.entries.range(range)).into_iter().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restore_frees_all_but_the_reserved_room() {
+        let mut map = Map::default();
+        map.reserve(100);
+        let reserved = map.entries.capacity();
+        (0..5_000_u64).for_each(|key| map.insert(key, key));
+        map.restore(None).unwrap();
+        assert_eq!((map.entries.capacity(), map.undo.capacity()), (reserved, 0));
     }
 }

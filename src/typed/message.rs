@@ -6,6 +6,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use super::schema::{Shape, Types};
+
 /// A value that a client and a [`Machine`](super::Machine) exchange.
 ///
 /// It is implemented for all `serde` types, with postcard as the encoding and JSON as the text
@@ -18,6 +20,12 @@ pub trait Message: Sized + Send + 'static {
     fn encode(&self, writer: impl Write) -> io::Result<()>;
     /// Decodes exactly these bytes. Returns `None` if they are not a valid encoding.
     fn decode(bytes: &[u8]) -> Option<Self>;
+    /// As [`Message::decode`], but refuses a value that nests too deeply.
+    #[doc(hidden)]
+    #[must_use]
+    fn decode_limited(bytes: &[u8]) -> Option<Self> {
+        Self::decode(bytes)
+    }
     /// Parses the text form, for `send` and `query`.
     ///
     /// # Errors
@@ -25,6 +33,10 @@ pub trait Message: Sized + Send + 'static {
     fn from_text(text: &str) -> Result<Self, String>;
     /// Returns the text form, if the value has one.
     fn to_text(&self) -> Option<String>;
+    /// Returns the layout of the encoding. By default it is unknown, and changes are not detected.
+    fn message_shape(types: &mut Types) -> Shape {
+        types.opaque::<Self>(Shape::Unknown)
+    }
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
@@ -38,6 +50,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
         let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
         rest.is_empty().then_some(value)
     }
+    #[inline(never)]
+    fn decode_limited(bytes: &[u8]) -> Option<Self> {
+        super::nesting::decode(bytes)
+    }
     fn from_text(text: &str) -> Result<Self, String> {
         serde_json::from_str(text).map_err(|error| {
             // The caller names the line; serde would quote input of any length.
@@ -49,6 +65,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
     }
     fn to_text(&self) -> Option<String> {
         serde_json::to_string(self).ok()
+    }
+    fn message_shape(types: &mut Types) -> Shape {
+        types.of::<Self>()
     }
 }
 
@@ -73,5 +92,8 @@ impl<T: FromBytes + IntoBytes + Immutable + Send + 'static> Message for Raw<T> {
     }
     fn to_text(&self) -> Option<String> {
         Some(hex::encode(self.0.as_bytes()))
+    }
+    fn message_shape(types: &mut Types) -> Shape {
+        types.opaque::<Self>(Shape::Raw(size_of::<T>()))
     }
 }

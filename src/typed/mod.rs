@@ -36,16 +36,21 @@
 //!
 //! Messages and stored values are encoded with `serde` and
 //! [postcard](https://docs.rs/postcard), which identifies fields and variants by position. To stay
-//! compatible with existing logs, add variants only at the end of an enum, and change nothing
-//! else. Values must serialize deterministically, so they may not contain a `HashMap` or `HashSet`.
+//! compatible with existing logs, add variants only at the end of an enum, and stored fields only as
+//! [`Since`]. The [`Schema`] in the log refuses other changes.
+//! Values must serialize deterministically, so they may not contain a `HashMap` or `HashSet`.
 //! Wrap a fixed-layout message in [`Raw`] to use `zerocopy` instead.
 
 mod cell;
+mod engine_types;
 mod hasher;
 mod machine;
 mod map;
 mod message;
+mod nesting;
 mod queue;
+pub mod schema;
+mod since;
 #[doc(hidden)]
 pub mod state;
 #[cfg(test)]
@@ -56,7 +61,13 @@ pub use machine::{Cx, MACHINE_ERROR, Machine, UNKNOWN_MESSAGE};
 pub use map::{Map, OrderedMap};
 pub use message::{Message, Raw};
 pub use queue::Queue;
+#[doc(no_inline)]
+pub use schema::{Schema, SchemaChange, Types, schema};
+pub use since::Since;
 pub use state::{Replicated, Value};
+
+#[doc(inline)]
+pub use crate::service::QueryContext as QueryCx;
 
 /// Everything that a typed service needs, for one glob import.
 pub mod prelude {
@@ -67,7 +78,7 @@ pub mod prelude {
     pub use serde::{Deserialize, Serialize};
 
     #[doc(no_inline)]
-    pub use super::{Cell, Cx, Machine, Map, OrderedMap, Queue, Raw};
+    pub use super::{Cell, Cx, Machine, Map, OrderedMap, QueryCx, Queue, Raw, Since, Types};
     #[doc(no_inline)]
     pub use crate::service::StreamName;
     #[doc(no_inline)]

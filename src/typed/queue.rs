@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
 use super::hasher::hash;
+use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
 
 /// A first-in, first-out queue.
@@ -72,6 +73,30 @@ impl<T: Value> Queue<T> {
         self.undo.push(Some(item.clone()));
         Some(item)
     }
+
+    /// Removes all items, and returns them oldest first.
+    pub fn drain(&mut self) -> std::vec::IntoIter<T> {
+        core::iter::from_fn(|| self.pop_front()).collect::<Vec<_>>().into_iter()
+    }
+
+    /// Removes all items.
+    pub fn clear(&mut self) {
+        while self.pop_front().is_some() {}
+    }
+
+    /// Removes the items for which `keep` returns false. Takes time in proportion to the length.
+    pub fn retain(&mut self, keep: impl FnMut(&T) -> bool) {
+        let kept = self.drain().filter(keep);
+        self.extend(kept);
+    }
+}
+
+impl<T: Value> Extend<T> for Queue<T> {
+    fn extend<I: IntoIterator<Item = T>>(&mut self, items: I) {
+        for item in items {
+            self.push_back(item);
+        }
+    }
 }
 
 impl<T: Value> Replicated for Queue<T> {
@@ -94,6 +119,9 @@ impl<T: Value> Replicated for Queue<T> {
     }
     fn state_hash(&self) -> u64 {
         self.now.hash
+    }
+    fn state_shape(types: &mut Types, _: Option<&Self>) -> Shape {
+        Shape::Queue(types.of::<T>().into())
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_value(writer, &(self.now.front, &self.items))

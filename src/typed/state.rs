@@ -9,7 +9,12 @@ use std::io::{self, ErrorKind, Read, Write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::schema::{Shape, Types, short};
+use super::since::in_layout;
 use crate::service::{Fingerprint, read_words, write_words};
+
+/// In the length of a value: its layout follows. See [`super::since`].
+const HAS_LAYOUT: u64 = 1 << 63;
 
 /// What a collection can store. It is implemented for every type with these bounds.
 pub trait Value: Clone + Serialize + DeserializeOwned + Send + 'static {}
@@ -37,6 +42,14 @@ pub trait Replicated: Send + 'static {
     /// # Errors
     /// The reader's errors, and `InvalidData` if the bytes do not match the type.
     fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()>;
+    /// Returns the layout of the snapshot, without the collections that are empty in `used`. By
+    /// default it is unknown, and changes are not detected.
+    fn state_shape(types: &mut Types, _used: Option<&Self>) -> Shape
+    where
+        Self: Sized,
+    {
+        types.opaque::<Self>(Shape::Unknown)
+    }
 }
 
 /// Declares a struct of replicated collections, and implements `Clone`, `Default` and
@@ -44,7 +57,8 @@ pub trait Replicated: Send + 'static {
 ///
 /// Fields are identified by name in snapshots and in the state hash. A newer build may add or
 /// reorder fields. It may not rename one or change its type: add a field instead, and move the data
-/// in [`Machine::upgrade`](crate::typed::Machine::upgrade).
+/// in [`Machine::upgrade`](crate::typed::Machine::upgrade). A stored type gains a field with
+/// [`Since`](crate::typed::Since).
 #[macro_export]
 macro_rules! state {
     (
@@ -87,6 +101,25 @@ macro_rules! state {
                     &mut [$((stringify!($field), &mut self.$field)),+];
                 $crate::typed::state::read_fields(reader, fields)
             }
+            fn state_shape(
+                types: &mut $crate::typed::Types,
+                used: ::core::option::Option<&Self>,
+            ) -> $crate::typed::schema::Shape {
+                $crate::typed::schema::Shape::State(::std::vec![
+                    $(types.field(stringify!($field), used.map(|state| &state.$field))),+
+                ])
+            }
+        }
+
+        $crate::typed::schema::registry::submit! {
+            $crate::typed::schema::registry::Entry {
+                id: ::core::any::TypeId::of::<$name>,
+                schema: || {
+                    #[allow(unused_imports)]
+                    use $crate::typed::schema::registry::{MachineSchema as _, NoSchema as _};
+                    (&::core::marker::PhantomData::<$name>).schema()
+                },
+            }
         }
     };
 }
@@ -127,24 +160,40 @@ pub fn read_fields(
     Ok(())
 }
 
-/// Writes the length of the encoded value as a `u64`, then the value.
+/// Writes the length of the encoded value as a `u64`, its layout unless that is 0, then the value.
 pub(super) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(value).map_err(invalid)?;
-    write_words(writer, &[bytes.len() as u64])?;
+    let mut layout = 0;
+    let bytes = loop {
+        match in_layout(layout, || postcard::to_stdvec(value)) {
+            (bytes, needed) if needed == layout => break bytes.map_err(invalid)?,
+            (_, needed) => layout = needed,
+        }
+    };
+    match layout {
+        0 => write_words(writer, &[bytes.len() as u64])?,
+        _ => write_words(writer, &[bytes.len() as u64 | HAS_LAYOUT, layout.into()])?,
+    }
     writer.write_all(&bytes)
 }
 
 pub(super) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
     let [length] = read_words(reader)?;
+    let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
+    let (length, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
     // The buffer grows with the bytes that are really there, whatever the length claims.
     let mut bytes = Vec::new();
     if reader.take(length).read_to_end(&mut bytes)? as u64 != length {
         return Err(ErrorKind::UnexpectedEof.into());
     }
-    match postcard::take_from_bytes(&bytes).map_err(invalid)? {
-        (value, []) => Ok(value),
-        _ => Err(invalid("the data is longer than its type")),
-    }
+    let why = match in_layout(layout, || postcard::take_from_bytes(&bytes)).0 {
+        Ok((value, [])) => return Ok(value),
+        Ok(_) => "the data is longer than its type".to_owned(),
+        Err(postcard::Error::WontImplement) => {
+            "it needs a self-describing format, as #[serde(tag)] does".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(invalid(format!("cannot decode {}: {why}", short(core::any::type_name::<T>()))))
 }
 
 fn invalid(error: impl Into<Box<dyn core::error::Error + Send + Sync>>) -> io::Error {

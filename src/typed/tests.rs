@@ -24,6 +24,22 @@ fn snapshot(state: &impl Replicated) -> Vec<u8> {
 }
 
 #[test]
+fn engine_types_can_be_stored_and_invalid_names_are_refused() {
+    let alice: crate::service::IdentityName = "alice".parse().unwrap();
+    let value =
+        (Timestamp(5), SessionId(6), CloseReason::Silent, alice, StreamName::private(alice));
+    assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&value).unwrap()), Ok(value));
+    assert_eq!(serde_json::to_string(&value).unwrap(), r#"[5,6,"Silent","alice","@alice"]"#);
+    assert!(serde_json::from_str::<StreamName>(r#""Not a name""#).is_err());
+}
+
+#[test]
+fn printed_rejection_names_its_cause() {
+    let printed = format!("{:?}", crate::service::Rejection::TIMERS_FULL);
+    assert_eq!(printed, "Rejection(65284: too many timers are pending)");
+}
+
+#[test]
 fn collections_match_a_model_through_commits_rollbacks_and_snapshots() {
     let mut random = Prng::new(1);
     let mut state = All::default();
@@ -32,8 +48,20 @@ fn collections_match_a_model_through_commits_rollbacks_and_snapshots() {
         let (kept, kept_hash, kept_bytes) = (model.clone(), state.state_hash(), snapshot(&state));
         for _ in 0..=random.next_u64() % 5 {
             let (key, value) = (random.next_u64() % 8, random.next_u64());
-            match random.next_u64() % 6 {
-                0 => {
+            match random.next_u64() % 20 {
+                5 => {
+                    state.map.retain(|other, _| *other < key);
+                    state.ordered.retain(|other, _| *other < key);
+                    model.0.retain(|other, _| *other < key);
+                    state.queue.retain(|item| *item < value);
+                    model.2.retain(|item| *item < value);
+                }
+                6 => {
+                    assert!(state.map.drain().eq(model.0.clone()));
+                    assert!(state.ordered.drain().eq(core::mem::take(&mut model.0)));
+                    assert!(state.queue.drain().eq(model.2.drain(..)));
+                }
+                0 | 7..13 => {
                     state.map.insert(key, value);
                     state.ordered.insert(key, value);
                     model.0.insert(key, value);
@@ -51,7 +79,7 @@ fn collections_match_a_model_through_commits_rollbacks_and_snapshots() {
                     state.cell.update(|old| *old ^= key);
                     model.1 ^= key;
                 }
-                4 => {
+                4 | 13..17 => {
                     state.queue.push_back(value);
                     model.2.push_back(value);
                 }
@@ -67,6 +95,8 @@ fn collections_match_a_model_through_commits_rollbacks_and_snapshots() {
             assert!(model == kept || state.state_hash() != kept_hash, "the hash sees every change");
         }
         assert!(state.ordered.range(..).eq(&model.0) && state.queue.iter().eq(&model.2));
+        assert!(state.map.iter().eq(&model.0) && state.ordered.values().eq(model.0.values()));
+        assert_eq!(state.ordered.first_key_value(), model.0.first_key_value());
         assert!((0..8).all(|key| state.map.get(&key) == model.0.get(&key)));
         assert_eq!(*state.cell.get(), model.1);
         let mut copy = All::default();

@@ -7,6 +7,8 @@ mod browser;
 mod group;
 #[path = "../support/hosts.rs"]
 mod hosts;
+#[path = "../support/hot_tiers.rs"]
+mod hot_tiers;
 #[path = "../support/location.rs"]
 mod location;
 #[path = "../support/log_files/mod.rs"]
@@ -22,7 +24,9 @@ mod watched;
 mod doctor;
 mod host_faults;
 mod network;
+mod operations;
 mod processes;
 mod recovery;
+mod runbooks;
 mod services;
 mod sessions;

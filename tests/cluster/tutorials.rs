@@ -4,8 +4,14 @@
 //! must appear, in order, in the output. The first run compiles the library again.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
+#[path = "../support/hot_tiers.rs"]
+mod hot_tiers;
+#[path = "../support/programs.rs"]
+mod programs;
+
 use std::fmt::Write;
 use std::fs::{self, File};
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -39,6 +45,21 @@ fn tutorial_shows_the_ledger_example() {
 #[test]
 fn raw_service_how_to_works() {
     Script::default().follow(&page("docs/how-to/write-a-raw-service.md")).run();
+}
+
+#[test]
+fn fix_how_to_works() {
+    if !programs::installed("javac") || !programs::installed("mvn") {
+        return;
+    }
+    // Above the ports that `init` chooses, and below Linux's ephemeral ports.
+    let free =
+        (32_000..32_768_u16).rev().filter(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok());
+    let mut text = page("docs/how-to/accept-fix.md");
+    for (shown, port) in ["7100", "7101", "7102", "7301", "7302"].into_iter().zip(free) {
+        text = text.replace(shown, &port.to_string());
+    }
+    Script::default().follow(&text).run();
 }
 
 #[test]
@@ -115,7 +136,12 @@ impl Script {
         // The project's lock file selects crates that are already downloaded.
         let offline = commands
             .replace("cargo add quorate", "cp \"$CHECKOUT/Cargo.lock\" .\ncargo add quorate");
-        self.commands.push_str(&offline);
+        // With all features from the start, one build of the library serves all steps.
+        let dependency = "cargo add quorate --path \"$CHECKOUT\"";
+        let shared = offline
+            .replace(" --features fix\n", "\n")
+            .replace(&format!("{dependency}\n"), &format!("{dependency} --features sim,fix\n"));
+        self.commands.push_str(&shared);
     }
 
     fn run(&self) {
@@ -126,7 +152,7 @@ impl Script {
         let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap().to_owned();
         let path = env::var_os("PATH").unwrap();
         let path = env::join_paths(iter::once(programs).chain(env::split_paths(&path))).unwrap();
-        let mut shell = Command::new("timeout")
+        let mut shell = programs::outside_cargo("timeout")
             .args([DEADLINE, "bash", "-e", "-o", "pipefail", "-c", &self.commands])
             .current_dir(&folder)
             .env("PATH", path)
@@ -146,7 +172,7 @@ impl Script {
             // The script's background nodes are still in its process group.
             let group = format!("-{}", shell.id());
             Command::new("kill").args(["-KILL", "--", &group]).output().unwrap();
-            remove_hot_tiers(folder.path());
+            hot_tiers::remove_below(folder.path());
         }
         let output = fs::read_to_string(&log).unwrap();
         assert!(status.success(), "the script failed with {status}:\n{output}");
@@ -163,14 +189,4 @@ fn share_profile(folder: &Path) {
     let dev = &manifest["profile"]["dev"];
     fs::create_dir(folder.join(".cargo")).unwrap();
     fs::write(folder.join(".cargo/config.toml"), format!("[profile]\ndev = {dev}\n")).unwrap();
-}
-
-/// Frees the shared memory of the nodes whose data directories are below `folder`.
-fn remove_hot_tiers(folder: &Path) {
-    if let Ok(paths) = fs::read_to_string(folder.join("hot.path")) {
-        let _ = fs::remove_dir_all(paths.lines().next().unwrap_or_default());
-    }
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        remove_hot_tiers(&entry.path());
-    }
 }

@@ -25,7 +25,7 @@ use group::{Group, PATIENCE, SMALL, err, quorate, quorate_at};
 use location::Location;
 
 /// The feature level that a group of this build reaches.
-const FEATURE_LEVEL: u64 = 3;
+const FEATURE_LEVEL: u64 = 4;
 /// Longer than one datagram.
 const COMMAND_BYTES: usize = 2000;
 /// Commands sent while a node is down: more than the leader keeps in memory, so that the node needs the TCP catch-up.
@@ -198,7 +198,7 @@ impl Drop for Load {
     }
 }
 
-/// The release's `quorate subscribe`, which follows the sequencer's stream for the whole upgrade.
+/// A `quorate subscribe` that follows the sequencer's stream for the whole upgrade.
 struct Subscription {
     subscriber: Child,
     received: Arc<AtomicU64>,
@@ -206,8 +206,7 @@ struct Subscription {
 }
 
 impl Subscription {
-    fn start(release: &Release, config: &Path) -> Self {
-        let mut program = release.quorate();
+    fn start(mut program: Command, config: &Path) -> Self {
         program.args(["subscribe", "--stream", "commands", "--json", "--timeout", "40"]);
         program.arg("--config").arg(config);
         let mut subscriber = program.stdout(Stdio::piped()).spawn().unwrap();
@@ -316,6 +315,21 @@ fn assert_group_table(release: &Release, group: &Group, upgraded: usize) {
     }
 }
 
+/// The release does not start in an upgraded directory, and names a file that it does not know.
+fn assert_directory_is_refused(release: &Release, group: &Group) {
+    let mut node = release.quorate();
+    node.args(["node", "--config"]).arg(&group.nodes[0].file);
+    let mut node = node.stderr(Stdio::piped()).spawn().unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    while node.try_wait().unwrap().is_none() && Instant::now() < deadline {
+        thread::sleep(SLOW_PACE);
+    }
+    node.kill().unwrap();
+    let output = node.wait_with_output().unwrap();
+    let named = err(&output).contains("needs-newer-quorate-feature-level-");
+    assert!(named && output.status.code().is_some_and(|code| code != 0), "{output:?}");
+}
+
 fn upgrade(release: &Release, init_flags: &[&str]) {
     let service = if release.has_streams() { "sequencer" } else { "echo" };
     let mut group = release.found(3, service, init_flags);
@@ -330,10 +344,12 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     assert_eq!(group::out(&table).matches("node-").count(), 3, "{table:?}");
     let config = &group.nodes[0].file;
     let load = Load::start(release, config);
-    // Every node stops once, so the subscriber has to change nodes.
-    let subscription = release.has_streams().then(|| Subscription::start(release, config));
+    // Every node stops once, so the subscribers of both builds have to change nodes.
+    let programs = [release.quorate(), quorate()].into_iter().filter(|_| release.has_streams());
+    let subscriptions: Vec<_> =
+        programs.map(|program| Subscription::start(program, config)).collect();
     let wait_for_subscriber = |group: &mut Group, messages: u64| {
-        if let Some(subscription) = &subscription {
+        for subscription in &subscriptions {
             subscription.wait_for(group, messages);
         }
     };
@@ -356,13 +372,22 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     group.wait_until("the cluster has the feature level of this build", |statuses| {
         statuses.iter().all(|status| status["words"]["feature_level"] == FEATURE_LEVEL)
     });
+    // Positions from before the switch must resume after it.
+    for node in (0..3).filter(|_| release.has_streams()) {
+        group.stop(node);
+        load.advance(&mut group, 20);
+        wait_for_subscriber(&mut group, load.answered());
+        group.start_node(node);
+        wait_until_current(&mut group);
+    }
     let sent = load.finish();
     wait_for_subscriber(&mut group, sent);
-    if let Some(subscription) = subscription {
+    for subscription in subscriptions {
         assert_eq!(subscription.finish(), sent, "each command is published once");
     }
     group.settle();
     group.stop_all();
+    assert_directory_is_refused(release, &group);
     assert_eq!(group.replay_all().commands.len() as u64, sent, "each command is applied once");
 }
 

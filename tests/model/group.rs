@@ -284,6 +284,10 @@ impl Group {
     fn obey(&self, state: &mut State, node: usize) {
         while let Some(output) = state.nodes[node].machine.poll() {
             match output {
+                // `MayLackCommitted` concerns only output streams, and would add states.
+                Output::ToCore(ControlToCore::MayLackCommitted)
+                | Output::Pull { .. }
+                | Output::Event(_) => {}
                 Output::ToCore(order) => state.nodes[node].orders.push_back(order),
                 Output::Persist(promise) if self.writes => {
                     state.nodes[node].writing = Some(promise);
@@ -293,7 +297,6 @@ impl Group {
                     state.nodes[node].machine.handle(NOW, Input::Persisted);
                 }
                 Output::Send(to, envelope) => state.send(to.0 as usize, envelope),
-                Output::Pull { .. } | Output::Event(_) => {}
                 Output::Halt | Output::Renew | Output::GoAlone => state.bad = Some("it halted"),
             }
         }

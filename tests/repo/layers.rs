@@ -17,7 +17,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("journal", &["limits", "types", "error", "mutants", "frame", "link"]),
     ("stream", &["limits", "types", "error", "mutants", "frame"]),
     ("service", &["limits", "types", "error", "frame"]),
-    ("typed", &["limits", "service"]),
+    ("typed", &["limits", "types", "service"]),
+    ("fix", &["types", "service", "typed"]),
     ("session", &["limits", "types", "error", "mutants", "frame", "service"]),
     (
         "replica",
@@ -29,7 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("control", &["limits", "types", "error", "mutants", "frame", "link"]),
     ("edge", &["limits", "types", "error", "frame"]),
     ("client", &["limits", "types", "error", "frame", "stream"]),
-    ("subscription", &["limits", "types", "frame"]),
+    ("subscription", &["limits", "types", "mutants", "frame", "link", "journal", "control"]),
     ("io", &["limits", "types", "error", "frame", "link", "journal", "stream", "replica"]),
     (
         "runtime",
@@ -44,6 +45,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "session",
             "service",
             "typed",
+            "fix",
             "replica",
             "control",
             "edge",
@@ -55,8 +57,28 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
-            "limits", "types", "error", "mutants", "frame", "link", "journal", "stream", "session",
-            "service", "replica", "control", "edge", "client",
+            "limits",
+            "types",
+            "error",
+            "mutants",
+            "frame",
+            "link",
+            "journal",
+            "stream",
+            "session",
+            "service",
+            "replica",
+            "control",
+            "edge",
+            "client",
+            "subscription",
+        ],
+    ),
+    (
+        "testing",
+        &[
+            "limits", "types", "frame", "journal", "stream", "session", "service", "typed",
+            "replica", "io", "runtime", "sim",
         ],
     ),
     (
@@ -66,7 +88,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// Modules that are the host's side of the fence.
-const HOST: &[&str] = &["io", "runtime", "text"];
+const HOST: &[&str] = &["io", "runtime", "text", "testing"];
 
 /// What only the host's side may name: paths as they stand in code.
 const HOST_ONLY: &[&str] = &[
@@ -117,11 +139,11 @@ fn decisions_touch_no_host() {
 }
 
 #[test]
-fn unsafe_is_only_in_io_and_the_c_library() {
+fn unsafe_is_only_in_io_and_the_bindings() {
     // Tests may: one enters a network of its own, one counts what the allocator is asked for.
     let all = sources(&["src", "tools", "benches"]);
     let found: Vec<_> = all.iter().flat_map(unsafe_uses).collect();
-    assert!(found.is_empty(), "unsafe outside src/io and the C library:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "unsafe outside src/io and the bindings:\n{}", found.join("\n"));
 }
 
 #[test]
@@ -193,10 +215,11 @@ fn wrong_imports(source: &Source) -> Vec<String> {
     };
     let mut found = Vec::new();
     for (line, imported) in paths(source, "crate").into_iter().chain(parents(source)) {
-        // Any module may escape text, and `client` re-exports its UDP front ends for users.
+        // Any module may escape text, and `client` and `fix` re-export their front ends for users.
         let exempt = imported == "text"
             || source.path == "src/typed/mod.rs" // its prelude
-            || source.path == "src/client/mod.rs"
+            || imported == "state" // a macro of `typed`
+|| ["src/client/mod.rs", "src/fix/mod.rs"].contains(&&*source.path)
                 && source
                     .text
                     .lines()
@@ -293,7 +316,9 @@ fn host_uses(source: &Source) -> Vec<String> {
     let code = flat_imports(&source.code_without_tests());
     let mut found = Vec::new();
     // The typed layer encodes with serde, and its hash map never exposes its order.
-    let exempt = |word: &str| own == "typed" && (word.starts_with("serde") || word == "HashMap");
+    let exempt = |word: &str| {
+        matches!((own, word), ("typed" | "fix", "serde::") | ("typed", "serde_json::" | "HashMap"))
+    };
     for word in HOST_ONLY.iter().chain(UNORDERED).filter(|word| !exempt(word)) {
         for (at, _) in code.match_indices(word) {
             let starts = !code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_');
@@ -333,7 +358,8 @@ pub(crate) fn flatten(prefix: &str, tree: &str) -> Vec<String> {
 }
 
 fn unsafe_uses(source: &Source) -> Vec<String> {
-    if source.path.starts_with("src/io/") || source.path.starts_with("tools/clients/src/") {
+    let allowed = ["src/io/", "tools/clients/src/", "tools/clients/java/native/src/"];
+    if allowed.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();
     }
     let code = &source.code;

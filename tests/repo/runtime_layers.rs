@@ -22,6 +22,7 @@ const ORDER: &[&[&str]] = &[
     &["edge"],
     &["doctor"],
     &["http"],
+    &["fix"],
     &["node"],
     &["engine"],
 ];

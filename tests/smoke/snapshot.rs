@@ -172,7 +172,7 @@ fn a_node_stops_in_order_while_it_writes_a_snapshot_of_several_blocks() {
     let snapshot_files = || {
         let entries = fs::read_dir(&folder).into_iter().flatten();
         let names = entries.map(|entry| entry.unwrap().file_name());
-        names.filter(|name| name != ".replay-hashes" && name != ".service-name").count()
+        names.filter(|name| !name.to_string_lossy().starts_with('.')).count()
     };
     wait_for(&group, 0, |_| snapshot_files() > 0);
     group.stop(0);

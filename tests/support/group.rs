@@ -229,8 +229,10 @@ impl Group {
         let text = fs::read_to_string(&file).unwrap();
         let own = self.hot.path().join(format!("node-{number}"));
         let own = own.to_str().unwrap();
-        let text = text.replacen("[node]\n", &format!("[node]\nhot_dir = {own:?}\n"), 1);
-        fs::write(&file, text).unwrap();
+        if !text.contains(own) {
+            let text = text.replacen("[node]\n", &format!("[node]\nhot_dir = {own:?}\n"), 1);
+            fs::write(&file, text).unwrap();
+        }
         let settings = Layers::new().file(&file).check().unwrap();
         if settings.keys.certificate.as_ref().is_some_and(|path| !path.exists()) {
             let authority = file.with_file_name("authority.pem");
@@ -525,7 +527,7 @@ impl Group {
     /// Runs a subcommand on the configuration of a node.
     pub(crate) fn run(&self, node: usize, subcommand: &str, args: &[&str]) -> Output {
         let mut command = quorate();
-        command.arg(subcommand).arg("--config").arg(&self.nodes[node].file).args(args);
+        command.args(subcommand.split(' ')).arg("--config").arg(&self.nodes[node].file).args(args);
         command.output().unwrap()
     }
 

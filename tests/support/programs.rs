@@ -2,6 +2,7 @@
 #![allow(dead_code)] // each test program uses a part of it
 
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 /// Whether `program` is on the `PATH`. If not, this calls [`missing`] and the test should return.
 pub(crate) fn installed(program: &str) -> bool {
@@ -23,4 +24,17 @@ pub(crate) fn missing(what: &str) {
     let in_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
     assert!(!in_ci, "{what} is not installed; add its package to the list in .ci/install");
     println!("SKIPPED: {what} is not installed");
+}
+
+/// A command without the variables that Cargo sets for a test. If a nested Cargo saw them, it would run
+/// the build scripts that watch them again, and then compile the library again.
+pub(crate) fn outside_cargo(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (key, _) in std::env::vars_os() {
+        let own = ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR"];
+        if own.iter().any(|start| key.to_string_lossy().starts_with(start)) {
+            command.env_remove(key);
+        }
+    }
+    command
 }

@@ -4,6 +4,9 @@
 //! They authenticate every datagram, use segmentation offload, chain a CRC-32C through a log in
 //! memory, copy that log to a file and echo each command. They have no sessions, stored replies,
 //! elections or repair, so a lost datagram ends the round.
+//!
+//! The unpacked baseline has one command in each message and log entry. The packed one has a run of commands, each of
+//! which is still copied and checked alone, and it recycles its file.
 
 mod client;
 mod link;
@@ -14,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 
 use quorate::frame::span;
-use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES};
+use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 
 use self::client::Client;
 pub(crate) use self::node::run_node;
@@ -33,8 +36,13 @@ const WINDOW_BYTES: usize = 2 << 20;
 /// Most bytes in flight in one session.
 const SESSION_BYTES: usize = WINDOW_BYTES / 4;
 
+/// The largest command that a client packs.
+const RUN_COMMAND_BYTES: usize = 4 << 10;
+/// The length before each command of a run.
+const LENGTH_BYTES: usize = size_of::<u32>();
+
 /// The load. All commands have the same size.
-#[derive(Clone, Copy, Debug, clap::Args)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::Args)]
 pub(crate) struct Shape {
     /// Command size in bytes
     #[arg(long)]
@@ -42,9 +50,12 @@ pub(crate) struct Shape {
     /// Number of sessions, each with its own socket
     #[arg(long)]
     sessions: usize,
-    /// Keep this many commands in flight in each session
+    /// Keep this many messages in flight in each session
     #[arg(long)]
     in_flight: usize,
+    /// Pack this many commands into each message
+    #[arg(long)]
+    pub(crate) pack: usize,
 }
 
 /// The arguments of [`NODE`].
@@ -63,16 +74,36 @@ pub(crate) struct NodeArgs {
 }
 
 impl Shape {
-    /// Lowers `in_flight` to what the windows allow.
-    pub(crate) fn new(payload: usize, sessions: usize, in_flight: usize) -> Self {
-        let shape = Self { payload, sessions, in_flight };
-        let room = SESSION_BYTES.min(WINDOW_BYTES / sessions) / shape.message_span();
-        Self { in_flight: in_flight.min(room).max(1), ..shape }
+    /// One command in each message.
+    pub(crate) fn unpacked(payload: usize, sessions: usize, in_flight: usize) -> Self {
+        Self { payload, sessions, in_flight, pack: 1 }.within_windows()
     }
 
-    /// Bytes of a command or reply with its prefix.
+    /// Divides each session's `commands` evenly among the fewest runs.
+    pub(crate) fn packed(payload: usize, sessions: usize, commands: usize) -> Self {
+        if payload > RUN_COMMAND_BYTES {
+            return Self::unpacked(payload, sessions, commands);
+        }
+        let fitting = RUN_BYTES_MAX.min(WINDOW_BYTES / sessions / 2) / (LENGTH_BYTES + payload);
+        let in_flight = commands.div_ceil(fitting.clamp(1, RUN_COMMANDS_MAX));
+        Self { payload, sessions, in_flight, pack: commands / in_flight }.within_windows()
+    }
+
+    /// Lowers `in_flight` to what the windows allow.
+    fn within_windows(self) -> Self {
+        let room = SESSION_BYTES.min(WINDOW_BYTES / self.sessions) / self.message_span();
+        Self { in_flight: self.in_flight.min(room).max(1), ..self }
+    }
+
+    const fn is_packed(self) -> bool {
+        self.pack > 1
+    }
+
+    /// Bytes of a message, in either direction, with its prefix.
     const fn message_bytes(self) -> usize {
-        COMMAND_PREFIX_BYTES + self.payload
+        let body =
+            if self.is_packed() { self.pack * (LENGTH_BYTES + self.payload) } else { self.payload };
+        COMMAND_PREFIX_BYTES + body
     }
 
     /// The same with padding, as it is sent.
@@ -81,7 +112,7 @@ impl Shape {
     }
 
     /// Bytes of a log entry with padding.
-    const fn frame_span(self) -> usize {
+    pub(crate) const fn frame_span(self) -> usize {
         span((FRAME_HEADER_BYTES + self.message_bytes()) as u32) as usize
     }
 }
@@ -99,9 +130,14 @@ pub(crate) fn measure(
         let cpu = (!group.cpus.is_empty()).then(|| group.cpus[(1 + id) % group.cpus.len()]);
         let lifetime_s = (plan.warm_up_ns + plan.measure_ns) / 1_000_000_000 + 60;
         let child = ChildArgs { parent: std::process::id(), lifetime_s, wait: Waiting::Yield, cpu };
-        let Shape { payload, sessions, in_flight } = shape;
-        let numbers =
-            [("payload", payload), ("sessions", sessions), ("in-flight", in_flight), ("id", id)];
+        let Shape { payload, sessions, in_flight, pack } = shape;
+        let numbers = [
+            ("payload", payload),
+            ("sessions", sessions),
+            ("in-flight", in_flight),
+            ("pack", pack),
+            ("id", id),
+        ];
         let mut more = numbers.map(|(flag, value)| format!("--{flag}={value}").into()).to_vec();
         more.extend(["--file".into(), folder.path().join(format!("log-{id}")).into()]);
         Running::start_with(NODE, &child, &more)
@@ -128,4 +164,22 @@ fn word(bytes: &[u8], index: usize) -> u64 {
 #[inline]
 fn set_word(bytes: &mut [u8], index: usize, value: u64) {
     bytes.as_chunks_mut().0[index] = value.to_le_bytes();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_keep_the_limits_of_the_format_and_the_depth() {
+        let runs = |payload, commands| {
+            let shape = Shape::packed(payload, 4, commands);
+            (shape.in_flight, shape.pack)
+        };
+        assert_eq!(runs(32, 4096), (16, 256));
+        assert_eq!(runs(32, 300), (2, 150));
+        assert_eq!(runs(1020, 256), (16, 16));
+        assert_eq!(runs(4097, 8), (8, 1));
+        assert_eq!(Shape::packed(32, 4, 1), Shape::unpacked(32, 4, 1));
+    }
 }

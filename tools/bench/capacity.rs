@@ -1,30 +1,32 @@
 //! `capacity`: closed-loop throughput and the cost of each command, by number of nodes, sessions
 //! and bytes. Each round also measures the batched baseline.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
-use quorate::frame::span;
 use quorate::io::cpu::pin_thread;
 use quorate::limits::{
-    COMMAND_BYTES_MAX, COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, SEGMENT_BYTES_DEFAULT,
-    SESSION_IN_FLIGHT_MAX, SESSIONS_DEFAULT, SESSIONS_MAX,
+    COMMAND_BYTES_MAX, PIPELINE_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX,
+    SESSIONS_DEFAULT, SESSIONS_MAX,
 };
 use quorate::runtime::ask_value;
 use quorate::runtime::config::{RungName, Settings};
 use serde_json::{Map, Value, json};
 
 use crate::batched::{self, Shape};
-use crate::crowd::{Crowd, SATURATING};
+use crate::costs::{Costs, Spent, gigahertz};
+use crate::crowd::{Crowd, SATURATING, Workload, deep};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
+use crate::hosts::Hosts;
+use crate::namespaces;
 use crate::output::{Recorded, Round, When};
 use crate::report::Validity;
 use crate::rounds::Plan;
@@ -32,20 +34,24 @@ use crate::scratch::Scratch;
 use crate::settings::{GroupArgs, TurnArgs, distinct, within};
 
 /// The reported figures of a case: JSON key, column heading and decimal places.
-const COLUMNS: [(&str, &str, usize); 13] = [
+const COLUMNS: [(&str, &str, usize); 17] = [
     ("per_second", "commands/s", 0),
     ("megabytes_per_second", "MB/s", 1),
     ("p50_us", "p50 us", 0),
     ("p99_us", "p99 us", 0),
+    ("p99_9_us", "p99.9 us", 0),
     ("leader_ns", "leader ns", 0),
     ("leader_cycles", "cycles", 0),
     ("follower_ns", "follower ns", 0),
     ("follower_cycles", "cycles", 0),
     ("leader_datagrams", "datagrams", 2),
+    ("client_datagrams", "client datagrams", 2),
     ("memory_mib", "MiB", 0),
     ("bare_disk_ratio", "bare disk x", 2),
     ("floor_per_second", "floor/s", 0),
     ("floor_ratio", "of floor", 2),
+    ("packed_floor_per_second", "packed/s", 0),
+    ("packed_floor_ratio", "of packed", 2),
 ];
 /// The disk baseline zero-fills its file in writes of this size, as a node does.
 const PAGE_BYTES: usize = 4096;
@@ -57,28 +63,39 @@ type Figures = [Option<f64>; COLUMNS.len()];
 #[command(after_help = "\
 Examples:
   quorate-bench capacity --dir /dev/shm --payloads 32,65536
-  quorate-bench capacity --sessions 4,100 --no-floor
+  quorate-bench capacity --sessions 1000 --active 1000 --in-flight 1 --gateway
   quorate-bench capacity --dir /dev/shm --encryption --no-floor
   quorate-bench capacity --durability disk --sessions 1 --in-flight 1,256")]
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub(crate) struct CapacityArgs {
     /// Command sizes in bytes
     #[arg(long, value_delimiter = ',', default_values_t = [32])]
     payloads: Vec<usize>,
-    /// Numbers of client sessions, each with its own socket
+    /// Numbers of client sessions
     #[arg(long, value_delimiter = ',', default_values_t = [SATURATING])]
     sessions: Vec<usize>,
     /// Maximum number of sessions that send at the same time
     #[arg(long, default_value_t = SATURATING)]
     active: usize,
-    /// Numbers of commands that each active session keeps in flight
-    #[arg(long, value_delimiter = ',', default_values_t = [SESSION_IN_FLIGHT_MAX])]
+    /// Numbers of commands that each active session keeps in flight [default: 4096, down to 256
+    /// for large commands or many sessions]
+    #[arg(long, value_delimiter = ',')]
     in_flight: Vec<usize>,
-    /// Skip the batched baseline
+    /// Carry all sessions on one gateway channel instead of a socket each
+    #[arg(long)]
+    gateway: bool,
+    /// Skip the unpacked and the packed baseline
     #[arg(long)]
     no_floor: bool,
     /// Also measure a group with AES-256-GCM encryption in each round, and print the ratio
     #[arg(long)]
     encryption: bool,
+    /// Give each node and the client a network namespace with a 1,500-byte link; needs root
+    #[arg(long)]
+    namespaces: bool,
+    /// Name prefix of the network namespaces that the parent process created
+    #[arg(long, hide = true)]
+    hosts: Option<String>,
     #[command(flatten)]
     turns: TurnArgs,
     #[command(flatten)]
@@ -87,11 +104,10 @@ pub(crate) struct CapacityArgs {
 
 /// One load configuration and its results per round.
 struct Case {
-    payload: usize,
-    sessions: usize,
-    active: usize,
-    in_flight: usize,
+    load: Workload,
     rounds: Vec<(When, Distribution, Figures)>,
+    /// No node led throughout one of the rounds.
+    lost_leader: bool,
     /// Why the batched baseline is not measured.
     floor_skipped: Option<String>,
     /// With `--encryption`, per round: commands per second, and their ratio to the default mode's.
@@ -102,8 +118,15 @@ struct Case {
 pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let CapacityArgs { turns, group, .. } = args;
     let (mut cases, plan, cpus) = (args.cases()?, turns.plan(0)?, turns.cpus()?);
-    let settings = group.settings(turns.nodes, &cpus)?;
+    let hosts = args.hosts.as_ref().map(|prefix| Hosts::existing(prefix, turns.nodes));
+    let settings = GroupSettings { hosts, ..group.settings(turns.nodes, &cpus)? };
     turns.output.prepare()?;
+    if args.namespaces && args.hosts.is_none() {
+        let failed = |what| Failure::Child { verb: "creating network namespaces", what };
+        let hosts = namespaces::create(turns.nodes).map_err(failed)?;
+        hosts.enforce_mtu().map_err(failed)?;
+        return namespaces::rerun(&hosts, stop);
+    }
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
         pin_thread(*first).map_err(Failure::Refused)?;
@@ -121,7 +144,7 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     let TurnArgs { nodes, rounds, seconds, .. } = turns;
     println!("quorate-bench capacity: {nodes} nodes, closed loop, {rounds} rounds of {seconds} s");
     println!("{}\n{}", group.to_text(), environment.to_text());
-    println!("medians over rounds; core-thread CPU time and leader datagrams are per command");
+    println!("medians over rounds; core-thread CPU time and datagrams are per command");
     println!(
         "{}",
         line(["bytes", "sessions", "in flight"].map(String::from), |at| COLUMNS[at].1.into())
@@ -134,6 +157,9 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
         if let Some(why) = &case.floor_skipped {
             println!("{:>7}floor skipped: {why}", "");
         }
+        if case.lost_leader {
+            validity.add(format!("{}: the leader changed during a round", case.name()));
+        }
         if case.rounds.iter().any(|(_, times, _)| times.count() == 0) {
             validity.add(format!("{}: a round had no replies", case.name()));
         }
@@ -144,6 +170,8 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     report.insert("cases".to_owned(), cases.iter().map(Case::to_json).collect());
     let mut settings = turns.to_json(&cpus);
     group.insert(&mut settings);
+    settings.insert("gateway".to_owned(), json!(args.gateway));
+    settings.insert("namespaces".to_owned(), json!(args.namespaces));
     report.insert("settings".to_owned(), settings.into());
     report.insert("environment".to_owned(), environment.to_json());
     turns.output.give(report, &cases.iter().map(Case::recorded).collect::<Vec<_>>())?;
@@ -163,26 +191,29 @@ impl CapacityArgs {
         within("--active", self.active as u64, 1, SESSIONS_MAX as u64)?;
         for (flag, list, most) in [
             ("--payloads", &self.payloads, COMMAND_BYTES_MAX),
-            ("--sessions", &self.sessions, SESSIONS_MAX),
-            ("--in-flight", &self.in_flight, SESSION_IN_FLIGHT_MAX),
+            ("--sessions", &self.sessions, SESSIONS_MAX - usize::from(self.gateway)),
+            ("--in-flight", &self.in_flight, PIPELINE_MAX),
         ] {
             distinct(flag, list)?;
             list.iter().try_for_each(|value| within(flag, *value as u64, 1, most as u64))?;
         }
+        let floor_skipped = self
+            .no_floor
+            .then_some("--no-floor")
+            .or(self.namespaces.then_some("it runs only on loopback"));
         let mut cases = Vec::new();
         for &payload in &self.payloads {
             for &sessions in &self.sessions {
                 let active = self.active.min(sessions);
                 let case = |&in_flight| Case {
-                    payload,
-                    sessions,
-                    active,
-                    in_flight,
+                    load: Workload { payload, sessions, active, in_flight, gateway: self.gateway },
                     rounds: Vec::new(),
-                    floor_skipped: self.no_floor.then(|| "--no-floor".to_owned()),
+                    lost_leader: false,
+                    floor_skipped: floor_skipped.map(str::to_owned),
                     encrypted: self.encryption.then(Vec::new),
                 };
-                cases.extend(self.in_flight.iter().map(case));
+                let default = self.in_flight.is_empty().then(|| deep(payload, active));
+                cases.extend(self.in_flight.iter().chain(&default).map(case));
             }
         }
         Ok(cases)
@@ -191,11 +222,11 @@ impl CapacityArgs {
 
 impl Case {
     fn name(&self) -> String {
-        format!("commit_{}_{}_{}", self.payload, self.sessions, self.in_flight)
+        format!("commit_{}_{}_{}", self.load.payload, self.load.sessions, self.load.in_flight)
     }
 
     const fn under_way(&self) -> usize {
-        self.active * self.in_flight
+        self.load.active * self.load.in_flight
     }
 
     /// Runs one round on a fresh cluster.
@@ -205,7 +236,9 @@ impl Case {
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<(), Failure> {
-        let sessions_max = ("group.sessions_max", self.sessions.max(SESSIONS_DEFAULT).to_string());
+        // A gateway's channel takes a session too.
+        let sessions = self.load.sessions + usize::from(self.load.gateway);
+        let sessions_max = ("group.sessions_max", sessions.max(SESSIONS_DEFAULT).to_string());
         let settings = &GroupSettings { also: vec![sessions_max], ..settings.clone() };
         // The two modes take turns at going first.
         let encrypts_first = self.rounds.len() % 2 == 1;
@@ -213,7 +246,8 @@ impl Case {
         let mut group = Group::start(settings)?;
         let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
         group.check()?; // a node's exit explains more than the client's timeout
-        let (when, times, [leader, follower]) = measured?;
+        let (when, times, Costs { leader, follower, client_datagrams }) = measured?;
+        self.lost_leader |= leader.is_none();
         let memory = group.uses().into_iter().flatten().map(|uses| uses.memory_bytes).max();
         drop(group);
         let rate = times.count() as f64 / when.lasted.as_secs_f64();
@@ -223,25 +257,29 @@ impl Case {
         }
         let waits_for_disk = settings.durability[0] == RungName::Disk.name();
         let bare = waits_for_disk.then(|| self.bare_disk(&settings.dir, plan, stop)).transpose()?;
-        let floor = self.floor(settings, plan, stop);
+        let [floor, packed] = self.floors(settings, plan, stop);
         let each = |all: u64| all as f64 / times.count().max(1) as f64;
         let [leader_ns, follower_ns] = [leader, follower].map(|spent| Some(each(spent?.core_ns?)));
         let cycles = |ns: Option<f64>| Some(ns? * gigahertz()?);
         let us = |at: usize| Some(times.at_ns(&PERCENTILES[at])? as f64 / 1e3);
         let figures = [
             Some(rate),
-            Some(rate * self.payload as f64 / 1e6),
+            Some(rate * self.load.payload as f64 / 1e6),
             us(0),
             us(2),
+            us(3),
             leader_ns,
             cycles(leader_ns),
             follower_ns,
             cycles(follower_ns),
             leader.map(|spent| each(spent.datagrams)),
+            Some(each(client_datagrams)),
             memory.map(|bytes| bytes as f64 / f64::from(1 << 20)),
             bare.map(|bare| bare / rate.max(1.0)),
             floor,
             floor.map(|floor| rate / floor.max(1.0)),
+            packed,
+            packed.map(|packed| rate / packed.max(1.0)),
         ];
         self.rounds.push((when, times, figures));
         Ok(())
@@ -274,17 +312,17 @@ impl Case {
         [0, 1].map(|at| median(self.encrypted.iter().flatten().map(|round| round[at]).collect()))
     }
 
-    /// Returns the time span, the latencies, and the costs of the leader and of one follower.
+    /// Returns the time span, the latencies, and the costs.
     fn measure(
         &self,
         nodes: &[Settings],
         plan: &Plan,
         stop: &AtomicBool,
-    ) -> Result<(When, Distribution, [Option<Spent>; 2]), Failure> {
-        let crowd = (self.sessions, self.active, self.in_flight);
-        let mut crowd = Crowd::open(&nodes[0], crowd, self.payload, stop)?;
+    ) -> Result<(When, Distribution, Costs), Failure> {
+        let mut crowd = Crowd::open(&nodes[0], self.load, stop)?;
         crowd.send_for(plan.warm_up_ns, stop)?;
         let before: Vec<_> = nodes.iter().map(Spent::read).collect();
+        let datagrams = crowd.datagrams();
         let (begin, clock) = (SystemTime::now(), Instant::now());
         let times = crowd.send_for(plan.measure_ns, stop)?;
         let when = When { begin, lasted: clock.elapsed() };
@@ -292,23 +330,47 @@ impl Case {
             nodes.iter().zip(before).filter_map(|(node, before)| Spent::read(node)?.since(before?));
         let spent: Vec<_> = spent.collect();
         let of = |leads| spent.iter().find(|spent| spent.leads == leads).copied();
-        Ok((when, times, [true, false].map(of)))
+        let client_datagrams = crowd.datagrams() - datagrams;
+        Ok((when, times, Costs { leader: of(true), follower: of(false), client_datagrams }))
     }
 
-    /// Commands per second of the batched baseline. A host that cannot run it still measures the cluster.
-    fn floor(&mut self, settings: &GroupSettings, plan: &Plan, stop: &AtomicBool) -> Option<f64> {
-        if self.floor_skipped.is_some() {
-            return None;
+    /// The loads of the unpacked and the packed baseline. The unpacked one keeps the depth limit of its format.
+    fn shapes(&self) -> [Shape; 2] {
+        let Workload { payload, active, in_flight, gateway, .. } = self.load;
+        if gateway {
+            return [Shape::unpacked, Shape::packed]
+                .map(|shape| shape(payload, 1, self.under_way()));
         }
-        let shape = Shape::new(self.payload, self.active, self.in_flight);
-        let rate = batched::measure(shape, settings, plan, stop);
-        rate.map_err(|failure| self.floor_skipped = Some(failure.to_string())).ok()
+        [
+            Shape::unpacked(payload, active, in_flight.min(SESSION_IN_FLIGHT_MAX)),
+            Shape::packed(payload, active, in_flight),
+        ]
+    }
+
+    /// Commands per second of both baselines. A host that cannot run them still measures the cluster.
+    fn floors(
+        &mut self,
+        settings: &GroupSettings,
+        plan: &Plan,
+        stop: &AtomicBool,
+    ) -> [Option<f64>; 2] {
+        let [unpacked, packed] = self.shapes();
+        let mut measure = |shape| {
+            if self.floor_skipped.is_some() {
+                return None;
+            }
+            let rate = batched::measure(shape, settings, plan, stop);
+            rate.map_err(|failure| self.floor_skipped = Some(failure.to_string())).ok()
+        };
+        let floor = measure(unpacked);
+        [floor, if packed == unpacked { floor } else { measure(packed) }]
     }
 
     /// Commands per second of a loop that only writes and syncs the frames of all commands in flight.
     fn bare_disk(&self, dir: &Path, plan: &Plan, stop: &AtomicBool) -> Result<f64, Failure> {
-        let frame = span((FRAME_HEADER_BYTES + COMMAND_PREFIX_BYTES + self.payload) as u32);
-        let frames = (self.under_way() as u64).min(SEGMENT_BYTES_DEFAULT / frame);
+        let [_, packed] = self.shapes();
+        let (frame, pack) = (packed.frame_span() as u64, packed.pack as u64);
+        let frames = (self.under_way() as u64 / pack).min(SEGMENT_BYTES_DEFAULT / frame);
         let (folder, bytes) = (Scratch::new(dir)?, vec![7; (frames * frame) as usize]);
         let run = || -> io::Result<f64> {
             let file = File::create(folder.path().join("bare"))?;
@@ -325,7 +387,7 @@ impl Case {
                 file.sync_data()?;
                 syncs += 1;
             }
-            Ok((syncs * frames) as f64 / clock.elapsed().as_secs_f64())
+            Ok((syncs * frames * pack) as f64 / clock.elapsed().as_secs_f64())
         };
         run().map_err(Failure::host("writing and syncing a file"))
     }
@@ -337,11 +399,15 @@ impl Case {
     fn to_text(&self) -> String {
         let cell =
             |at| self.figure(at).map_or("-".into(), |value| format!("{value:.0$}", COLUMNS[at].2));
-        line([self.payload, self.sessions, self.under_way()].map(|count| count.to_string()), cell)
+        line(
+            [self.load.payload, self.load.sessions, self.under_way()]
+                .map(|count| count.to_string()),
+            cell,
+        )
     }
 
     fn to_json(&self) -> Value {
-        let Self { payload, sessions, .. } = self;
+        let Workload { payload, sessions, .. } = self.load;
         let mut object =
             json!({"payload_bytes": payload, "sessions": sessions, "under_way": self.under_way()});
         for (at, (key, ..)) in COLUMNS.iter().enumerate() {
@@ -359,42 +425,4 @@ impl Case {
         let (name, unit) = (self.name(), Unit::Microseconds);
         Recorded { name, is_floor: false, unit, rounds: rounds.collect() }
     }
-}
-
-/// A node's cumulative CPU time and datagrams sent.
-#[derive(Clone, Copy)]
-struct Spent {
-    leads: bool,
-    /// CPU time of the core thread, including kernel time and idle polling; `None` if unavailable.
-    core_ns: Option<u64>,
-    datagrams: u64,
-}
-
-impl Spent {
-    fn read(node: &Settings) -> Option<Self> {
-        let status = ask_value(&node.node.admin_socket, "status").ok()?;
-        let mut threads = fs::read_dir(format!("/proc/{}/task", status["process"])).ok()?.flatten();
-        let core_ns = threads.find_map(|thread| {
-            let read = |name| fs::read_to_string(thread.path().join(name)).ok();
-            read("comm").filter(|name| name.trim() == "quorate-core")?;
-            read("schedstat")?.split(' ').next()?.parse().ok()
-        });
-        let datagrams = status["words"]["datagrams_sent"].as_u64()?;
-        Some(Self { leads: status["role"] == "leader", core_ns, datagrams })
-    }
-
-    /// The difference from `before`; `None` if the node's role has changed.
-    fn since(self, before: Self) -> Option<Self> {
-        let core_ns =
-            self.core_ns.zip(before.core_ns).and_then(|(now, then)| now.checked_sub(then));
-        let datagrams = self.datagrams.checked_sub(before.datagrams)?;
-        (self.leads == before.leads).then_some(Self { core_ns, datagrams, ..self })
-    }
-}
-
-/// The CPU frequency from `/proc/cpuinfo`. Virtual machines rarely expose cycle counters.
-fn gigahertz() -> Option<f64> {
-    let all = fs::read_to_string("/proc/cpuinfo").ok()?;
-    let (_, megahertz) = all.lines().find(|line| line.starts_with("cpu MHz"))?.split_once(':')?;
-    Some(megahertz.trim().parse::<f64>().ok()? / 1e3)
 }

@@ -86,7 +86,7 @@ impl Subject for Commit {
         let group = Group::start(&self.settings)?;
         let settings = Layers::new().file(&group.config()).check();
         let settings = settings.map_err(|errors| failed(errors.to_string()))?;
-        let mut client = connect(&settings)?;
+        let mut client = connect(&settings, UNANSWERED_MAX)?;
         LiveNetwork::set_shared_memory(client.network_mut(), self.shared_memory);
         let calls = Calls::new(settings.node.stages_every);
         let mut round = Round { strangers: None, client, offset: None, calls, group };
@@ -205,9 +205,14 @@ fn number(answer: &Answer<'_>) -> Option<u64> {
 }
 
 /// Creates a UDP client, which connects as it is polled.
-pub(crate) fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure> {
+pub(crate) fn connect(
+    settings: &Settings,
+    in_flight: usize,
+) -> Result<Client<UdpNetwork>, Failure> {
     let members: Vec<_> = settings.members.iter().map(|member| (member.id, member.data)).collect();
-    let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let is_local = members.iter().all(|(_, address)| address.ip().is_loopback());
+    let bind =
+        SocketAddr::from((if is_local { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED }, 0));
     let addresses = members.iter().map(|(_, address)| *address).collect();
     let mut network = UdpNetwork::open(&UdpSettings::client(members, bind))
         .map_err(|error| failed(error.to_string()))?;
@@ -215,7 +220,7 @@ pub(crate) fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure
     network.set_guard(guard.map_err(|error| failed(error.to_string()))?);
     // All clients are created on this thread, so the current time gives each a different seed.
     let mut client = ClientSettings::new(settings.group.id, addresses, HostClock.now().0);
-    client.in_flight_max = UNANSWERED_MAX;
+    client.in_flight_max = in_flight;
     "quorate-bench".clone_into(&mut client.name);
     Client::new(client, network).map_err(|error| failed(error.to_string()))
 }

@@ -1,155 +1,181 @@
-//! A closed-loop load generator: many clients on one thread, which take turns at being active.
+//! A closed-loop load generator: many sessions on one thread, which take turns at being active.
+
+mod gateway;
+mod sockets;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
-use quorate::client::{Client, ClientState, Outcome, Refusal};
+use quorate::client::{Answer, Outcome, Refusal};
+use quorate::frame::levels::LEVEL_4;
 use quorate::io::clock::HostClock;
 use quorate::io::udp::UdpNetwork;
+use quorate::limits::SESSION_IN_FLIGHT_MAX;
+use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
-use quorate::types::Nanos;
+use quorate::types::{ClientSequence, Nanos};
 
-use crate::commit::{connect, failed};
+use self::gateway::SharedChannel;
+use self::sockets::Sockets;
+use crate::commit::failed;
 use crate::distribution::Distribution;
 use crate::failure::Failure;
 
-/// Sessions that saturate a cluster when each has the most commands in flight.
+/// Sessions that saturate a cluster when each has a deep pipeline.
 pub(crate) const SATURATING: usize = 4;
-/// Most clients that connect at the same time.
-const OPENING_MAX: usize = 64;
-/// How long the cluster may take to open their sessions, in nanoseconds.
-const OPEN_NS: u64 = 30 * Nanos::SECOND;
-/// Delay before a client that has become inactive is polled once more, so that it acknowledges its
-/// replies. In nanoseconds.
-const SETTLE_NS: u64 = 100 * Nanos::MICROSECOND;
+/// The default depth of a session's pipeline, in commands and in bytes.
+const DEEP_COMMANDS: usize = 4096;
+const DEEP_BYTES: usize = 256 << 10;
+/// How long the cluster may take to start, open a batch of sessions or send its last replies, in nanoseconds.
+const PATIENCE_NS: u64 = 30 * Nanos::SECOND;
+/// How much longer a measurement waits for its first reply. On a slow host, deep pipelines are answered in bursts.
+const OVERTIME_NS: u64 = 10 * Nanos::SECOND;
 
-struct Member {
-    client: Client<UdpNetwork>,
-    /// The unanswered commands, by batch: when it was sent, and how many remain. Timing whole
-    /// batches keeps the harness's cost per command to one comparison.
-    sent: VecDeque<(Nanos, usize)>,
+/// A load. At any time, `active` of the `sessions` keep `in_flight` commands in flight each.
+#[derive(Clone, Copy)]
+pub(crate) struct Workload {
+    pub(crate) payload: usize,
+    pub(crate) sessions: usize,
+    pub(crate) active: usize,
+    pub(crate) in_flight: usize,
+    /// All sessions share the channel of one gateway client.
+    pub(crate) gateway: bool,
 }
 
-/// The clients.
+impl Workload {
+    /// The default load, at which a cluster reaches its full rate.
+    pub(crate) fn saturating(payload: usize) -> Self {
+        let in_flight = deep(payload, SATURATING);
+        Self { payload, sessions: SATURATING, active: SATURATING, in_flight, gateway: false }
+    }
+}
+
+/// The default depth. It is lower for large commands or many sessions, whose replies would not fit the nodes' memory.
+pub(crate) fn deep(payload: usize, active: usize) -> usize {
+    let each = DEEP_COMMANDS.min(DEEP_BYTES / payload);
+    (each * SATURATING / active.max(SATURATING)).max(SESSION_IN_FLIGHT_MAX)
+}
+
+/// Open sessions, however they reach the cluster.
+trait Sessions {
+    /// Times the replies that have arrived, and refills the active sessions. Returns the amount of work done.
+    fn turn(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure>;
+    /// Stops refilling. Returns whether all commands are answered.
+    fn wind_down(&mut self) -> bool;
+    /// Datagrams sent and received so far.
+    fn datagrams(&self) -> u64;
+}
+
 pub(crate) struct Crowd {
-    all: Vec<Member>,
-    /// What every client sends, and expects back.
+    sessions: Box<dyn Sessions>,
+    /// What every session sends, and expects back.
     pub(crate) command: Vec<u8>,
-    /// The active clients, and how many commands each keeps in flight.
-    active: Vec<usize>,
-    each: usize,
-    /// The inactive clients in rotation order, and those awaiting their last poll, with its due time.
-    waiting: VecDeque<usize>,
-    settling: VecDeque<(usize, Nanos)>,
 }
 
 impl Crowd {
-    /// Opens `sessions` clients. At any time, `active` of them keep `each` commands of `payload` bytes in flight.
+    /// Opens the sessions, once the cluster of `node` accepts runs.
     pub(crate) fn open(
-        settings: &Settings,
-        (sessions, active, each): (usize, usize, usize),
-        payload: usize,
+        node: &Settings,
+        load: Workload,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
-        let mut all: Vec<Member> = Vec::with_capacity(sessions);
-        while all.len() < sessions {
-            let (first, until) = (all.len(), HostClock.now().plus(OPEN_NS));
-            for _ in first..sessions.min(first + OPENING_MAX) {
-                all.push(Member { client: connect(settings)?, sent: VecDeque::new() });
-            }
-            while all[first..].iter().any(|member| member.client.state() != ClientState::Open) {
-                let now = HostClock.now();
-                if stop.load(Ordering::Relaxed) {
-                    return Err(Failure::Interrupted);
-                }
-                if now >= until {
-                    return Err(failed(format!("only {first} of {sessions} sessions were opened")));
-                }
-                // Also poll the connected clients when due, so that they send keep-alives.
-                let is_due = |client: &Client<_>| {
-                    client.state() != ClientState::Open || now >= client.deadline()
-                };
-                for member in all.iter_mut().filter(|member| is_due(&member.client)) {
-                    member.client.poll(now, |_| ());
-                }
-                thread::yield_now();
-            }
+        let until = HostClock.now().plus(PATIENCE_NS);
+        while !has_final_level(node) {
+            keep_waiting(until, stop, || "the cluster did not reach its feature level".to_owned())?;
+            thread::sleep(Duration::from_millis(5));
         }
-        let command = (0..payload).map(|place| (place % 251) as u8).collect();
-        let (active, waiting) = ((0..active).collect(), (active..sessions).collect());
-        Ok(Self { all, command, active, each, waiting, settling: VecDeque::new() })
+        let sessions: Box<dyn Sessions> = if load.gateway {
+            Box::new(SharedChannel::open(node, load, stop)?)
+        } else {
+            Box::new(Sockets::open(node, load, stop)?)
+        };
+        Ok(Self { sessions, command: (0..load.payload).map(|place| (place % 251) as u8).collect() })
     }
 
-    /// Sends for `ns` nanoseconds. Returns the latencies of the commands answered in that time.
+    /// Sends for `ns` nanoseconds, or until the first reply if that is later. Returns the latencies of all replies.
     pub(crate) fn send_for(&mut self, ns: u64, stop: &AtomicBool) -> Result<Distribution, Failure> {
         let (mut times, until) = (Distribution::new(), HostClock.now().plus(ns));
-        while HostClock.now() < until && !stop.load(Ordering::Relaxed) {
-            let mut work = 0;
-            for place in 0..self.active.len() {
-                work += self.turn(place, &mut times)?;
-            }
-            let now = HostClock.now();
-            while let Some(&(number, _)) = self.settling.front().filter(|(_, at)| now >= *at) {
-                self.settling.pop_front();
-                self.all[number].receive(&self.command, &mut times)?;
-            }
-            if work == 0 {
+        let end =
+            |times: &Distribution| until.plus(if times.count() == 0 { OVERTIME_NS } else { 0 });
+        while HostClock.now() < end(&times) && !stop.load(Ordering::Relaxed) {
+            if self.sessions.turn(&self.command, &mut times)? == 0 {
                 thread::yield_now();
             }
         }
         Ok(times)
     }
 
-    fn turn(&mut self, place: usize, times: &mut Distribution) -> Result<usize, Failure> {
-        let mut number = self.active[place];
-        let work = self.all[number].receive(&self.command, times)?;
-        if let Some(&next) = self.waiting.front() {
-            if !self.all[number].sent.is_empty() {
-                return Ok(work);
-            }
-            self.settling.push_back((number, HostClock.now().plus(SETTLE_NS)));
-            self.waiting.pop_front();
-            self.waiting.push_back(number);
-            (self.active[place], number) = (next, next);
+    /// Waits for the commands in flight, so that they do not disturb the next measurement.
+    pub(crate) fn drain(mut self, stop: &AtomicBool) -> Result<(), Failure> {
+        let until = HostClock.now().plus(PATIENCE_NS);
+        while !self.sessions.wind_down() {
+            keep_waiting(until, stop, || "the last replies are missing".to_owned())?;
+            self.send_for(Nanos::MILLISECOND, stop)?;
         }
-        self.all[number].send(&self.command, self.each)?;
-        Ok(work)
+        Ok(())
+    }
+
+    /// Datagrams that all sessions have sent and received so far.
+    pub(crate) fn datagrams(&self) -> u64 {
+        self.sessions.datagrams()
     }
 }
 
-impl Member {
-    fn receive(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
-        let (mut answers, mut wrong) = (0_usize, None);
-        let work = self.client.poll(HostClock.now(), |answer| {
-            answers += 1;
-            if answer.outcome != Outcome::Applied || answer.reply != command {
-                wrong = Some(answer.outcome);
-            }
-        });
-        if let Some(outcome) = wrong {
-            return Err(failed(format!(
-                "a command failed or got the wrong reply (outcome {outcome:?})"
-            )));
-        }
-        let now = HostClock.now();
-        while let Some((sent, left)) = self.sent.front_mut().filter(|_| answers > 0) {
-            let count = answers.min(*left);
-            times.record_many_ns(now.since(*sent), count as u64);
-            answers -= count;
-            *left -= count;
-            if *left == 0 {
-                self.sent.pop_front();
-            }
-        }
-        Ok(work)
+/// A new cluster raises its feature level after the first election. Another release (`--program`) may never reach ours.
+fn has_final_level(node: &Settings) -> bool {
+    ask_value(&node.node.admin_socket, "status").is_ok_and(|status| {
+        status["words"]["feature_level"].as_u64() >= Some(LEVEL_4)
+            || status["version"] != env!("CARGO_PKG_VERSION")
+    })
+}
+
+fn keep_waiting(
+    until: Nanos,
+    stop: &AtomicBool,
+    why: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    if stop.load(Ordering::Relaxed) {
+        return Err(Failure::Interrupted);
+    }
+    if HostClock.now() < until { Ok(()) } else { Err(failed(why())) }
+}
+
+fn datagrams(network: &UdpNetwork) -> u64 {
+    let counters = network.counters();
+    counters.datagrams_sent + counters.datagrams_received
+}
+
+#[inline]
+fn is_echo(answer: &Answer<'_>, command: &[u8]) -> bool {
+    answer.outcome == Outcome::Applied && answer.reply == command
+}
+
+fn wrong_reply(outcome: Outcome) -> Failure {
+    failed(format!("a command failed or got the wrong reply (outcome {outcome:?})"))
+}
+
+/// A session's unanswered commands, by batch: when it was sent, and how many remain. Timing whole batches keeps the
+/// harness's cost per command to one comparison.
+#[derive(Default)]
+struct Batches(VecDeque<(Nanos, usize)>);
+
+impl Batches {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    fn send(&mut self, command: &[u8], under_way: usize) -> Result<(), Failure> {
-        let now = HostClock.now();
+    /// Calls `send` up to `room` times, until it is refused.
+    fn fill(
+        &mut self,
+        now: Nanos,
+        room: usize,
+        mut send: impl FnMut() -> Result<ClientSequence, Refusal>,
+    ) -> Result<(), Failure> {
         let mut count = 0;
-        for _ in self.client.unanswered()..under_way {
-            match self.client.send(command) {
+        while count < room {
+            match send() {
                 Ok(_) => count += 1,
                 Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => {
                     return Err(failed(refusal.to_string()));
@@ -158,9 +184,21 @@ impl Member {
             }
         }
         if count > 0 {
-            self.sent.push_back((now, count));
+            self.0.push_back((now, count));
         }
-        self.client.flush(now);
         Ok(())
+    }
+
+    /// Records the latencies of the oldest commands.
+    fn answer(&mut self, now: Nanos, mut answers: usize, times: &mut Distribution) {
+        while let Some((sent, left)) = self.0.front_mut().filter(|_| answers > 0) {
+            let count = answers.min(*left);
+            times.record_many_ns(now.since(*sent), count as u64);
+            answers -= count;
+            *left -= count;
+            if *left == 0 {
+                self.0.pop_front();
+            }
+        }
     }
 }

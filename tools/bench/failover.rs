@@ -4,16 +4,15 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 use quorate::io::cpu::allowed_cpus;
 use quorate::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use quorate::runtime::ConnectOptions;
-use quorate::runtime::config::{Idle, RungName, TransportKind};
+use quorate::runtime::config::{Idle, TransportKind};
 use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
@@ -22,16 +21,15 @@ use crate::failure::Failure;
 use crate::faults::{FaultInjector, InjectedFault, Kind, settings_of};
 use crate::group::{Group, GroupSettings, program_beside};
 use crate::hiccups::Hiccups;
-use crate::hosts::{Hosts, OwnedHosts};
+use crate::hosts::Hosts;
+use crate::namespaces;
 use crate::output::{Output, Recorded, Round};
 use crate::report::{Validity, heading, row};
 use crate::scratch::Scratch;
-use crate::settings::{distinct, within};
+use crate::settings::{DURABILITIES, distinct, levels, within};
 use crate::watched::{Commands, Counts, Watch, send};
 
 const UNIT: Unit = Unit::Milliseconds;
-/// How often to check whether the child process has exited.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// The transport that network faults require.
 const UNICAST: &str = "unicast";
 /// Number of disk syncs that are timed before the run.
@@ -62,8 +60,8 @@ pub(crate) struct FailoverArgs {
     /// Transport from the leader to the followers
     #[arg(long, value_parser = PossibleValuesParser::new(TransportKind::NAMES), default_value = "auto")]
     transport: String,
-    /// The leader's durability level; followers use `memory`
-    #[arg(long, value_parser = PossibleValuesParser::new(RungName::NAMES), default_value = "disk")]
+    /// Durability as LEADER/FOLLOWERS; with a single level, followers use `memory`
+    #[arg(long, value_parser = DURABILITIES, default_value = "disk")]
     durability: String,
     /// Idle strategy of the nodes' core threads
     #[arg(long, value_parser = PossibleValuesParser::new(Idle::NAMES), default_value = "adaptive")]
@@ -142,9 +140,8 @@ fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool
         let what = "network faults need --transport unicast";
         return Err(Failure::Usage(what.to_owned()));
     }
-    let why = match OwnedHosts::create(format!("quorate-bench-{}", std::process::id()), args.nodes)
-    {
-        Ok(hosts) => return run_among(&hosts, stop).map(Some),
+    let why = match namespaces::create(args.nodes) {
+        Ok(hosts) => return namespaces::rerun(&hosts, stop).map(Some),
         Err(why) => why,
     };
     for kind in args.kinds.iter().filter(|kind| kind.cuts()) {
@@ -152,33 +149,6 @@ fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool
     }
     args.kinds.retain(|kind| !kind.cuts());
     Ok(args.kinds.is_empty().then_some(false))
-}
-
-fn run_among(hosts: &Hosts, stop: &AtomicBool) -> Result<bool, Failure> {
-    let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-    let mut command = Command::new("ip");
-    command
-        .args(["netns", "exec", &hosts.name(hosts.client())])
-        .arg(this)
-        .args(std::env::args_os().skip(1));
-    command.args(["--hosts", hosts.prefix()]);
-    let mut child = command.spawn().map_err(Failure::host("starting ip"))?;
-    let mut signalled = false;
-    loop {
-        if let Some(status) = child.try_wait().map_err(Failure::host("waiting for a child"))? {
-            return match status.code() {
-                Some(0) => Ok(true),
-                Some(1) => Ok(false),
-                _ => Err(Failure::Child { verb: "failover", what: status.to_string() }),
-            };
-        }
-        if stop.load(Ordering::Relaxed) && !std::mem::replace(&mut signalled, true) {
-            let id = child.id().to_string();
-            let kill = Command::new("kill").args(["-TERM", &id]).status();
-            kill.map_err(Failure::host("starting kill"))?;
-        }
-        thread::sleep(LOOK_EVERY);
-    }
 }
 
 impl FailoverArgs {
@@ -196,7 +166,7 @@ impl FailoverArgs {
             hosts: self.hosts.as_ref().map(|name| Hosts::existing(name, self.nodes)),
             transport: self.transport.clone(),
             encrypt: false,
-            durability: [self.durability.clone(), RungName::Memory.name().to_owned()],
+            durability: levels(&self.durability),
             idle: self.idle.clone(),
             allowed: allowed_cpus(),
             cpus: Vec::new(),
@@ -209,7 +179,7 @@ impl FailoverArgs {
         let Self { nodes, payload, rate, rounds, transport, durability, idle, .. } = self;
         format!(
             "{nodes} nodes, {payload}-byte commands, open loop at {rate}/s, {rounds} \
-             rounds; transport {transport}, leader durability {durability}, idle {idle}"
+             rounds; transport {transport}, durability {durability}, idle {idle}"
         )
     }
 }

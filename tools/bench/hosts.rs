@@ -94,6 +94,14 @@ impl Hosts {
         lines.join("\n")
     }
 
+    /// Makes every host split offloaded sends into 1,500-byte packets. A veth link otherwise carries them whole,
+    /// whatever its MTU.
+    pub(crate) fn enforce_mtu(&self) -> Result<(), String> {
+        (0..=self.nodes).try_for_each(|host| {
+            ip(&["-n", &self.name(host), "link", "set", "eth0", "mtu", "1500", "gso_max_segs", "1"])
+        })
+    }
+
     /// Drops everything that `from` sends to `to`.
     pub(crate) fn cut(&self, from: usize, to: usize) -> Result<(), String> {
         let (host, address) = (self.name(from), address(to));

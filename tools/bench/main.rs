@@ -34,9 +34,11 @@ mod children;
 mod clock;
 mod commit;
 mod compare;
+mod costs;
 mod crowd;
 mod distribution;
 mod doctor;
+mod drive;
 mod environment;
 mod failover;
 mod failure;
@@ -50,6 +52,7 @@ mod hosts;
 mod jitter;
 mod journal;
 mod load;
+mod namespaces;
 mod output;
 mod page;
 mod percentiles;
@@ -81,6 +84,7 @@ use children::ChildArgs;
 use clock::ClockArgs;
 use compare::CompareArgs;
 use doctor::DoctorArgs;
+use drive::DriveArgs;
 use failover::FailoverArgs;
 use failure::Failure;
 use flood::FloodArgs;
@@ -98,6 +102,7 @@ use tag::TagArgs;
 const GROUPS: Groups = &[
     ("Check the host", &["doctor", "jitter", "clock", "floor"]),
     ("Measure a cluster", &["rtt", "sweep", "capacity", "sustain", "publish", "failover", "soak"]),
+    ("Measure your deployment", &["drive"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
     ("Analyse saved runs", &["compare", "report"]),
     ("Shell and manual", &["completions", "man"]),
@@ -139,6 +144,10 @@ Examples:
     Sustain(SustainArgs),
     /// Measure output streams: the cost of publishing, live latency and replay speed
     Publish(PublishArgs),
+    /// Send commands to a running cluster at fixed rates, and measure their latency
+    ///
+    /// The cluster applies the commands and keeps them in its log.
+    Drive(DriveArgs),
     /// Measure round trips over the replication transport, with optional loss
     Stream(StreamArgs),
     /// Measure one-way throughput of the replication transport
@@ -207,6 +216,7 @@ fn run(verb: &Verb) -> Result<u8, Failure> {
         Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
         Verb::Sustain(args) => sustain::run(args, &*stop_on_signal()?),
         Verb::Publish(args) => publish::run(args, &*stop_on_signal()?),
+        Verb::Drive(args) => drive::run(args, &*stop_on_signal()?),
         Verb::Failover(args) => failover::run(args, &*stop_on_signal()?),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),
         Verb::Journal(args) => journal::run(args, &*stop_on_signal()?),

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use quorate::client::ClientConfig;
 use quorate::io::cpu::pin_thread;
-use quorate::limits::SESSION_IN_FLIGHT_MAX;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::{Start, Subscriber};
@@ -19,7 +18,7 @@ use serde_json::{Map, json};
 
 use self::service::{MESSAGE_BYTES, STREAM, command};
 use crate::commit::failed;
-use crate::crowd::{Crowd, SATURATING};
+use crate::crowd::{Crowd, Workload};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -32,8 +31,6 @@ use crate::settings::{GroupArgs, TurnArgs};
 
 /// How long a cluster may take to enable streams, and a reply or message to arrive.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The feature level at which streams are enabled.
-const STREAMS_LEVEL: u64 = 3;
 /// The latency series: replies without a subscriber, and messages at two kinds of node.
 const LATENCIES: [&str; 3] = ["reply", "live", "follower_live"];
 
@@ -160,22 +157,14 @@ impl Cluster {
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<(f64, u64), Failure> {
-        let load = (SATURATING, SATURATING, SESSION_IN_FLIGHT_MAX);
-        let mut crowd = Crowd::open(&self.nodes[0], load, 0, stop)?;
-        crowd.command = command(publishes).to_vec();
-        let begin = Instant::now();
-        let level = || {
-            let status = ask_value(&self.nodes[0].node.admin_socket, "status").ok()?;
-            status["words"]["feature_level"].as_u64()
-        };
-        while level() < Some(STREAMS_LEVEL) {
-            check(begin, "the cluster to enable streams", stop)?;
-            crowd.send_for(10_000_000, stop)?;
-        }
+        let command = command(publishes).to_vec();
+        let mut crowd = Crowd::open(&self.nodes[0], Workload::saturating(command.len()), stop)?;
+        crowd.command = command;
         crowd.send_for(plan.warm_up_ns, stop)?;
         let begin = Instant::now();
         let commands = crowd.send_for(plan.measure_ns, stop)?.count();
         let per_second = commands as f64 / begin.elapsed().as_secs_f64();
+        crowd.drain(stop)?;
         Ok((per_second, commands))
     }
 

@@ -15,7 +15,7 @@ const STOLEN_PERCENT_MAX: f64 = 5.0;
 /// CPU time of unrelated processes, in percent, above which a run is invalid.
 const OTHERS_PERCENT_MAX: f64 = 10.0;
 /// Fraction of the requested rate that must be reached.
-const RATE_REACHED_MIN: f64 = 0.99;
+pub(crate) const RATE_REACHED_MIN: f64 = 0.99;
 
 /// The reasons why a run is invalid. Empty if it is valid.
 #[derive(Default)]
@@ -28,12 +28,18 @@ impl Validity {
         Self(stop.load(Ordering::Relaxed).then(text).into_iter().collect())
     }
 
-    /// The checks common to all runs: interruption, a debug build, and CPU contention.
-    pub(crate) fn of_host(environment: &Environment, stop: &AtomicBool) -> Self {
+    /// Checks for interruption and a debug build.
+    pub(crate) fn of_build(stop: &AtomicBool) -> Self {
         let Self(mut why) = Self::of_time(stop);
         if is_debug_build() {
             why.push("debug build: measure with --release".to_owned());
         }
+        Self(why)
+    }
+
+    /// Checks for interruption, a debug build, and CPU contention.
+    pub(crate) fn of_host(environment: &Environment, stop: &AtomicBool) -> Self {
+        let Self(mut why) = Self::of_build(stop);
         if let Some(found) = environment.disturbance() {
             let (stolen, others) = (found.stolen, found.others);
             if stolen > STOLEN_PERCENT_MAX {

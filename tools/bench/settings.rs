@@ -23,6 +23,10 @@ pub(crate) const RATE_MAX: u64 = 10_000_000;
 /// Largest payload of a baseline datagram, after as many bytes as Quorate's header takes.
 pub(crate) const FLOOR_PAYLOAD_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES;
 
+/// The values of `--durability`.
+pub(crate) const DURABILITIES: [&str; 5] =
+    ["memory", "disk", "memory/memory", "disk/memory", "disk/disk"];
+
 /// The options for rounds and timing, which are independent of the load.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TurnArgs {
@@ -68,8 +72,8 @@ pub(crate) struct GroupArgs {
     /// Transport from the leader to the followers
     #[arg(long, value_parser = PossibleValuesParser::new(TransportKind::NAMES), default_value = "unicast")]
     transport: String,
-    /// The leader's durability level; followers use `memory`
-    #[arg(long, value_parser = PossibleValuesParser::new(RungName::NAMES), default_value = "memory")]
+    /// Durability as LEADER/FOLLOWERS; with a single level, followers use `memory`
+    #[arg(long, value_parser = DURABILITIES, default_value = "memory")]
     durability: String,
     /// Idle strategy of the nodes' core threads
     #[arg(long, value_parser = PossibleValuesParser::new(Idle::NAMES), default_value = "adaptive")]
@@ -115,7 +119,7 @@ impl GroupArgs {
             nodes,
             transport: self.transport.clone(),
             encrypt: false,
-            durability: [self.durability.clone(), RungName::Memory.name().to_owned()],
+            durability: levels(&self.durability),
             idle: self.idle.clone(),
             allowed: allowed_cpus(),
             cpus: cpus.clone(),
@@ -126,7 +130,7 @@ impl GroupArgs {
     /// A one-line summary.
     pub(crate) fn to_text(&self) -> String {
         let Self { transport, durability, idle, .. } = self;
-        format!("cluster: transport {transport}, leader durability {durability}, idle {idle}")
+        format!("cluster: transport {transport}, durability {durability}, idle {idle}")
     }
     /// Adds these flags to the settings of a report.
     pub(crate) fn insert(&self, settings: &mut Map<String, Value>) {
@@ -222,6 +226,13 @@ impl LoadArgs {
         settings.insert("rate_per_second".to_owned(), json!(self.rate));
         settings
     }
+}
+
+/// The leader's and the followers' level for a value of `--durability`.
+pub(crate) fn levels(durability: &str) -> [String; 2] {
+    let (leader, followers) =
+        durability.split_once('/').unwrap_or((durability, RungName::Memory.name()));
+    [leader, followers].map(str::to_owned)
 }
 
 /// Returns a usage error that names `flag` if the value is outside `min..=max`.

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate::io::cpu::pin_thread;
-use quorate::limits::{COMMAND_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
+use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
 use serde_json::{Map, Value, json};
 
-use crate::crowd::{Crowd, SATURATING};
+use crate::crowd::{Crowd, Workload};
 use crate::distribution::{Distribution, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -147,8 +147,7 @@ impl SustainArgs {
     ) -> Result<(Group, Vec<Settings>, Crowd), Failure> {
         let mut group = Group::start(&GroupSettings { also, ..settings.clone() })?;
         let nodes = settings_of(&group, settings.nodes)?;
-        let load = (SATURATING, SATURATING, SESSION_IN_FLIGHT_MAX);
-        let crowd = Crowd::open(&nodes[0], load, self.payload, stop);
+        let crowd = Crowd::open(&nodes[0], Workload::saturating(self.payload), stop);
         group.check()?;
         let mut crowd = crowd?;
         crowd.send_for(plan.warm_up_ns, stop)?;

@@ -65,6 +65,61 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations: {summary: "The log of a contradicts the group. Choose a history with quorate recover."}
+  - name: SplitBrain
+    interval: 10s
+    input_series:
+      - {series: 'quorate_split_brain{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSplitBrain}
+      - eval_time: 12m
+        alertname: QuorateSplitBrain
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations: {summary: "a hears a second cluster with another history. Stop one with quorate stop --group."}
+  - name: TimerFailing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_timer_failures_total{job="quorate",instance="a"}', values: 1x30 2+1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateTimerFailing}
+      - eval_time: 12m
+        alertname: QuorateTimerFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations: {summary: "A timer keeps failing on a. See event Q-1501."}
+  - name: QueryPanicked
+    interval: 10s
+    input_series:
+      - {series: 'quorate_query_panics_total{job="quorate",instance="a"}', values: 1x30 2+1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateQueryPanicked}
+      - eval_time: 12m
+        alertname: QuorateQueryPanicked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "The service panicked on a query on a. See event Q-1500."}
+  - name: ConsumerStalled
+    interval: 10s
+    input_series:
+      - {series: 'quorate_events_total{code="Q-1502",job="quorate",instance="a"}', values: 1x30 2+1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateConsumerStalled}
+      - eval_time: 12m
+        alertname: QuorateConsumerStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "No consumer acknowledges the service events of a."}
+  - name: StateDisputed
+    interval: 10s
+    input_series:
+      - {series: 'quorate_events_total{code="Q-1503",job="quorate",instance="a"}', values: 1x30 2+1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateStateDisputed}
+      - eval_time: 12m
+        alertname: QuorateStateDisputed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations: {summary: "The state of a differs from another node. Start the absent voters."}
   - name: CoreStalled
     interval: 10s
     input_series:
@@ -76,6 +131,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations: {summary: "The core thread of a does not cycle. The service may hang."}
+  - name: ControlStalled
+    interval: 10s
+    input_series:
+      - {series: 'quorate_control_cycle_age_seconds{job="quorate",instance="a"}', values: 0.1x30 7x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateControlStalled}
+      - eval_time: 12m
+        alertname: QuorateControlStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations: {summary: "The control thread of a does not cycle, so the node cannot vote."}
   - name: FrequentLeaderChanges
     interval: 10s
     input_series:
@@ -168,6 +234,39 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations: {summary: "Snapshots fail on a, so its log cannot be deleted."}
+  - name: SiteLagging
+    interval: 10s
+    input_series:
+      - {series: 'quorate_site_lag_seconds{job="quorate",instance="a",site="b"}', values: 0x30 9x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSiteLagging}
+      - eval_time: 12m
+        alertname: QuorateSiteLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, site: b}
+            exp_annotations: {summary: "Site b is more than 5 s behind. A take-over would lose those commands."}
+  - name: SiteNotReady
+    interval: 10s
+    input_series:
+      - {series: 'quorate_site_ready{job="quorate",instance="a",site="b"}', values: 1x30 0x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSiteNotReady}
+      - eval_time: 12m
+        alertname: QuorateSiteNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, site: b}
+            exp_annotations: {summary: "Site b has no current majority. Run quorate site list."}
+  - name: SiteSwitchStalled
+    interval: 10s
+    input_series:
+      - {series: 'quorate_site_active{job="quorate",instance="a",site="b"}', values: 1x30 0x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSiteSwitchStalled}
+      - eval_time: 12m
+        alertname: QuorateSiteSwitchStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "a sees an unfinished site switch. Run quorate site list."}
   - name: Corruption
     interval: 10s
     input_series:

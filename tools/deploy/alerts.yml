@@ -26,12 +26,44 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The log of {{ $labels.instance }} contradicts the group. Choose a history with quorate recover."
+      - alert: QuorateSplitBrain
+        expr: quorate_split_brain == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} hears a second cluster with another history. Stop one with quorate stop --group."
+      - alert: QuorateTimerFailing
+        expr: rate(quorate_timer_failures_total[1m]) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A timer keeps failing on {{ $labels.instance }}. See event Q-1501."
+      - alert: QuorateQueryPanicked
+        expr: increase(quorate_query_panics_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The service panicked on a query on {{ $labels.instance }}. See event Q-1500."
+      - alert: QuorateConsumerStalled
+        expr: sum without (code) (increase(quorate_events_total{code="Q-1502"}[3m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "No consumer acknowledges the service events of {{ $labels.instance }}."
+      - alert: QuorateStateDisputed
+        expr: sum without (code) (increase(quorate_events_total{code="Q-1503"}[3m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.instance }} differs from another node. Start the absent voters."
       - alert: QuorateCoreStalled
         expr: quorate_core_cycle_age_seconds > 1
         for: 5s
         labels: {severity: critical}
         annotations:
           summary: "The core thread of {{ $labels.instance }} does not cycle. The service may hang."
+      - alert: QuorateControlStalled
+        expr: quorate_control_cycle_age_seconds > 5
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "The control thread of {{ $labels.instance }} does not cycle, so the node cannot vote."
       - alert: QuorateFrequentLeaderChanges
         expr: max by (job) (increase(quorate_leader_changes_total[15m])) > 3
         labels: {severity: warning}
@@ -43,6 +75,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.name }} is more than 16 MiB behind the leader."
+      - alert: QuorateSiteLagging
+        expr: max by (job, site) (quorate_site_lag_seconds) > 5
+        for: 10s
+        labels: {severity: warning}
+        annotations:
+          summary: "Site {{ $labels.site }} is more than 5 s behind. A take-over would lose those commands."
+      - alert: QuorateSiteNotReady
+        expr: max by (job, site) (quorate_site_ready) == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Site {{ $labels.site }} has no current majority. Run quorate site list."
+      - alert: QuorateSiteSwitchStalled
+        expr: max by (job, instance) (quorate_site_active) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees an unfinished site switch. Run quorate site list."
       - alert: QuorateSlowCommits
         expr: histogram_quantile(0.99, rate(quorate_commit_duration_seconds_bucket[5m])) > 0.025
         for: 2m

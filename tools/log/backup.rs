@@ -9,6 +9,7 @@ use crate::render::json_line;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::io::beside::BesideDisk;
 use quorate::journal::backup::{Checked, MANIFEST_NAME, check};
+use quorate::journal::description::Description;
 use quorate::text::escape;
 
 /// Whether this is a backup: a manifest is there.
@@ -25,6 +26,9 @@ pub(crate) fn verify(path: &Path, json: bool) -> Exit {
         (true, false) => (EXIT_FINDINGS, "findings"),
         (false, _) => (EXIT_FAILURE, "damage"),
     };
+    // An unreadable description is among the flaws.
+    let description =
+        Description::of_backup(&BesideDisk::new(path)).ok().flatten().unwrap_or_default();
     with_output(|out| {
         let strays = checked.strays.iter().map(|name| (name.as_str(), "not part of the backup"));
         let flaws = checked.flaws.iter().map(|flaw| (flaw.file.as_str(), flaw.what.as_str()));
@@ -36,8 +40,13 @@ pub(crate) fn verify(path: &Path, json: bool) -> Exit {
             }
         }
         if json {
-            writeln!(out, "{}", summary(&checked, verdict))?;
+            let mut summary = summary(&checked, verdict);
+            summary["description"] = description.values().collect();
+            json_line(out, &summary)?;
         } else {
+            for (key, value) in description.values() {
+                writeln!(out, "{}={}", escape::text(key), escape::text(value))?;
+            }
             let manifest = &checked.manifest;
             writeln!(
                 out,

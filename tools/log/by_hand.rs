@@ -11,6 +11,7 @@ use serde_json::json;
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Predecessor;
+use quorate::frame::run::is_inner;
 use quorate::io::beside::BesideDisk;
 use quorate::io::files::{DiskError, HostDisk, HostFile, boot_id};
 use quorate::io::hot_tier::{HostHotTier, HotTierSettings, told_tier};
@@ -308,6 +309,15 @@ impl Dead {
             }
         };
         let at = self.reader.before();
+        if is_inner(at.position) {
+            self.reader.keep_runs_packed();
+            let _ = self.reader.seek_sequence(at.sequence);
+            return Err(Failure::finding(format_args!(
+                "entry {} shares a frame with the next one; the nearest place before it is --after {}",
+                at.sequence,
+                self.reader.before().sequence
+            )));
+        }
         if !found {
             return Err(Failure::finding(format_args!(
                 "no entry ends there; the nearest is entry {}, which ends at position {}",

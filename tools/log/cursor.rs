@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use zerocopy::FromBytes;
 
 use crate::failure::Failure;
+use quorate::frame::run::is_inner;
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::Target;
 use quorate::io::ownership::create_replacement;
 use quorate::journal::reader::Found;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
@@ -62,10 +64,15 @@ impl Cursor {
     }
 
     /// What stands before the entry behind it. None: the entry is not there (any more).
-    fn place(self, reader: &LogReader) -> Option<Predecessor> {
+    fn place(self, reader: &mut LogReader) -> Option<Predecessor> {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         let read = reader.bytes_at(self.position, &mut bytes).ok()?;
         let header = FrameHeader::read_from_bytes(&bytes).ok().filter(|_| read == bytes.len())?;
+        if is_inner(self.position) || header.is_run() {
+            reader.go_to(Target::Position(self.position)).ok()?;
+            let same = Self::of(reader.group(), &reader.next_frame().ok()??) == self;
+            return same.then(|| reader.before());
+        }
         let possible = FRAME_HEADER_BYTES..=FRAME_BYTES_MAX;
         let same = header.chain() == self.chain && possible.contains(&(header.length() as usize));
         let before = Predecessor { position: self.position, ..reader.before() };

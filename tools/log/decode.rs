@@ -13,6 +13,7 @@ use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
     TermStart, TimerFired, batch_items,
 };
+use quorate::frame::schema::SchemaPart;
 use quorate::frame::skip::Resolution;
 use quorate::frame::versions::{SERVICE_VERSION_NAME, SETTING_SERVICE_VERSION};
 use quorate::journal::reader::Found;
@@ -50,6 +51,11 @@ impl Commands<'_> {
     /// Whether a service, schema or program decodes commands.
     pub(crate) fn decodes(self) -> bool {
         self.service.is_some() || self.decoder.is_some()
+    }
+
+    /// Whether commands are decoded by the recorded schema, which no flag has asked for.
+    pub(crate) fn is_typed(self) -> bool {
+        matches!(self.decoder, Some(Decoder::Typed(_)))
     }
 
     /// A command's decoded text. `None` if nothing decodes commands, or the decoder program has failed.
@@ -106,7 +112,15 @@ pub(crate) fn fields_with(
         Some(Kind::GroupSetting) => group_setting(payload),
         _ => None,
     };
-    fields.unwrap_or_else(|| vec![("payload", bytes(payload, show.whole))])
+    let mut fields = fields.unwrap_or_else(|| vec![("payload", bytes(payload, show.whole))]);
+    // Scripts expect the bytes under the usual key, so the typed form gets a key of its own.
+    if show.json && show.is_typed() {
+        let mut plain = self::fields(found, Commands { decoder: None, ..show });
+        fields.retain(|field| !plain.contains(field));
+        plain.extend(fields.pop().map(|(_, value)| ("decoded", value)));
+        return plain;
+    }
+    fields
 }
 
 fn term_start(payload: &[u8]) -> Option<Fields> {
@@ -239,6 +253,10 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
             ("value", json!(entry.to_string())),
             ("by", json!(by)),
         ]);
+    }
+    if let Some(SchemaPart { total, offset, bytes, .. }) = SchemaPart::read(payload) {
+        let value = format!("bytes {offset}..{} of {total}", offset + bytes.len());
+        return Some(vec![("key", json!("schema")), ("value", json!(value))]);
     }
     if key == SETTING_FEATURE_LEVEL {
         return Some(vec![("key", json!("feature-level")), ("value", json!(value))]);

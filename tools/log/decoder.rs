@@ -1,4 +1,4 @@
-//! Decodes the commands of a user's service, with an SBE schema or with an external program.
+//! Decodes the commands of a user's service, with its recorded schema, an SBE schema or an external program.
 
 use core::cell::RefCell;
 use core::time::Duration;
@@ -12,6 +12,7 @@ use quorate::runtime::terminal::complain;
 
 use crate::failure::Failure;
 use crate::sbe::Schema;
+use crate::schema::Recorded;
 use crate::select::digits;
 
 /// How long the program may take to read a command and reply.
@@ -22,14 +23,16 @@ const LINE_BYTES_MAX: usize = 4 << 20;
 pub(crate) enum Decoder {
     Program(Program),
     Schema(Schema),
+    Typed(Box<Recorded>),
 }
 
 impl Decoder {
-    /// A command's decoded text. `None` once the program has failed.
+    /// A command's decoded text. `None` once the program has failed, or if the recorded schema does not fit.
     pub(crate) fn text(&self, command: &[u8]) -> Option<String> {
         match self {
             Self::Program(program) => program.decode(command),
             Self::Schema(schema) => Some(schema.text(command)),
+            Self::Typed(schema) => Some(schema.command(command)?.to_string()),
         }
     }
 

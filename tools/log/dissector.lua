@@ -155,7 +155,8 @@ function log.after(tvb, at) return aligned(value(tvb, "frame", "length", at), lo
 
 function log.plausible(tvb, at)
   local length = value(tvb, "frame", "length", at)
-  return names["frame.kind"][value(tvb, "frame", "kind", at)] and value(tvb, "frame", "flags", at) == 0
+  local kind = names["frame.kind"][value(tvb, "frame", "kind", at)]
+  return kind and (kind == "command" or value(tvb, "frame", "flags", at) == 0)
     and value(tvb, "frame", "version", at) == constants.frame_version
     and length >= log.header and length <= constants.frame_bytes_max
 end
@@ -171,7 +172,8 @@ function log.show(tree, tvb, at, position)
   local ns = time:le_uint64()
   local second = UInt64.new(1000000000)
   sub:add(fields["frame.time"], time, NSTime.new((ns / second):tonumber(), (ns % second):tonumber()))
-  local show = payloads[kind]
+  -- A run of commands is laid out like a batch.
+  local show = payloads[value(tvb, "frame", "flags", at) > 0 and "command-batch" or kind]
   if show then
     show(sub, tvb, at + log.header, at + length)
   elseif kind == "unknown" then

@@ -28,6 +28,7 @@ use quorate::stream::local::{
     CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
 use quorate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use quorate::stream::{gateway, packed};
 use quorate::types::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
@@ -107,10 +108,25 @@ impl Layout {
 type Names = (&'static str, Vec<(u32, String)>);
 
 fn names() -> Vec<Names> {
+    let requests = [
+        (packed::REQUEST_RUN, "Run"),
+        (gateway::REQUEST_ENVELOPE, "Envelope"),
+        (gateway::REQUEST_HELLO, "Hello"),
+    ];
+    let answers = [
+        (packed::ANSWER_RUN, "Run"),
+        (gateway::ANSWER_ENVELOPE, "Envelope"),
+        (gateway::ANSWER_HANDSHAKE, "Handshake"),
+        (gateway::ANSWER_DETACHED, "Detached"),
+    ];
+    let with = |mut names: Vec<(u32, String)>, more: &[(u8, &str)]| {
+        names.extend(more.iter().map(|&(number, name)| (number.into(), name.to_owned())));
+        names
+    };
     vec![
         ("datagram.kind", named(|number| DatagramKind::from_u8(number as u8))),
-        ("request.kind", named(|number| RequestKind::from_u8(number as u8))),
-        ("answer.outcome", named(|number| AnswerKind::from_u8(number as u8))),
+        ("request.kind", with(named(|number| RequestKind::from_u8(number as u8)), &requests)),
+        ("answer.outcome", with(named(|number| AnswerKind::from_u8(number as u8)), &answers)),
         ("local_answer.outcome", named(|number| LocalOutcome::from_u8(number as u8))),
         ("refuse.reason", named(RefuseReason::from_u32)),
         ("session_close.reason", named(|number| CloseReason::from_u8(number as u8))),

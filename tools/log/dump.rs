@@ -4,20 +4,20 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use quorate::error::EXIT_FAILURE;
-use quorate::io::log_reader::{LogReader, Repeats};
-use quorate::journal::reader::Found;
+use quorate::io::log_reader::{IgnoredCommands, LogReader};
 use quorate::runtime::terminal::complain;
 use quorate::service::ServiceKind;
-use quorate::types::Sequence;
 
 use crate::args::Source;
 use crate::decode::{Commands, fields};
 use crate::decoder::{Decoder, Program};
 use crate::failure::{Exit, Failure, with_output};
+use crate::ignored::marked;
 use crate::list::{Entry, Listing, Visit};
 use crate::problem::Problem;
 use crate::render;
 use crate::sbe::Schema;
+use crate::schema::Recorded;
 use crate::walk::{End, Why};
 
 /// Print decoded entries
@@ -56,6 +56,9 @@ pub(crate) struct Look {
     /// The schema may include local files with xi:include, up to 8 levels deep and 64 MiB in total.
     #[arg(long, value_name = "SCHEMA.xml", conflicts_with_all = ["service", "decoder"])]
     sbe: Option<PathBuf>,
+    /// Ignore the recorded schema, and omit `decoded` from JSON
+    #[arg(long)]
+    no_schema: bool,
     /// Show all bytes of each command, not only the first 32
     #[arg(long)]
     whole: bool,
@@ -72,19 +75,28 @@ impl Look {
         body: impl FnOnce(&mut dyn Write, Commands<'_>, &mut LogReader) -> io::Result<u8>,
     ) -> Exit {
         let mut reader = source.open()?;
-        self.decode(source.json, |show| with_output(|out| body(out, show, &mut reader)))
+        self.decode(source, source.json, |show| with_output(|out| body(out, show, &mut reader)))
     }
 
     /// Starts the decoder or loads the schema, and runs `body`. If the decoder fails, the exit code is 3.
-    pub(crate) fn decode(&self, json: bool, body: impl FnOnce(Commands<'_>) -> Exit) -> Exit {
+    pub(crate) fn decode(
+        &self,
+        source: &Source,
+        json: bool,
+        body: impl FnOnce(Commands<'_>) -> Exit,
+    ) -> Exit {
         let decoder = if let Some(file) = &self.sbe {
             let schema = Schema::read(file).map_err(Failure::usage)?;
             for warning in &schema.warnings {
                 complain(warning);
             }
             Some(Decoder::Schema(schema))
+        } else if let Some(command) = &self.decoder {
+            Some(Decoder::Program(Program::start(command)?))
+        } else if self.service.is_none() && !self.no_schema {
+            Recorded::find(source.path()).map(|schema| Decoder::Typed(schema.into()))
         } else {
-            self.decoder.as_deref().map(Program::start).transpose()?.map(Decoder::Program)
+            None
         };
         let code = body(self.commands(json, decoder.as_ref()))?;
         Ok(if decoder.as_ref().is_some_and(Decoder::failed) { EXIT_FAILURE } else { code })
@@ -99,15 +111,12 @@ impl Look {
 /// Writes entries and problems as they come.
 struct Print<'a> {
     show: Commands<'a>,
-    repeats: Repeats,
+    ignored: IgnoredCommands,
 }
 
 impl Visit for Print<'_> {
     fn entry(&mut self, out: &mut dyn Write, entry: Entry<'_>) -> io::Result<bool> {
-        let mut details = fields(&entry.found, self.show);
-        if let Some(first) = original(&mut self.repeats, &entry.found) {
-            details.insert(0, ("repeat_of", first.0.into()));
-        }
+        let details = marked(&mut self.ignored, &entry.found, fields(&entry.found, self.show));
         render::with_details(out, self.show, &entry.found, details).map(|()| true)
     }
 
@@ -127,7 +136,7 @@ fn dump(
     reader: &mut LogReader,
 ) -> io::Result<u8> {
     render::heading(out, show)?;
-    let mut print = Print { show, repeats: reader.repeats() };
+    let mut print = Print { show, ignored: reader.ignored_commands() };
     let listed = args.listing.list(out, show.json, reader, &mut print)?;
     // Behind the data, where both go to one terminal.
     out.flush()?;
@@ -135,15 +144,6 @@ fn dump(
         say_end(reader, end);
     }
     Ok(listed.code)
-}
-
-/// The earlier entry whose command `found` repeats. Warns if damage prevents the check.
-pub(crate) fn original(repeats: &mut Repeats, found: &Found<'_>) -> Option<Sequence> {
-    repeats.original(found).unwrap_or_else(|trouble| {
-        let term = found.header.term();
-        complain(&format_args!("cannot check term {term} for repeated commands: {trouble}"));
-        None
-    })
 }
 
 /// Says that there is more than was shown, if so.
@@ -156,8 +156,8 @@ pub(crate) fn say_end(reader: &LogReader, end: End) {
     };
     if end.why == Why::Limit && more {
         complain(&format_args!(
-            "stopped at the commit position {limit} (sequence {}); use --uncommitted to read further",
-            end.at.sequence
+            "stopped at the commit position {} (sequence {}); use --uncommitted to read further",
+            end.at.position, end.at.sequence
         ));
     }
 }

@@ -202,15 +202,15 @@ fn among(
     let mut code = EXIT_DONE;
     let mut event = args.next(&mut files, &mut code)?;
     let end = walk(&mut reader, |step| {
-        let found = match step {
-            Step::Frame(_, found) => found,
+        let (found, after) = match step {
+            Step::Frame(_, found, after) => (found, after),
             Step::Problem(problem) => {
                 code = code.max(problem.what.code(false));
                 render::problem(out, args.json, problem)?;
                 return Ok(ControlFlow::Continue(()));
             }
         };
-        if selection.wants(&found) {
+        if selection.wants(&found, after) {
             while let Some(earlier) = event.take_if(|event| event.time <= found.header.timestamp())
             {
                 args.show(out, &earlier)?;

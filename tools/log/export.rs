@@ -5,15 +5,18 @@ use std::io::{self, Write};
 use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 
+use quorate::frame::run::is_inner;
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::{IgnoredCommands, LogReader};
+use quorate::runtime::terminal::complain;
 use quorate::text::escape;
 use quorate::types::{Generation, GroupId};
 
 use crate::args::Source;
-use crate::decode::{Commands, fields};
+use crate::decode::{Commands, Fields, fields};
 use crate::dump::{Look, say_end};
 use crate::failure::Exit;
+use crate::ignored::marked;
 use crate::list::{Entry, Listing, Visit};
 use crate::pcap;
 use crate::problem::Problem;
@@ -62,15 +65,19 @@ fn export(
     show: Commands<'_>,
     reader: &mut LogReader,
 ) -> io::Result<u8> {
-    let show = Commands { json: true, whole: true, ..show };
+    let show = Commands { json: args.format != Format::Csv, whole: true, ..show };
     let listing = match args.format {
         Format::Csv => args.listing.clone(),
         Format::Jsonl | Format::Pcap => args.listing.with_padding(),
     };
-    let mut writer = Writer { format: args.format, show, log: About::of(reader), begun: false };
+    let (log, ignored) = (About::of(reader), reader.ignored_commands());
+    let mut writer = Writer { format: args.format, show, log, ignored, begun: false };
     match args.format {
         Format::Csv => writeln!(out, "{CSV_HEADING}")?,
-        Format::Pcap => pcap::begin(out)?,
+        Format::Pcap => {
+            reader.keep_runs_packed();
+            pcap::begin(out)?;
+        }
         Format::Jsonl => {}
     }
     let listed = listing.list(out, true, reader, &mut writer)?;
@@ -127,6 +134,7 @@ struct Writer<'a> {
     format: Format,
     show: Commands<'a>,
     log: About,
+    ignored: IgnoredCommands,
     begun: bool,
 }
 
@@ -136,9 +144,11 @@ impl Visit for Writer<'_> {
             writeln!(out, "{}", self.log.line(entry.before))?;
         }
         self.begun = true;
+        let mut details =
+            || marked(&mut self.ignored, &entry.found, fields(&entry.found, self.show));
         match self.format {
-            Format::Jsonl => jsonl_line(out, self.show, &entry)?,
-            Format::Csv => csv_line(out, self.show, &entry)?,
+            Format::Jsonl => jsonl_line(out, details(), &entry)?,
+            Format::Csv => csv_line(out, details(), &entry)?,
             Format::Pcap => {
                 let position = entry.found.position.0;
                 let before = self.log.generation(position);
@@ -152,18 +162,22 @@ impl Visit for Writer<'_> {
         Ok(entry.found.header.kind() != Some(Kind::Padding))
     }
 
-    /// On a line of its own, where lines are what is written; import refuses it. The exit code tells the others.
+    /// JSON lines get a line that `import` refuses. The other formats have no place for it.
     fn problem(&mut self, out: &mut dyn Write, problem: &Problem) -> io::Result<()> {
-        if self.format == Format::Jsonl { json_line(out, &problem.json()) } else { Ok(()) }
+        if self.format == Format::Jsonl {
+            return json_line(out, &problem.json());
+        }
+        complain(problem);
+        Ok(())
     }
 }
 
-fn jsonl_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::Result<()> {
+fn jsonl_line(out: &mut dyn Write, details: Fields, entry: &Entry<'_>) -> io::Result<()> {
     let found = &entry.found;
     let header = &found.header;
     let detail: Map<_, _> =
-        fields(found, show).into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    let line = json!({
+        details.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    let mut line = json!({
         "position": found.position.0,
         "sequence": header.sequence().0,
         "term": header.term().0,
@@ -175,18 +189,21 @@ fn jsonl_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io:
         "payload": hex(found.payload),
         "detail": detail,
     });
+    if is_inner(entry.after.position) {
+        line["run_continues"] = true.into();
+    }
     json_line(out, &line)
 }
 
 const CSV_HEADING: &str =
     "position,sequence,term,time_ns,time,kind,length,chain,session,client_sequence,detail,payload";
 
-fn csv_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::Result<()> {
+fn csv_line(out: &mut dyn Write, details: Fields, entry: &Entry<'_>) -> io::Result<()> {
     let found = &entry.found;
     let header = &found.header;
     let optional = |number: Option<u64>| number.map_or(String::new(), |number| number.to_string());
-    let detail = fields(found, Commands { json: false, ..show }).into_iter();
-    let detail: Vec<_> = detail
+    let detail: Vec<_> = details
+        .into_iter()
         .filter(|(key, _)| !matches!(*key, "session" | "client_sequence"))
         .map(|(key, value)| pair(key, &value))
         .collect();

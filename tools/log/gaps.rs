@@ -72,10 +72,10 @@ fn gaps(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<
                 render::problem(out, args.source.json, problem)?;
                 code = code.max(problem.what.code(true));
             }
-            Step::Frame(_, found) if args.selection.stretch().is_over(&found) => {
+            Step::Frame(_, found, _) if args.selection.stretch().is_over(&found) => {
                 return Ok(ControlFlow::Break(()));
             }
-            Step::Frame(_, found) if args.selection.wants(&found) => {
+            Step::Frame(_, found, after) if args.selection.wants(&found, after) => {
                 for gap in seen.before(&found) {
                     code = code.max(EXIT_FINDINGS);
                     line(out, args.source.json, &gap, &found)?;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use serde_json::json;
 
 use quorate::error::EXIT_DONE;
-use quorate::io::log_reader::{LogReader, Target};
+use quorate::io::log_reader::{IgnoredCommands, LogReader, Target};
 use quorate::journal::reader::{Found, Trouble};
 use quorate::types::{Position, Sequence};
 
@@ -14,6 +14,7 @@ use crate::decode::{Commands, fields};
 use crate::dump::Look;
 use crate::failure::{Exit, Failure, with_output};
 use crate::find::arrive;
+use crate::ignored::marked;
 use crate::parse::number;
 use crate::problem::What;
 use crate::render::{self, head, hex, print_record};
@@ -52,7 +53,7 @@ pub(crate) fn run(args: &Args) -> Exit {
         (None, position) => Target::Position(Position(position.unwrap_or(0))),
     };
     let mut reader = args.source.open_for(target)?;
-    args.look.decode(args.source.json, |show| {
+    args.look.decode(&args.source, args.source.json, |show| {
         with_output(|out| get(out, Commands { whole: true, ..show }, target, &mut reader))
     })
 }
@@ -66,6 +67,7 @@ fn get(
     let arrived = arrive(reader, target);
     let (limit, stops_at_commit) = (reader.limit(), reader.stops_at_commit());
     let place = reader.place_of(reader.before().position);
+    let mut ignored = reader.ignored_commands();
     let found = match arrived {
         Ok(true) => reader.next_frame(),
         Ok(false) => Ok(None),
@@ -74,7 +76,7 @@ fn get(
     match found {
         Ok(Some(found)) if is_it(target, &found) => {
             let place = place.map(|(path, offset)| (path.display().to_string(), offset));
-            whole(out, show, &found, place)?;
+            whole(out, show, &found, place, &mut ignored)?;
             Ok(EXIT_DONE)
         }
         Ok(_) if stops_at_commit => Err(Failure::finding(format_args!(
@@ -112,10 +114,12 @@ pub(crate) fn whole(
     show: Commands<'_>,
     found: &Found<'_>,
     place: Option<(String, u64)>,
+    ignored: &mut IgnoredCommands,
 ) -> io::Result<()> {
     let (file, offset) = place.unzip();
     let place = [("file", json!(file)), ("offset", json!(offset))];
-    let all = head(found).into_iter().chain(place).chain(fields(found, show));
+    let all =
+        head(found).into_iter().chain(place).chain(marked(ignored, found, fields(found, show)));
     let mut all: Vec<_> = all.collect();
     if show.json {
         all.push(("payload", json!(hex(found.payload))));

@@ -2,6 +2,7 @@
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
+use std::sync::{Mutex, PoisonError};
 
 use regex::bytes::Regex;
 use regex_automata::meta;
@@ -12,7 +13,7 @@ use serde_json::json;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::payload::batch_items;
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::{IgnoredCommands, LogReader};
 use quorate::journal::reader::Found;
 use quorate::types::Position;
 
@@ -20,6 +21,7 @@ use crate::args::Source;
 use crate::decode::{Commands, fields_with};
 use crate::dump::{Look, say_end};
 use crate::failure::Exit;
+use crate::ignored::marked;
 use crate::list::{Entry, Listed, Listing, Visit};
 use crate::parallel::{Jobs, Pieces, each};
 use crate::parse::pattern;
@@ -30,8 +32,8 @@ use crate::walk::{End, Step};
 
 /// Print the entries that match a regular expression
 ///
-/// Searches the payload bytes. With --service, --sbe or --decoder, searches the decoded text of each command instead. Exits
-/// with 1 if nothing matches.
+/// Searches the payload bytes, and typed commands as JSON. With --service, --sbe or --decoder, searches each decoded command
+/// instead. Exits with 1 if nothing matches.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -76,11 +78,12 @@ fn grep(
     let listed = if show.decoder.is_none() && args.listing.is_plain() {
         side_by_side(out, args, show.json, reader)?
     } else {
+        let ignored = &mut reader.ignored_commands();
         args.listing.list(
             out,
             show.json,
             reader,
-            &mut Matching { args, show, pattern: &args.pattern },
+            &mut Matching { args, show, pattern: &args.pattern, ignored },
         )?
     };
     match (args.count, show.json) {
@@ -106,7 +109,8 @@ fn side_by_side(
     let mut listed = Listed { code: EXIT_DONE, entries: 0, end: None };
     args.listing.selection().stretch().start(reader);
     let again = || LogReader::open(args.source.path(), args.source.options()).ok();
-    let end = each(reader, args.jobs, &Searching::new(args, json), again, |found| {
+    let searching = Searching::new(args, json, reader.ignored_commands());
+    let end = each(reader, args.jobs, &searching, again, |found| {
         listed.code = listed.code.max(found.code);
         listed.entries += found.entries;
         out.write_all(&found.text)
@@ -121,6 +125,8 @@ struct Searching<'a> {
     /// All depends on the entries' own bytes, and those that do not match are of no concern: nearly all.
     plain: bool,
     sieve: Option<meta::Regex>,
+    /// Each piece gets a copy.
+    ignored: Mutex<IgnoredCommands>,
 }
 
 /// Matches a run of frames wherever the pattern matches one of them, and perhaps elsewhere. None: it has no fixed bytes to look
@@ -145,27 +151,29 @@ fn unanchored(part: &Hir) -> Hir {
 }
 
 impl<'a> Searching<'a> {
-    fn new(args: &'a Args, json: bool) -> Self {
+    fn new(args: &'a Args, json: bool, ignored: IgnoredCommands) -> Self {
         let decodes = args.digits || args.look.service.is_some();
         let plain = !decodes && !args.invert && args.listing.selection().is_everything();
-        Self { args, json, plain, sieve: sieve(args.pattern.as_str()).filter(|_| plain) }
+        let sieve = sieve(args.pattern.as_str()).filter(|_| plain);
+        Self { args, json, plain, sieve, ignored: Mutex::new(ignored) }
     }
 
     fn look_at(&self, hits: &mut Hits, step: Step<'_>) -> io::Result<ControlFlow<()>> {
         let selection = self.args.listing.selection();
         let show = self.args.look.commands(self.json, None);
-        let mut matching = Matching { args: self.args, show, pattern: &hits.pattern };
+        let (pattern, ignored) = (&hits.pattern, &mut hits.ignored);
+        let mut matching = Matching { args: self.args, show, pattern, ignored };
         match step {
             Step::Problem(problem) => {
                 matching.problem(&mut hits.text, problem)?;
                 hits.code = hits.code.max(problem.what.code(false));
             }
-            Step::Frame(_, found) if selection.stretch().is_over(&found) => {
+            Step::Frame(_, found, _) if selection.stretch().is_over(&found) => {
                 return Ok(ControlFlow::Break(()));
             }
-            Step::Frame(before, found) => {
-                let hit = selection.wants(&found)
-                    && matching.entry(&mut hits.text, Entry { before, found })?;
+            Step::Frame(before, found, after) => {
+                let hit = selection.wants(&found, after)
+                    && matching.entry(&mut hits.text, Entry { before, found, after })?;
                 hits.entries += u64::from(hit);
             }
         }
@@ -176,6 +184,7 @@ impl<'a> Searching<'a> {
 struct Hits {
     /// One of its own: threads that share one take a lock for each entry.
     pattern: Regex,
+    ignored: IgnoredCommands,
     text: Vec<u8>,
     entries: u64,
     code: u8,
@@ -185,13 +194,20 @@ impl Pieces for Searching<'_> {
     type Found = Hits;
 
     fn empty(&self) -> Hits {
-        Hits { pattern: self.args.pattern.clone(), text: Vec::new(), entries: 0, code: EXIT_DONE }
+        let ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Hits {
+            pattern: self.args.pattern.clone(),
+            ignored,
+            text: Vec::new(),
+            entries: 0,
+            code: EXIT_DONE,
+        }
     }
 
     #[inline(always)]
     fn step(&self, hits: &mut Hits, step: Step<'_>) -> io::Result<ControlFlow<()>> {
         match step {
-            Step::Frame(_, found) if self.plain && !hits.pattern.is_match(own_bytes(&found)) => {
+            Step::Frame(_, found, _) if self.plain && !hits.pattern.is_match(own_bytes(&found)) => {
                 Ok(ControlFlow::Continue(()))
             }
             _ => self.look_at(hits, step),
@@ -213,6 +229,7 @@ struct Matching<'a> {
     args: &'a Args,
     show: Commands<'a>,
     pattern: &'a Regex,
+    ignored: &'a mut IgnoredCommands,
 }
 
 impl Matching<'_> {
@@ -236,7 +253,7 @@ impl Visit for Matching<'_> {
                 texts.extend(commands.iter().map(|command| show.text(command)));
                 commands.iter().zip(&texts).any(|(command, text)| {
                     self.pattern.is_match(text.as_ref().map_or(command, String::as_bytes))
-                })
+                }) || (show.is_typed() && self.pattern.is_match(own_bytes(&found)))
             }
             None if self.args.digits => self.pattern.is_match(&digits(own_bytes(&found))),
             None => self.pattern.is_match(own_bytes(&found)),
@@ -247,7 +264,7 @@ impl Visit for Matching<'_> {
             let details = fields_with(&found, show, |command| {
                 show.value(command, texts.next().unwrap_or_else(|| show.text(command)))
             });
-            render::with_details(out, show, &found, details)?;
+            render::with_details(out, show, &found, marked(self.ignored, &found, details))?;
         }
         Ok(wanted)
     }

@@ -56,8 +56,7 @@ fn hash(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<
                 render::problem(out, json, problem)?;
                 code = code.max(problem.what.code(false));
             }
-            (Step::Frame(before, found), Some(every)) => {
-                let at = before.after(&found.header);
+            (Step::Frame(_, found, at), Some(every)) => {
                 let wanted = found.header.kind() != Some(Kind::Padding)
                     && found.header.sequence().0.is_multiple_of(every);
                 if wanted {

@@ -8,14 +8,16 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use quorate::error::EXIT_DONE;
-use quorate::frame::payload::TermStart;
+use quorate::frame::payload::{CommandPrefix, TermStart};
+use quorate::frame::run::entry_position;
 use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame};
 use quorate::journal::seal::Seal;
 use quorate::journal::segment_header::{Content, SegmentHeader};
 use quorate::journal::segment_name;
+use quorate::limits::{COMMAND_PREFIX_BYTES, RUN_BYTES_MAX};
 use quorate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES,
 };
@@ -57,6 +59,11 @@ pub(crate) fn run(args: &Args) -> Exit {
     let (position, chain) = (end.position.0, format!("{:08x}", end.chain.0));
     let mut summary = json!({ "entries": entries, "end_position": position,
         "end_sequence": end.sequence.0, "end_chain": chain });
+    if let (dropped @ 1.., _) = log.run {
+        complain(&format_args!(
+            "warning: the export ends inside a run, which has one checksum; commands left out: {dropped}"
+        ));
+    }
     if position < commit {
         summary["missing_bytes"] = (commit - position).into();
         complain(&format_args!(
@@ -105,7 +112,9 @@ fn build(mut export: Export<'_>, staging: &Path, target: &Path) -> Result<LogWri
     fs::create_dir_all(staging).map_err(unwritable)?;
     while let Some(entry) = export.next()? {
         let frame = log.frame(&entry).map_err(|cause| export.invalid(&cause))?;
-        log.write(&frame).map_err(unwritable)?;
+        if let Some(frame) = frame {
+            log.write(&frame).map_err(unwritable)?;
+        }
     }
     log.finish().and_then(|()| fs::rename(staging, target)).map_err(unwritable)?;
     Ok(log)
@@ -136,6 +145,9 @@ struct EntryLine {
     length: u32,
     chain: String,
     payload: Option<String>,
+    /// The next line belongs to the same frame.
+    #[serde(default)]
+    run_continues: bool,
 }
 
 struct Export<'a> {
@@ -209,6 +221,10 @@ struct LogWriter {
     tail: Predecessor,
     generation: Generation,
     entries: u64,
+    /// The number of commands of an unfinished run, and its payload.
+    run: (u8, Vec<u8>),
+    /// The header of that run's first command, without its length.
+    run_start: Option<FrameHeader>,
 }
 
 impl LogWriter {
@@ -251,22 +267,24 @@ impl LogWriter {
             tail: before,
             generation,
             entries: 0,
+            run: (0, Vec::new()),
+            run_start: None,
         })
     }
 
     /// Checks the next entry and returns its frame, which must then be written.
-    fn frame(&mut self, line: &EntryLine) -> Result<Vec<u8>, Failure> {
+    fn frame(&mut self, line: &EntryLine) -> Result<Option<Vec<u8>>, Failure> {
         let EntryLine { position, length, .. } = *line;
-        if position != self.tail.position.0 {
+        let expected = entry_position(self.tail.position, self.run.0.into());
+        if position != expected.0 {
             return Err(Failure::failed(format_args!(
-                "position: expected {}; found {position}. A line is missing or out of order",
-                self.tail.position
+                "position: expected {expected}; found {position}. A line is missing or out of order"
             )));
         }
         let kind = parse::kind(&line.kind).map_err(|expected| {
             Failure::failed(format_args!("kind: {expected}; found {}", escape::quoted(&line.kind)))
         })?;
-        let payload = bytes(line.payload.as_deref().unwrap_or_default())?;
+        let mut payload = bytes(line.payload.as_deref().unwrap_or_default())?;
         let (sequence, time) = (Sequence(line.sequence), Timestamp(line.time_ns));
         let mut header = FrameHeader::new(length, kind, Term(line.term), sequence, time);
         header.crc.set(hex("chain", &line.chain)?);
@@ -277,19 +295,59 @@ impl LogWriter {
                 "length: expected {actual} for this payload; found {length}"
             )));
         }
+        if line.run_continues || self.run.0 > 0 {
+            self.pack(header, &payload, line.run_continues)?;
+            if line.run_continues {
+                return Ok(None);
+            }
+            (header.flags, payload) = std::mem::take(&mut self.run);
+            header.length.set((FRAME_HEADER_BYTES + payload.len()) as u32);
+        }
         let mut frame = header.as_bytes().to_vec();
         frame.extend_from_slice(&payload);
         frame.resize(frame.len().next_multiple_of(32), 0);
-        let checked = check_frame(self.tail, self.header.segment_bytes, length, &frame);
+        let checked = check_frame(self.tail, self.header.segment_bytes, header.length(), &frame);
         let header = checked.map_err(Failure::failed)?;
         if kind == Kind::TermStart
-            && let Ok((start, _)) = <TermStart as zerocopy::FromBytes>::read_from_prefix(&payload)
+            && let Ok((start, _)) = TermStart::read_from_prefix(&payload)
         {
             self.generation = Generation::from_u64(start.generation.get());
         }
-        self.entries += u64::from(kind != Kind::Padding);
+        self.entries += header.sequence().0 - self.tail.sequence.0;
         self.tail = self.tail.after(&header);
-        Ok(frame)
+        Ok(Some(frame))
+    }
+
+    /// Adds a command to the unfinished run.
+    fn pack(
+        &mut self,
+        mut header: FrameHeader,
+        payload: &[u8],
+        continues: bool,
+    ) -> Result<(), Failure> {
+        let (count, run) = &mut self.run;
+        let (mut prefix, command) = CommandPrefix::read_from_prefix(payload)
+            .map_err(|_| Failure::failed("payload: too short for a command"))?;
+        // The frame stores these fields once, so its checksum cannot vouch for every line.
+        let index = u64::from(*count);
+        header.length.set(0);
+        header.sequence.set(header.sequence().0.wrapping_sub(index));
+        prefix.client_sequence.set(prefix.client_sequence.get().wrapping_sub(index));
+        if run.is_empty() {
+            run.extend_from_slice(prefix.as_bytes());
+            self.run_start = Some(header);
+        } else if self.run_start != Some(header) || !run.starts_with(prefix.as_bytes()) {
+            return Err(Failure::failed(
+                "this command does not continue the run of the previous line; one of them was changed",
+            ));
+        }
+        run.extend_from_slice(&(command.len() as u32).to_le_bytes());
+        run.extend_from_slice(command);
+        let fits = run.len() <= COMMAND_PREFIX_BYTES + RUN_BYTES_MAX;
+        *count = count.checked_add(continues.into()).filter(|_| fits).ok_or_else(|| {
+            Failure::failed("run_continues: a run has at most 256 commands and 16 KiB")
+        })?;
+        Ok(())
     }
 
     fn write(&mut self, frame: &[u8]) -> io::Result<()> {

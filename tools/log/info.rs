@@ -56,7 +56,7 @@ fn log_fields(args: &Args, reader: &mut LogReader) -> io::Result<Fields> {
     start_at(reader, |_| true);
     let mut generation = header_generation(reader);
     let End { at, .. } = walk(reader, |step| {
-        if let crate::walk::Step::Frame(_, found) = step
+        if let crate::walk::Step::Frame(_, found, _) = step
             && let Some(leadership) = found.leadership(generation)
         {
             generation = leadership.generation;

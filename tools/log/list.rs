@@ -13,7 +13,7 @@ use quorate::journal::reader::Found;
 
 use crate::cursor::{Cursor, Cursors};
 use crate::failure::Failure;
-use crate::problem::Problem;
+use crate::problem::{Problem, What};
 use crate::select::Selection;
 use crate::walk::{End, Step, walk};
 
@@ -37,6 +37,7 @@ pub(crate) struct Listing {
 pub(crate) struct Entry<'a> {
     pub(crate) before: Predecessor,
     pub(crate) found: Found<'a>,
+    pub(crate) after: Predecessor,
 }
 
 /// What is done with what is met. It returns whether an entry counted: one that is not wanted after all does not.
@@ -135,14 +136,16 @@ impl Listing {
                     visit.problem(out, problem)?;
                     listed.code = listed.code.max(problem.what.code(false));
                 }
-                Step::Frame(_, found) if self.selection.stretch().is_over(&found) => {
+                Step::Frame(_, found, _) if self.selection.stretch().is_over(&found) => {
                     return Ok(ControlFlow::Break(()));
                 }
-                Step::Frame(before, found) => {
+                Step::Frame(before, found, after) => {
                     if found.header.kind() != Some(Kind::Padding) {
                         last = Some(Cursor::of(group, &found));
                     }
-                    if self.selection.wants(&found) && visit.entry(out, Entry { before, found })? {
+                    if self.selection.wants(&found, after)
+                        && visit.entry(out, Entry { before, found, after })?
+                    {
                         listed.entries += 1;
                     }
                 }
@@ -169,14 +172,15 @@ impl Listing {
                 break;
             }
             reader.restart(start);
-            let (pieces, end) = self.piece(reader, visit, &mut listed.code, left, above)?;
+            let (pieces, end, is_deleted) =
+                self.piece(reader, visit, &mut listed.code, left, above)?;
             listed.end.get_or_insert(end);
             for (counts, text) in pieces.into_iter().rev() {
                 out.write_all(&text)?;
                 listed.entries += u64::from(counts);
                 left -= u64::from(counts);
             }
-            if left == 0 || reader.has_left(start.position) {
+            if left == 0 || is_deleted {
                 break;
             }
             above = Some(start);
@@ -185,6 +189,7 @@ impl Listing {
     }
 
     /// The last `most` entries that are wanted, and the problems among them, from where the reader stands up to `above`.
+    /// The flag is set if a problem reports that retention has deleted them, and so all older entries.
     fn piece(
         &self,
         reader: &mut LogReader,
@@ -192,26 +197,27 @@ impl Listing {
         code: &mut u8,
         most: u64,
         above: Option<Predecessor>,
-    ) -> io::Result<(Pieces, End)> {
+    ) -> io::Result<(Pieces, End, bool)> {
         let mut pieces = VecDeque::new();
-        let mut entries = 0;
+        let (mut entries, mut is_deleted) = (0, false);
         let end = walk(reader, |step| {
             let mut text = Vec::new();
             let counts = match step {
                 Step::Problem(problem) => {
                     visit.problem(&mut text, problem)?;
                     *code = (*code).max(problem.what.code(false));
+                    is_deleted |= problem.what == What::Left;
                     false
                 }
-                Step::Frame(before, found)
+                Step::Frame(before, found, _)
                     if above.is_some_and(|above| before.position >= above.position)
                         || self.selection.stretch().is_over(&found) =>
                 {
                     return Ok(ControlFlow::Break(()));
                 }
-                Step::Frame(before, found) => {
-                    self.selection.wants(&found)
-                        && visit.entry(&mut text, Entry { before, found })?
+                Step::Frame(before, found, after) => {
+                    self.selection.wants(&found, after)
+                        && visit.entry(&mut text, Entry { before, found, after })?
                 }
             };
             if !text.is_empty() || counts {
@@ -223,7 +229,7 @@ impl Listing {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        Ok((pieces, end))
+        Ok((pieces, end, is_deleted))
     }
 }
 

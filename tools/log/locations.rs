@@ -65,9 +65,9 @@ impl Place {
             && self.time.is_none_or(|wanted| time <= wanted)
     }
 
-    fn holds_entry(&self, found: &Found<'_>) -> bool {
+    fn holds_entry(&self, found: &Found<'_>, end: Position) -> bool {
         let header = &found.header;
-        let end = found.position.plus(header.span());
+
         self.holds(end, header.sequence().0, header.timestamp())
     }
 }
@@ -80,8 +80,8 @@ fn locations(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Re
     let mut table = begin(args, reader)?;
     let (mut code, mut at) = (EXIT_DONE, reader.before());
     let end = walk(reader, |step| match step {
-        Step::Frame(before, found) if args.place.holds_entry(&found) => {
-            at = before.after(&found.header);
+        Step::Frame(_, found, after) if args.place.holds_entry(&found, after.position) => {
+            at = after;
             if found.header.kind() == Some(Kind::Location)
                 && let Ok(record) = Record::read(found.payload)
             {

@@ -106,11 +106,12 @@ fn moved_segments(quarantined: &[SegmentFile]) -> Vec<Loss> {
 /// Counts the entries of a file, and prints its problems if `verbose`. Also returns the exit code for those problems.
 fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), Failure> {
     let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
+    reader.keep_runs_packed();
     let mut loss = Loss::default();
     let mut code = EXIT_DONE;
     let walked = walk(&mut reader, |step| {
         match step {
-            Step::Frame(_, found) => {
+            Step::Frame(_, found, _) => {
                 loss.count(found.position, &found.header, found.payload, Position(promised));
             }
             // A torn frame is not an entry; the entries after it still count.

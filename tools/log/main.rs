@@ -18,6 +18,7 @@ mod gaps;
 mod get;
 mod grep;
 mod hash;
+mod ignored;
 mod import;
 mod info;
 mod latency;
@@ -41,6 +42,7 @@ mod replay;
 mod resume;
 mod retention;
 mod sbe;
+mod schema;
 mod select;
 mod sessions;
 mod slice;
@@ -65,7 +67,17 @@ const GROUPS: Groups = &[
     ("Read entries", &["dump", "tail", "get", "find", "grep", "tui"]),
     (
         "Summarize",
-        &["info", "ls", "stats", "terms", "sessions", "members", "locations", "snapshots"],
+        &[
+            "info",
+            "ls",
+            "stats",
+            "terms",
+            "sessions",
+            "members",
+            "locations",
+            "snapshots",
+            "schema",
+        ],
     ),
     ("Read output streams", &["streams", "messages"]),
     ("Check", &["verify", "diff", "hash", "gaps", "loss", "retention"]),
@@ -115,6 +127,7 @@ enum Action {
     Members(members::Args),
     Locations(locations::Args),
     Snapshots(snapshots::Args),
+    Schema(schema::Args),
     Streams(streams::Streams),
     Messages(streams::Messages),
     Counters(counters::Args),
@@ -169,6 +182,7 @@ fn run(cli: Cli) -> u8 {
         Action::Members(args) => members::run(&args),
         Action::Locations(args) => locations::run(&args),
         Action::Snapshots(args) => snapshots::run(&args),
+        Action::Schema(args) => schema::run(&args),
         Action::Streams(args) => streams::streams(&args),
         Action::Messages(args) => streams::messages(&args),
         Action::Counters(args) => Ok(counters::run(&args)),

@@ -54,6 +54,7 @@ const CALLS: &[&[&str]] = &[
     &["events"],
     &["trace", "70"],
     &["latency"],
+    &["schema"],
     &["retention", "--size", "1"],
     &["export", "--uncommitted"],
     &["export", "--format", "pcap"],

@@ -138,21 +138,21 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
         #[inline(always)]
         |step| {
             let from = match step {
-                Step::Frame(before, _) => before.position,
+                Step::Frame(before, ..) => before.position,
                 // It may leave faster than it is read. The next piece would name some of it once more.
                 Step::Problem(problem) if problem.what == What::Left => piece.start.position,
                 Step::Problem(problem) => problem.from,
             };
             if let Some(next) = piece.next.filter(|next| from >= next.position) {
                 stopped = Some(match step {
-                    Step::Frame(before, _) => before,
+                    Step::Frame(before, ..) => before,
                     Step::Problem(_) if after.position == from => after,
                     Step::Problem(_) => next,
                 });
                 return Ok(ControlFlow::Break(()));
             }
-            if let Step::Frame(before, frame) = step {
-                after = before.after(&frame.header);
+            if let Step::Frame(.., end) = step {
+                after = end;
             }
             pieces.step(&mut found, step)
         },

@@ -40,10 +40,12 @@ pub(crate) fn pass(
                 code = code.max(problem.what.code(false));
                 problems.push(problem.clone());
             }
-            Step::Frame(_, found) if selection.stretch().is_over(&found) => {
+            Step::Frame(_, found, _) if selection.stretch().is_over(&found) => {
                 return Ok(ControlFlow::Break(()));
             }
-            Step::Frame(before, found) if selection.wants(&found) => visit(before, &found),
+            Step::Frame(before, found, after) if selection.wants(&found, after) => {
+                visit(before, &found);
+            }
             Step::Frame(..) => {}
         }
         Ok(ControlFlow::Continue(()))

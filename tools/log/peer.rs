@@ -136,6 +136,7 @@ impl Peer {
 
     /// By bisection over the first frames of segments, and then over the frames of one.
     fn compare(&self, reader: &mut LogReader) -> io::Result<Parting> {
+        reader.keep_runs_packed();
         let mut starts = starts(reader);
         if let Some(lowest) = starts.first()
             && let There::Gone(first) = self.frame(lowest.position)?
@@ -160,7 +161,7 @@ impl Peer {
         let mut frames = Vec::new();
         reader.restart(start);
         let end = walk(reader, |step| match step {
-            Step::Frame(before, found) => {
+            Step::Frame(before, found, _) => {
                 frames.push((before, found.header));
                 let enough = Some(before.position) == next;
                 Ok(if enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
@@ -175,7 +176,8 @@ impl Peer {
 
     /// Whether it has committed this frame, and so all that is below.
     pub(crate) fn has(&self, position: Position, frame: &FrameHeader) -> io::Result<bool> {
-        Ok(self.header(position)?.as_ref() == Some(frame))
+        // Nodes do not report the flags, which the checksum covers.
+        Ok(self.header(position)? == Some(FrameHeader { flags: 0, ..*frame }))
     }
 
     fn header(&self, position: Position) -> io::Result<Option<FrameHeader>> {

@@ -31,8 +31,9 @@ use quorate::types::{Position, Timestamp};
 
 use crate::args::Source;
 use crate::decode::Commands;
-use crate::dump::{original, say_end};
+use crate::dump::say_end;
 use crate::failure::{Exit, Failure, with_output};
+use crate::ignored::mark;
 use crate::render::{self, json_line, plain, print_record, time_text};
 use crate::select::Stretch;
 use crate::walk::{Step, lowest, walk};
@@ -154,10 +155,10 @@ fn play(
     }
     let mut pace = Pace { speed: args.speed, begun: None };
     let (mut code, mut shown) = (EXIT_DONE, 0);
-    let mut repeats = reader.repeats();
+    let mut ignored = reader.ignored_commands();
     let end = walk(reader, |step| {
-        let (before, found) = match step {
-            Step::Frame(before, found) => (before, found),
+        let (found, after) = match step {
+            Step::Frame(_, found, after) => (found, after),
             Step::Problem(problem) => {
                 render::problem(out, json, problem)?;
                 code = code.max(problem.what.code(false));
@@ -174,10 +175,10 @@ fn play(
         if !is_padding && (args.stretch.ends_before(&found) || args.most == Some(shown)) {
             return Ok(ControlFlow::Break(()));
         }
-        // With a service, the session table recognizes repeats.
+        // With a service, the session table recognizes the commands to ignore.
         let wanted = !is_padding
-            && args.stretch.holds(&found)
-            && (player.is_some() || original(&mut repeats, &found).is_none());
+            && args.stretch.holds(&found, after)
+            && (player.is_some() || mark(&mut ignored, &found).is_none());
         if wanted {
             shown += 1;
             let left = pace.left(found.header.timestamp());
@@ -187,7 +188,7 @@ fn play(
             }
         }
         match &mut player {
-            Some(player) => player.apply(out, before, &found, wanted && args.replies, json)?,
+            Some(player) => player.apply(out, after, &found, wanted && args.replies, json)?,
             None if wanted => render::entry(out, show, &found)?,
             None => {}
         }
@@ -255,14 +256,14 @@ impl Player {
     fn apply(
         &mut self,
         out: &mut dyn Write,
-        before: Predecessor,
+        after: Predecessor,
         found: &Found<'_>,
         shown: bool,
         json: bool,
     ) -> io::Result<()> {
         let kind = found.header.kind().expect("the walk lets only known kinds pass");
         let applied = self.state.apply_frame(kind, &found.header, found.payload);
-        self.at = before.after(&found.header);
+        self.at = after;
         if let Some(&hash) = self.known.get(&self.at.position) {
             self.compared += 1;
             if hash != self.state.state_hash() {

@@ -3,6 +3,7 @@
 use core::ops::Range;
 
 use quorate::frame::payload::{CommandPrefix, SessionClose};
+use quorate::frame::run::Unpacker;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
@@ -69,12 +70,13 @@ pub(crate) struct Selection {
 const SELECTION: &str = "Selection";
 
 impl Stretch {
-    /// Whether an entry stands in it.
-    pub(crate) fn holds(&self, found: &Found<'_>) -> bool {
+    /// Whether an entry that ends at `after` is in it.
+    pub(crate) fn holds(&self, found: &Found<'_>, after: Predecessor) -> bool {
         let header = &found.header;
-        let overlaps = self.position.as_ref().is_none_or(|range| {
-            found.position.0 < range.end && found.position.plus(header.span()).0 > range.start
-        });
+        let overlaps = self
+            .position
+            .as_ref()
+            .is_none_or(|range| found.position.0 < range.end && after.position.0 > range.start);
         overlaps
             && within(self.sequence.as_ref(), header.sequence().0)
             && within(self.term.as_ref(), header.term().0.into())
@@ -89,7 +91,7 @@ impl Stretch {
             range.as_ref().is_some_and(|range| value >= range.end)
         };
         past(&self.position, found.position.0)
-            || past(&self.sequence, found.header.sequence().0)
+            || past(&self.sequence, found.header.first_sequence().0)
             || past(&self.term, found.header.term().0.into())
             || self.until.is_some_and(|until| {
                 found.header.timestamp().0 >= until.0.saturating_add(TIME_SLACK_NS)
@@ -183,7 +185,10 @@ impl Selection {
     }
 
     /// Whether an entry is wanted.
-    pub(crate) fn wants(&self, found: &Found<'_>) -> bool {
+    pub(crate) fn wants(&self, found: &Found<'_>, after: Predecessor) -> bool {
+        if found.header.is_run() {
+            return self.wants_part_of(found, after);
+        }
         let kind = found.header.kind();
         let kinds = if self.kind.is_empty() {
             self.padding || kind != Some(Kind::Padding)
@@ -191,13 +196,28 @@ impl Selection {
             kind.is_some_and(|kind| self.kind.contains(&kind))
         };
         kinds
-            && self.stretch.holds(found)
+            && self.stretch.holds(found, after)
             && self.session.is_none_or(|session| session_of(found) == Some(session))
             && self.client_sequence.as_ref().is_none_or(|range| {
                 client_sequence_of(found).is_some_and(|number| range.contains(&number))
             })
             && self.text.as_ref().is_none_or(|text| text.is_match(own_bytes(found)))
             && self.hex.as_ref().is_none_or(|hex| hex.is_match(&digits(own_bytes(found))))
+    }
+
+    /// Whether any command of a packed run is wanted.
+    #[cold]
+    fn wants_part_of(&self, run: &Found<'_>, after: Predecessor) -> bool {
+        let (mut unpacker, mut copy) = (Unpacker::default(), Vec::new());
+        unpacker.load(run.position, &run.header, run.payload);
+        while let Some((position, header, payload)) = unpacker.next_entry() {
+            payload.clone_into(&mut copy);
+            let command = Found { position, header, payload: &copy };
+            if self.wants(&command, unpacker.inside().unwrap_or(after)) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether everything is wanted.

@@ -9,7 +9,9 @@ use serde_json::json;
 
 use quorate::error::EXIT_FINDINGS;
 use quorate::frame::Predecessor;
+use quorate::frame::run::is_inner;
 use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::Target;
 use quorate::journal::segment_header::{Content, SegmentHeader};
 use quorate::limits::SEGMENT_HEADER_BYTES;
 use quorate::runtime::terminal::complain;
@@ -51,7 +53,6 @@ struct Piece {
     generation: Generation,
     /// Behind its last entry.
     end: Predecessor,
-    entries: u64,
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
@@ -70,10 +71,11 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
     };
     write(&args.file, reader, &piece).map_err(|error| Failure::failed(error).at(&args.file))?;
     let (from, to) = (piece.before, piece.end);
+    let entries = to.sequence.0 - from.sequence.0;
     if args.source.json {
         let line = json!({
             "file": args.file.display().to_string(),
-            "entries": piece.entries,
+            "entries": entries,
             "from_position": from.position.0,
             "to_position": to.position.0,
             "first_sequence": from.sequence.next().0,
@@ -85,7 +87,7 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
             out,
             "{}: {} entries, sequences {} to {}, positions {} to {}",
             escape::path(&args.file),
-            piece.entries,
+            entries,
             from.sequence.next(),
             to.sequence,
             from.position,
@@ -98,17 +100,29 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
 /// The first and the last entry of the stretch, and what is wrong in between.
 fn find(args: &Args, reader: &mut LogReader) -> io::Result<(Option<Piece>, Passed)> {
     let selection = Selection::within(args.stretch.clone());
-    let mut piece: Option<Piece> = None;
-    let passed = pass(reader, &selection, |before, found| {
-        let end = before.after(&found.header);
-        let generation = Generation::default();
-        let piece = piece.get_or_insert(Piece { before, generation, end, entries: 0 });
-        (piece.end, piece.entries) = (end, piece.entries + 1);
+    let mut range = None;
+    let passed = pass(reader, &selection, |before, _| {
+        range.get_or_insert([before; 2])[1] = before;
     })?;
-    if let Some(piece) = &mut piece {
-        piece.generation = generation_at(reader, piece.before.position)?;
+    let Some([first, last]) = range else { return Ok((None, passed)) };
+    // A run has one checksum, so it is copied whole.
+    reader.keep_runs_packed();
+    let before = go_to_frame(reader, first)?;
+    go_to_frame(reader, last)?;
+    reader.next_frame().map_err(io::Error::other)?;
+    let end = reader.before();
+    let generation = generation_at(reader, before.position)?;
+    Ok((Some(Piece { before, generation, end }), passed))
+}
+
+/// Moves to the start of the frame that holds the entry after `before`.
+fn go_to_frame(reader: &mut LogReader, before: Predecessor) -> io::Result<Predecessor> {
+    if is_inner(before.position) {
+        reader.go_to(Target::Position(before.position)).map_err(io::Error::other)?;
+    } else {
+        reader.restart(before);
     }
-    Ok((piece, passed))
+    Ok(reader.before())
 }
 
 /// The generation before an entry: that of its segment, or of the last leadership that begins between the two.
@@ -117,7 +131,7 @@ fn generation_at(reader: &mut LogReader, position: Position) -> io::Result<Gener
     let mut generation = header_generation(reader);
     walk(reader, |step| {
         Ok(match step {
-            Step::Frame(before, found) if before.position < position => {
+            Step::Frame(before, found, _) if before.position < position => {
                 let opened = found.leadership(generation);
                 generation = opened.map_or(generation, |opened| opened.generation);
                 ControlFlow::Continue(())

@@ -76,11 +76,11 @@ impl Stats {
         }
     }
 
-    fn count(&mut self, found: &Found<'_>) {
+    fn count(&mut self, found: &Found<'_>, end: Predecessor) {
         let Some(kind) = found.header.kind() else { return };
         let (frames, bytes) = self.kinds.entry(kind).or_default();
         *frames += 1;
-        *bytes += found.header.span();
+        *bytes += end.position.since(found.position);
         if kind == Kind::Padding {
             return;
         }
@@ -244,13 +244,13 @@ impl Pieces for Counting<'_> {
                 *code = (*code).max(problem.what.code(false));
                 problems.push(problem.clone());
             }
-            Step::Frame(_, found) if self.0.stretch().is_over(&found) => {
+            Step::Frame(_, found, _) if self.0.stretch().is_over(&found) => {
                 return Ok(ControlFlow::Break(()));
             }
-            Step::Frame(_, found) => {
+            Step::Frame(_, found, end) => {
                 let padding = found.header.kind() == Some(Kind::Padding);
-                if self.0.wants(&found) || (padding && self.0.is_everything()) {
-                    stats.count(&found);
+                if self.0.wants(&found, end) || (padding && self.0.is_everything()) {
+                    stats.count(&found, end);
                 }
             }
         }

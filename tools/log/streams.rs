@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::output::StreamName;
@@ -14,6 +14,7 @@ use quorate::text::escape;
 use crate::args::Source;
 use crate::failure::{Exit, Failure, with_output};
 use crate::render::{hex, json_line, table};
+use crate::schema::Recorded;
 
 /// The output files to read.
 #[derive(clap::Args)]
@@ -174,6 +175,7 @@ fn print_damage(out: &mut dyn Write, json: bool, damage: &Damage) -> io::Result<
 
 pub(crate) fn messages(args: &Messages) -> Exit {
     let (path, json, wanted) = (&args.files.path, args.files.json, args.stream);
+    let schema = Recorded::find(path);
     with_output(|out| {
         let (mut next, mut left) = (args.from, args.limit.unwrap_or(u64::MAX));
         let (mut code, mut printed) = (EXIT_DONE, Ok(()));
@@ -185,7 +187,8 @@ pub(crate) fn messages(args: &Messages) -> Exit {
                 (code, printed) = (EXIT_FINDINGS, print_hole(out, json, first, number - 1));
             }
             if printed.is_ok() {
-                printed = print_message(out, json, stream, number, bytes);
+                let value = schema.as_ref().and_then(|it| it.message(stream.as_str(), bytes));
+                printed = print_message(out, json, stream, number, bytes, value);
             }
             (next, left) = (Some(number + 1), left - 1);
             printed.is_ok() && left > 0
@@ -222,11 +225,17 @@ fn print_message(
     stream: StreamName,
     number: u64,
     bytes: &[u8],
+    decoded: Option<Value>,
 ) -> io::Result<()> {
     let text = escape::printable(bytes);
     if json {
-        let line = json!({"stream": stream.as_str(), "number": number, "payload": hex(bytes), "text": text});
+        let mut line = json!({"stream": stream.as_str(), "number": number, "payload": hex(bytes), "text": text});
+        if let Some(value) = decoded {
+            line["message"] = value;
+        }
         json_line(out, &line)
+    } else if let Some(value) = decoded {
+        writeln!(out, "{number} {}", escape::json(&value.to_string()))
     } else if let Some(text) = text {
         writeln!(out, "{number} {text}")
     } else {

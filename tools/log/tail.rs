@@ -10,13 +10,14 @@ use std::time::Instant;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
 use quorate::io::background;
-use quorate::io::log_reader::{LogReader, OpenError, Repeats, Target};
+use quorate::io::log_reader::{IgnoredCommands, LogReader, OpenError, Target};
 use quorate::types::Sequence;
 
 use crate::args::Source;
 use crate::decode::Commands;
-use crate::dump::{Look, original, say_end};
+use crate::dump::{Look, say_end};
 use crate::failure::{Exit, Failure};
+use crate::ignored::mark;
 use crate::render;
 use crate::select::Selection;
 use crate::walk::{End, Step, Why, lowest, skim, start_at, walk};
@@ -65,8 +66,8 @@ fn tail(
     } else {
         args.selection.stretch().start(reader);
     }
-    let mut repeats = reader.repeats();
-    let (lines, mut code, mut end) = last(args, show, reader, &mut repeats)?;
+    let mut ignored = reader.ignored_commands();
+    let (lines, mut code, mut end) = last(args, show, reader, &mut ignored)?;
     for line in lines {
         out.write_all(&line)?;
     }
@@ -85,7 +86,7 @@ fn tail(
         }
         thread::sleep(PAUSE);
         looks.now_and_then(reader).map_err(Failure::failed)?;
-        end = walk(reader, |step| print(out, args, show, &mut repeats, &mut code, step))?;
+        end = walk(reader, |step| print(out, args, show, &mut ignored, &mut code, step))?;
         background::give_way();
         out.flush()?;
     }
@@ -118,7 +119,7 @@ fn print(
     out: &mut dyn Write,
     args: &Args,
     show: Commands<'_>,
-    repeats: &mut Repeats,
+    ignored: &mut IgnoredCommands,
     code: &mut u8,
     step: Step<'_>,
 ) -> io::Result<ControlFlow<()>> {
@@ -128,11 +129,11 @@ fn print(
             render::problem(out, show.json, problem)?;
             *code = (*code).max(problem.what.code(false));
         }
-        Step::Frame(_, found) if args.selection.stretch().is_over(&found) => {
+        Step::Frame(_, found, _) if args.selection.stretch().is_over(&found) => {
             return Ok(ControlFlow::Break(()));
         }
-        Step::Frame(_, found)
-            if args.selection.wants(&found) && original(repeats, &found).is_none() =>
+        Step::Frame(_, found, after)
+            if args.selection.wants(&found, after) && mark(ignored, &found).is_none() =>
         {
             render::entry(out, show, &found)?;
         }
@@ -148,13 +149,13 @@ fn last(
     args: &Args,
     show: Commands<'_>,
     reader: &mut LogReader,
-    repeats: &mut Repeats,
+    ignored: &mut IgnoredCommands,
 ) -> io::Result<(Lines, u8, End)> {
     let mut lines = Lines::new();
     let mut code = EXIT_DONE;
     let end = walk(reader, |step| {
         let mut line = Vec::new();
-        let flow = print(&mut line, args, show, repeats, &mut code, step)?;
+        let flow = print(&mut line, args, show, ignored, &mut code, step)?;
         if !line.is_empty() {
             lines.push_back(line);
         }

@@ -21,10 +21,10 @@ use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
 use crate::counters::page;
-use crate::dump::original;
 use crate::failure::{Exit, Failure};
 use crate::find::arrive;
 use crate::get::{gone, wanted};
+use crate::ignored::mark;
 use crate::peer::{Peer, others};
 use crate::render::{json_line, pair, table, time_text};
 use crate::select::session_of;
@@ -115,15 +115,20 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trou
         "chain": format!("{:08x}", header.chain().0),
     });
     events.push(Event { what: "appended", time: Some(header.timestamp()), detail });
-    let mut repeats = reader.repeats();
+    let mut ignored = reader.ignored_commands();
     if let Some(found) = entry(reader, Target::Position(command.position))?
-        && let Some(first) = original(&mut repeats, &found)
+        && let Some((key, earlier)) = mark(&mut ignored, &found)
     {
-        events.push(Event { what: "repeat", time: None, detail: json!({ "repeat_of": first.0 }) });
+        let what = if key == "repeat_of" { "repeat" } else { "ignored" };
+        events.push(Event { what, time: None, detail: json!({ key: earlier }) });
     }
     reader.restart(behind);
     events.extend(afterwards(reader, &command));
-    events.extend(facts(args, reader, &command));
+    // A run is stored, committed and compared as a whole.
+    reader.keep_runs_packed();
+    let frame = entry(reader, Target::Position(command.position))?.and_then(|found| of(&found));
+    let frame = frame.as_ref().unwrap_or(&command);
+    events.extend(facts(args, reader, frame));
     let header = &command.header;
     let nothing = || Map::from_iter([("recorded".to_owned(), json!("nothing"))]);
     let told = reader.shared().map_or_else(nothing, |page| of_page(page, header));
@@ -134,7 +139,7 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trou
         events.push(stages(&[whose], told.map(|page| of_page(&page, header))));
     }
     if args.nodes {
-        events.extend(elsewhere(args, &command));
+        events.extend(elsewhere(args, &command, frame));
     }
     Ok(Some(events))
 }
@@ -190,7 +195,7 @@ fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
     let mut events = Vec::new();
     // A walk does not fail but by what it calls.
     let _ = walk(reader, |step| {
-        let Step::Frame(_, found) = step else { return Ok(ControlFlow::Continue(())) };
+        let Step::Frame(_, found, _) = step else { return Ok(ControlFlow::Continue(())) };
         if session_of(&found) != Some(session) {
             return Ok(ControlFlow::Continue(()));
         }
@@ -244,7 +249,7 @@ fn facts(args: &Args, reader: &LogReader, command: &Command) -> Vec<Event> {
 }
 
 /// What other nodes say of it.
-fn elsewhere(args: &Args, command: &Command) -> Vec<Event> {
+fn elsewhere(args: &Args, command: &Command, frame: &Command) -> Vec<Event> {
     let others = match others(args.source.path()) {
         Ok(others) => others,
         Err(error) => {
@@ -254,7 +259,7 @@ fn elsewhere(args: &Args, command: &Command) -> Vec<Event> {
     };
     let events = |peer: Peer| {
         let whose = ("node", json!(peer.node));
-        let what = match peer.has(command.position, &command.header) {
+        let what = match peer.has(frame.position, &frame.header) {
             Ok(true) => "committed there, too",
             Ok(false) => "not committed there",
             Err(_) => "no answer from there",

@@ -2,15 +2,17 @@
 
 use core::ops::{Bound, ControlFlow};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 
 use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
+use quorate::journal::seal::Seal;
 use quorate::journal::segment_header::HeaderError;
-use quorate::limits::FRAME_HEADER_BYTES;
+use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::types::Position;
 
 use crate::args::Source;
@@ -98,9 +100,9 @@ impl Pieces for Marks {
                 found.problems.push(problem.clone());
                 found.counted = None;
             }
-            Step::Frame(before, frame) => {
+            Step::Frame(before, frame, after) => {
                 let is_padding = frame.header.kind() == Some(Kind::Padding);
-                let after = before.after(&frame.header);
+
                 let counted = found.counted.replace(after).unwrap_or(before);
                 found.entries += after.sequence.0 - counted.sequence.0;
                 found.bytes += after.position.since(counted.position);
@@ -151,6 +153,7 @@ fn verify(
     })?;
     problems.extend(marks.contradicted(end.at));
     problems.extend(bad_headers(reader, end));
+    problems.extend(lost_seals(reader));
     problems.sort_by_key(|problem| problem.from);
     // What has left, or was cut, is no part of the log any more.
     let wrong = problems.iter().filter(|problem| !matches!(problem.what, What::Left | What::Cut));
@@ -306,6 +309,27 @@ fn bad_headers(reader: &mut LogReader, end: End) -> Vec<Problem> {
         rule: format!("segment header: {error}"),
     })
     .collect()
+}
+
+/// Files in which both seals are corrupt. A crash tears at most one.
+fn lost_seals(reader: &LogReader) -> impl Iterator<Item = Problem> {
+    let unsealed = reader.segments().iter().filter(|segment| {
+        segment.tier == Tier::Durable && segment.header.is_ok() && segment.seal.is_none()
+    });
+    let lost = unsealed.filter(|segment| {
+        // The walk reports a file that cannot be read.
+        let mut page = [0; SEGMENT_HEADER_BYTES];
+        let read = File::open(&segment.path).and_then(|mut file| file.read_exact(&mut page));
+        read.is_ok() && Seal::both_lost(&page, reader.group())
+    });
+    lost.map(|segment| Problem {
+        file: segment.path.display().to_string(),
+        offset: 0,
+        from: segment.base,
+        to: Some(segment.base),
+        what: What::Damaged,
+        rule: "both seals are corrupt".to_owned(),
+    })
 }
 
 const _: () = assert!(EXIT_DONE < EXIT_FINDINGS && EXIT_FINDINGS < EXIT_FAILURE);

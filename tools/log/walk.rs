@@ -19,8 +19,8 @@ use crate::resume::resume;
 /// What a walk meets.
 #[derive(Clone, Copy)]
 pub(crate) enum Step<'a> {
-    /// A frame that chains, padding included, and what stands before it.
-    Frame(Predecessor, Found<'a>),
+    /// A verified entry or padding, between its start and its end.
+    Frame(Predecessor, Found<'a>, Predecessor),
     /// A range that cannot be decoded.
     Problem(&'a Problem),
 }
@@ -65,12 +65,16 @@ pub(crate) fn skim(
 ) -> io::Result<End> {
     let ended = |reader: &LogReader, why| Ok(End { at: reader.before(), why });
     stand_back_if(|| reader.is_live());
-    let mut tried = None;
+    let (mut tried, mut pace, mut copy) = (None, Pace::default(), Vec::new());
     loop {
         let before = reader.before();
         let trouble = match reader.next_frame() {
-            Ok(Some(found)) => {
-                if visit(Step::Frame(before, found))?.is_break()
+            Ok(Some(Found { position, header, payload })) => {
+                // Only the reader knows where a command of a run ends, and the payload borrows it.
+                payload.clone_into(&mut copy);
+                pace.give_way_at(position);
+                let found = Found { position, header, payload: &copy };
+                if visit(Step::Frame(before, found, reader.before()))?.is_break()
                     || held(reader.held_frames(), &is_dull, &mut visit)?.is_break()
                 {
                     return ended(reader, Why::Enough);
@@ -124,12 +128,12 @@ fn held(
     let (position, bytes) = frames.ahead();
     let mut pace = Pace::default();
     let mut give_way = |before: Predecessor| pace.give_way_at(before.position);
-    if is_dull(position, bytes) {
+    if !bytes.is_empty() && is_dull(position, bytes) {
         frames.pass_all_but_last(&mut give_way);
     }
     for (before, found) in frames {
         give_way(before);
-        if visit(Step::Frame(before, found))?.is_break() {
+        if visit(Step::Frame(before, found, before.after(&found.header)))?.is_break() {
             return Ok(ControlFlow::Break(()));
         }
     }
@@ -216,23 +220,7 @@ fn simply_ends(reader: &LogReader, trouble: &Trouble) -> bool {
     let at = trouble.position;
     let promised = reader.seal().is_some_and(|seal| at < seal.claimed.position);
     let goes_on = reader.segments().iter().any(|s| s.header.is_ok() && s.base > at);
-    if !trouble.may_be_end() || promised || goes_on {
-        return false;
-    }
-    let segment_end = at.segment_base(reader.segment_bytes()).plus(reader.segment_bytes());
-    let mut bytes = vec![0; segment_end.since(at).min(1 << 20) as usize];
-    let mut at = at;
-    while at < segment_end {
-        let wanted = bytes.len().min(segment_end.since(at) as usize);
-        match reader.bytes_at(at, &mut bytes[..wanted]) {
-            Ok(0) => return true,
-            Ok(read) if bytes[..read].iter().fold(0, |all, byte| all | byte) == 0 => {
-                at = at.plus(read as u64);
-            }
-            Ok(_) | Err(_) => return false,
-        }
-    }
-    true
+    trouble.may_be_end() && !promised && !goes_on && !reader.has_data_from(at)
 }
 
 fn describe(reader: &LogReader, trouble: &Trouble, resumed: Option<Predecessor>) -> Problem {

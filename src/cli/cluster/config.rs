@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use serde_json::json;
 
@@ -12,25 +11,25 @@ use quorate::runtime::config::{
 };
 use quorate::runtime::subscription::capacity::Capacity;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{ClientConfig, Credentials, read_keys};
-use quorate::stream::keys::KeyKind;
 
-use crate::cli::failure::{Outcome, print_line};
+use super::config_files::{self, Findings};
+use crate::cli::failure::Outcome;
 use crate::cli::flags::ConfigFlags;
 
 /// Check or show a configuration, or describe all keys
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Validate a configuration, its key file and its certificate
+    /// Validate a configuration and the files that it names
     ///
     /// Prints each error with its line and key, and exits with 1 if there is one.
     Check(FileArgs),
     /// Print the effective value of every key, and its origin
     Show(FileArgs),
-    /// Print a client file: the group's id and addresses
+    /// Print a client file: the group's id and current members
     ///
     /// The file expects the output of `key clients` beside it as client.key, readable only by its
     /// owner. With output.tls, subscribers also need the output of `cert trust` as trust.pem.
+    /// `send` and `query` read its `# service:` line, or --set group.service; the default is echo.
     Client(ConfigFlags),
     /// Describe every key, with its values and default
     Reference {
@@ -56,11 +55,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     match args {
         Args::Check(args) => Ok(check(args)),
         Args::Show(args) => show(args),
-        Args::Client(config) => {
-            let settings = config.settings()?;
-            let key_file = settings.keys.file.as_ref().map(|_| "client.key");
-            Ok(print_line(ClientConfig::of(&settings).to_toml(key_file).trim_end()))
-        }
+        Args::Client(config) => Ok(super::client_file::print(&config.settings()?)),
         Args::Reference { json } => Ok(with_stdout(|out| reference(out, *json))),
     }
 }
@@ -71,36 +66,39 @@ fn check(args: &FileArgs) -> u8 {
         let host = |rule: &Rule| matches!(rule, Rule::Readable { .. } | Rule::NoFile { .. });
         errors.0.iter().any(|error| host(&error.rule))
     };
+    let Findings { errors, mut warnings } =
+        result.as_ref().map(config_files::check).unwrap_or_default();
     let code = match &result {
-        Ok(settings) => match keys(settings) {
-            Ok(()) => EXIT_DONE,
-            Err(error) => {
-                complain(&error);
-                return with_stdout(|out| {
-                    if args.json {
-                        writeln!(out, "{}", json!({ "good": false, "errors": [error] }))?;
-                    }
-                    Ok(EXIT_FINDINGS)
-                });
+        Ok(_) if errors.is_empty() => EXIT_DONE,
+        Ok(_) => {
+            for error in &errors {
+                complain(error);
             }
-        },
+            return with_stdout(|out| {
+                if args.json {
+                    writeln!(out, "{}", json!({ "good": false, "errors": errors }))?;
+                }
+                Ok(EXIT_FINDINGS)
+            });
+        }
         Err(errors) if unreadable(errors) => EXIT_USAGE,
         Err(_) => EXIT_FINDINGS,
     };
     let shortage =
         result.as_ref().ok().and_then(|settings| Capacity::expected(settings)?.shortage());
+    warnings.extend(shortage);
     with_stdout(|out| {
         match &result {
             Ok(_) if args.json => {
                 let mut report = json!({ "good": true, "errors": [] });
-                if let Some(text) = &shortage {
-                    report["warnings"] = json!([text]);
+                if !warnings.is_empty() {
+                    report["warnings"] = json!(warnings);
                 }
                 writeln!(out, "{report}")?;
             }
             Ok(settings) => {
                 good(out, settings)?;
-                if let Some(text) = &shortage {
+                for text in &warnings {
                     writeln!(out, "warning: {text}")?;
                 }
             }
@@ -142,19 +140,6 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
         }
         None => writeln!(out, "connections are not encrypted: anyone on the network can read them"),
     }
-}
-
-/// Validates the key file and the certificate, if they are configured.
-fn keys(settings: &Settings) -> Result<(), String> {
-    if let Some(path) = &settings.keys.file {
-        read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
-    }
-    let credentials = Credentials::configured(settings).map_err(|error| error.to_string())?;
-    if let Some((credentials, path)) = credentials.zip(settings.keys.certificate.as_ref()) {
-        let checked = credentials.check(SystemTime::now());
-        checked.map_err(|why| format!("certificate {}: {why}", path.display()))?;
-    }
-    Ok(())
 }
 
 fn show(args: &FileArgs) -> Outcome {

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate::runtime::config::Settings;
+use quorate::runtime::node::stored_members::stored_members;
 use quorate::runtime::terminal::complain;
 use quorate::text::{escape, read_to_string_lossy};
 
@@ -103,7 +104,7 @@ fn switch(name: &str, value: &str) -> Result<Option<bool>, String> {
     }
 }
 
-/// Describes how the list at `path` is invalid, or differs from the configured members.
+/// Describes how the list at `path` is invalid, or differs from the group's members.
 fn compare_members(path: &Path, settings: &Settings) -> Option<String> {
     let place = escape::path(path);
     let listed = match member_file::read(path) {
@@ -121,10 +122,19 @@ fn compare_members(path: &Path, settings: &Settings) -> Option<String> {
         describe(data.to_string(), member.observer)
     });
     let listed = listed.collect::<Vec<_>>().join(", ");
-    let configured = configured.collect::<Vec<_>>().join(", ");
-    (!listed.eq_ignore_ascii_case(&configured)).then(|| {
+    let logged = stored_members(settings).unwrap_or_default();
+    let members: Vec<_> = if logged.is_empty() {
+        configured.collect()
+    } else {
+        logged
+            .into_iter()
+            .map(|it| describe(it.data, it.role.as_deref() != Some("voter")))
+            .collect()
+    };
+    let members = members.join(", ");
+    (!listed.eq_ignore_ascii_case(&members)).then(|| {
         format!(
-            "{place} lists {listed}, but the configuration has {configured}. Editing that file \
+            "{place} lists {listed}, but the group has {members}. Editing that file \
              does not change an existing group; run `quorate member` or `quorate readdress`"
         )
     })

@@ -3,6 +3,8 @@
 
 use quorate::text::escape;
 
+use super::shell::{Command, commands};
+
 const PREFIX: &str = "DELTACONTROL_";
 
 /// The result of reading a profile.
@@ -16,86 +18,101 @@ pub(super) struct Profile {
 
 /// Finds the assignments of `names`. The error has a line number and a message.
 pub(super) fn parse(text: &str, names: &[&str]) -> Result<Profile, (usize, String)> {
-    let (mut profile, mut depth) = (Profile::default(), 0_usize);
-    let text = text.replace("\r\n", "\n").replace(['\u{feff}', '\u{200b}'], "");
-    for (line, content) in (1..).zip(text.split(['\n', '\r'])) {
-        for statement in statements(content) {
-            let first = statement.split_whitespace().next().unwrap_or_default();
-            let is_function = first == "{" || statement.ends_with('{');
-            if is_function || ["if", "case", "for", "while", "until"].contains(&first) {
-                depth += 1;
-            } else if ["fi", "esac", "done", "}"].contains(&first) {
-                depth = depth.saturating_sub(1);
+    let text = text.replace("\r\n", "\n").replace('\r', "\n").replace(['\u{feff}', '\u{200b}'], "");
+    let refuse = |line: usize, name: &str| {
+        let found = escape::quoted(text.lines().nth(line - 1).unwrap_or_default().trim());
+        let why = format!(
+            "this file is not run by a shell; write {name}=YES or {name}=NO on a line of its own, \
+             outside any condition, before any return or exit, and with all quotes and blocks of \
+             the file closed; found {found}"
+        );
+        Err((line, why))
+    };
+    let (mut profile, mut read_only) = (Profile::default(), Vec::new());
+    for Command { words, is_certain } in commands(&text) {
+        let Some(plain) = assignments(&words).filter(|_| is_certain) else {
+            for (line, word) in &words {
+                let is_named = |name: &str| unquoted(word).eq_ignore_ascii_case(name);
+                if let Some(name) = names.iter().find(|name| is_named(name) || assigns(word, name))
+                {
+                    return refuse(*line, name);
+                }
             }
-            let wanted = |name: &str| names.iter().find(|known| known.eq_ignore_ascii_case(name));
-            let plain = assignments(statement).filter(|_| depth == 0);
-            let Some(plain) = plain else {
-                let upper = statement.to_ascii_uppercase();
-                let sets = |name: &&&str| {
-                    let forms = [format!("{name}="), format!("{name}:="), format!(" {name} ")];
-                    forms.iter().any(|form| format!(" {upper} ").contains(form))
-                };
-                let Some(name) = names.iter().find(sets) else { continue };
-                let found = escape::quoted(content.trim());
-                let why = format!(
-                    "this file is not run by a shell; write {name}=YES or {name}=NO on a line of \
-                     its own, outside any condition; found {found}"
-                );
-                return Err((line, why));
-            };
-            for (name, value) in plain {
-                if let Some(name) = wanted(&name) {
-                    profile.assignments.push((line, (*name).to_owned(), value));
-                } else if name.starts_with(PREFIX) && !profile.ignored.contains(&name) {
+            continue;
+        };
+        for (line, name, value) in plain {
+            let text = value.as_deref().unwrap_or_default();
+            if let Some(hidden) = names.iter().find(|name| assigns(text, name)) {
+                return refuse(line, hidden);
+            }
+            match names.iter().find(|known| known.eq_ignore_ascii_case(&name)) {
+                Some(name) if value.is_some() && read_only.contains(name) => {
+                    return refuse(line, name);
+                }
+                Some(name) => {
+                    if words[0].1 == "readonly" && !read_only.contains(name) {
+                        read_only.push(*name);
+                    }
+                    profile
+                        .assignments
+                        .extend(value.map(|value| (line, (*name).to_owned(), value)));
+                }
+                None if name.starts_with(PREFIX) && !profile.ignored.contains(&name) => {
                     profile.ignored.push(name);
                 }
+                None => {}
             }
         }
     }
     Ok(profile)
 }
 
-/// Splits a line at semicolons and drops its comment, except within quotes.
-fn statements(line: &str) -> Vec<&str> {
-    let (mut found, mut start, mut end, mut quote) = (Vec::new(), 0, line.len(), None);
-    let mut after_space = true;
-    for (at, c) in line.char_indices() {
-        match (quote, c) {
-            (Some(open), _) if c == open => quote = None,
-            (None, '"' | '\'') => quote = Some(c),
-            (None, ';') => {
-                found.push(line[start..at].trim());
-                start = at + 1;
-            }
-            (None, '#') if after_space => {
-                end = at;
-                break;
-            }
-            _ => {}
-        }
-        after_space = c.is_whitespace() || c == ';';
-    }
-    found.push(line[start..end].trim());
-    found
+fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// The names and values of a statement that only assigns, exports or unsets variables.
-fn assignments(statement: &str) -> Option<Vec<(String, String)>> {
-    let joined = statement.split('=').map(str::trim).collect::<Vec<_>>().join("=");
-    let mut words = joined.split_whitespace().peekable();
-    let keyword = words.next_if(|word| ["export", "readonly", "unset"].contains(word));
-    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+/// Whether `text` contains something like an assignment to `name`.
+fn assigns(text: &str, name: &str) -> bool {
+    let text = text.to_ascii_uppercase().replace(['"', '\''], "");
+    text.match_indices(name).any(|(at, _)| {
+        let after = &text[at + name.len()..];
+        !text[..at].ends_with(is_name_char)
+            && ["=", ":=", "+=", "["].iter().any(|sign| after.starts_with(sign))
+    })
+}
+
+fn unquoted(text: &str) -> &str {
+    ['"', '\'']
+        .iter()
+        .find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote))
+        .unwrap_or(text)
+}
+
+/// The lines, names and values of a command that only assigns, exports or unsets variables.
+fn assignments(words: &[(usize, String)]) -> Option<Vec<(usize, String, Option<String>)>> {
+    let keyword = ["export", "readonly", "unset"].into_iter().find(|it| words[0].1 == *it);
+    let mut words = words[usize::from(keyword.is_some())..].iter().peekable();
     let mut found = Vec::new();
-    for word in words {
-        match word.split_once('=') {
-            // Joining has turned `A= B=1` into one word.
-            Some((name, value)) if is_name(name) && !value.contains('=') => {
-                found.push((name.to_owned(), value.trim_matches(['"', '\'']).to_owned()));
-            }
-            None if keyword == Some("unset") => found.push((word.to_owned(), String::new())),
-            None if keyword.is_some() && word.starts_with(PREFIX) => {}
-            _ => return None,
+    while let Some((line, word)) = words.next() {
+        // Blanks around the equals sign are tolerated.
+        let mut word = word.clone();
+        while let Some((_, next)) =
+            words.next_if(|(_, next)| word.ends_with('=') || next.starts_with('='))
+        {
+            word.push_str(next);
         }
+        let (name, value) = match (word.split_once('='), keyword) {
+            (None, Some("unset")) => (word.as_str(), Some("")),
+            (None, Some(_)) if !["YES", "NO"].contains(&&*word.to_ascii_uppercase()) => {
+                (word.as_str(), None)
+            }
+            (Some((name, value)), _) if keyword != Some("unset") => (name, Some(unquoted(value))),
+            _ => return None,
+        };
+        if name.is_empty() || !name.chars().all(is_name_char) {
+            return None;
+        }
+        found.push((*line, name.to_owned(), value.map(str::to_owned)));
     }
     Some(found)
 }
@@ -121,6 +138,8 @@ mod tests {
             ("export A=1 @=YES", Some("YES")),
             ("@=YES\nunset @", Some("")),
             ("if [ -d \"$A\" ]; then\n B=1\nfi\nf() {\n :\n}\n@=YES", Some("YES")),
+            ("f() { [ -d a ] || return; }\nexec 2>&1\ncat <<-E\nit's\n\tE\n@=YES", Some("YES")),
+            ("case $A in\n a|b) B=$(x \"$(y)\");;\nesac\nexport \\\n @=YES\nreturn", Some("YES")),
             ("# @=YES\n@_Y=YES\necho \"$@\"\nA=\"x; y\"", None),
         ] {
             assert_eq!(last(text), Ok(value.map(str::to_owned)), "{text}");
@@ -137,6 +156,25 @@ mod tests {
             ("setenv @ YES", 1),
             ("export A= @=YES", 1),
             ("export @ YES", 1),
+            ("a && \\\n export @=YES", 2),
+            ("a ||\n\n# why\n @=YES", 4),
+            ("a || return 0\n@=YES", 2),
+            ("if a; then exit; fi\n@=YES", 2),
+            ("a && if b; then\n@=YES\nfi", 2),
+            ("a && { b\n@=YES\n}", 2),
+            ("function f\n{\n@=YES\n}", 3),
+            (": <<'OFF'\n@=YES\nOFF", 2),
+            (": '\n@=YES\n'", 1),
+            ("A=$(\n@=YES\n)", 1),
+            ("(\n@=YES\n)", 2),
+            ("echo \\\n@=YES", 2),
+            ("@=YES \\\n run", 1),
+            ("@=YES &", 1),
+            ("@=YES | cat", 1),
+            ("@=\"YES", 1),
+            ("@=YES\n@+=X", 2),
+            ("@=YES\na && unset @", 2),
+            ("readonly @=NO\n@=YES", 2),
         ] {
             assert_eq!(last(text), Err(line), "{text}");
         }

@@ -73,7 +73,7 @@ fn of_older_node(node: Admin<'_>) -> Result<GroupStatus, Failure> {
         Observation { member, status, reachable, silent_ms: None, feature_level: None }
     };
     let members = list.members.into_iter().map(|located| located.member);
-    let observed: Vec<_> = members.filter(|member| !member.is_removed()).map(observe).collect();
+    let observed: Vec<_> = members.map(observe).collect();
     Ok(GroupStatus::new(&own, false, &observed, Timestamp::now()))
 }
 
@@ -92,6 +92,7 @@ fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
         let padded = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
         writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())?;
     }
+    super::site::print(out, &table.sites)?;
     if !table.members_asked && table.members.len() > 1 {
         writeln!(out, "For more details, ask an upgraded node that has keys.certificate.")?;
     }

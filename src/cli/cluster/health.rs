@@ -1,14 +1,19 @@
 //! `quorate health`: the answer of `/readyz` or `/healthz` as an exit code.
 
+use std::time::{Duration, Instant};
+
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::AdminError;
-use quorate::runtime::status::Health;
-use quorate::runtime::terminal::with_stdout;
+use quorate::runtime::config::units;
+use quorate::runtime::status::{Health, OutputHistory, Standing};
+use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use serde_json::json;
 
-use crate::cli::admin::NodeFlags;
+use crate::cli::admin::{NodeFlags, Target};
 use crate::cli::failure::{Failure, Outcome};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Check whether a node is ready
 ///
@@ -18,9 +23,15 @@ use crate::cli::failure::{Failure, Outcome};
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
-    /// Check only that the core thread runs, as /healthz does
+    /// Check only that the node is alive, as /healthz does
     #[arg(long)]
     alive: bool,
+    /// Also require full standing and no output holes left to fill, as before stopping another node
+    #[arg(long, conflicts_with = "alive")]
+    synced: bool,
+    /// Repeat a failing check for up to this long
+    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
+    wait: Option<u64>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -28,15 +39,21 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let target = args.node.target()?;
-    let health = match target.admin().status() {
-        Ok(status) => status
-            .health
-            .ok_or_else(|| Failure::failed("the node's version does not report its health"))?,
-        Err(error @ AdminError::Unreachable { .. }) => {
-            Health { problems: vec![error.to_string()], ..Health::default() }
+    let (began, wait) = (Instant::now(), Duration::from_secs(args.wait.unwrap_or(0)));
+    let (health, history) = loop {
+        let health = check(&target, args.synced);
+        let passes =
+            |(health, _): &(Health, _)| if args.alive { health.alive } else { health.ready };
+        if health.as_ref().is_ok_and(passes) || began.elapsed() >= wait {
+            break health?;
         }
-        Err(error) => return Err(error.into()),
+        std::thread::sleep(POLL_INTERVAL);
     };
+    if let OutputHistory { missing: missing @ 1.., lost, .. } = history {
+        complain(&format_args!(
+            "warning: the node lacks {missing} output messages; no member has {lost} of them"
+        ));
+    }
     let (passed, word) = if args.alive { (health.alive, "alive") } else { (health.ready, "ready") };
     let line = if args.json {
         escape::json(&json!(health).to_string()).into_owned()
@@ -48,4 +65,33 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let printed = with_stdout(|out| writeln!(out, "{line}").map(|()| EXIT_DONE));
     // A closed pipe must not turn a failed check into success.
     Ok(if passed { printed } else { EXIT_FINDINGS })
+}
+
+fn check(target: &Target, synced: bool) -> Result<(Health, OutputHistory), Failure> {
+    // The admin socket would keep a probe waiting. An HTTP server refuses at once.
+    if let Some(health) = target.settings().and_then(|_| target.outage()) {
+        return Ok((health, OutputHistory::default()));
+    }
+    let status = match target.admin().status() {
+        Err(error @ AdminError::Unreachable { .. }) => {
+            let silent = Health { problems: vec![error.to_string()], ..Health::default() };
+            return Ok((target.outage().unwrap_or(silent), OutputHistory::default()));
+        }
+        status => status?,
+    };
+    let mut health = status
+        .health
+        .ok_or_else(|| Failure::failed("the node's version does not report its health"))?;
+    let history = status.output_history.unwrap_or_default();
+    if synced {
+        let known = health.problems.len();
+        if matches!(status.standing, Standing::Provisional | Standing::Stateless) {
+            health.problems.push("the node cannot vote yet".to_owned());
+        }
+        if history.state == "filling" {
+            health.problems.push(format!("{} output messages are still missing", history.missing));
+        }
+        health.ready &= health.problems.len() == known;
+    }
+    Ok((health, history))
 }

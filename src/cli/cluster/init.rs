@@ -101,9 +101,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         members,
         settings,
     };
-    let paths = write_all(args, &dir, &founding)?;
-    let is_voter = |place: &usize| !founding.settings.contains(&observer(*place));
-    if (0..founding.members.len()).filter(is_voter).count() == 2 {
+    let (paths, voters) = write_all(args, &dir, &founding)?;
+    if voters == 2 {
         complain(
             &"warning: two voters cannot fail over unaided, because a quorum needs both. Add a \
               third voter, name a designated primary with `quorate member solo`, or run \
@@ -320,15 +319,21 @@ fn stand_in(nodes: &[ListedNode]) -> IpAddr {
     if is_v6 == Some(true) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() }
 }
 
-/// Writes all files, or none.
-fn write_all(args: &Args, dir: &Path, founding: &Founding) -> Result<Vec<PathBuf>, Failure> {
-    let mut files = Vec::new();
+/// Writes all files, or none. Returns their paths, and the number of voters.
+fn write_all(
+    args: &Args,
+    dir: &Path,
+    founding: &Founding,
+) -> Result<(Vec<PathBuf>, usize), Failure> {
+    let (mut files, mut voters) = (Vec::new(), 0);
     for node in 0..founding.members.len() {
         let mut own = founding.clone();
         if !args.no_keys {
             let certificate = dir.join(certificate_name(NodeId(node as u16)));
             own.settings.insert(0, path_setting("keys.certificate", &certificate));
         }
+        let settings = own.settings(dir, node)?;
+        voters += usize::from(settings.starts_as_voter(settings.own()));
         let text = own.file(dir, node)?;
         files.push((dir.join(Founding::file_name(node)), text));
     }
@@ -358,7 +363,7 @@ fn write_all(args: &Args, dir: &Path, founding: &Founding) -> Result<Vec<PathBuf
             return Err(Failure::file(path, error));
         }
     }
-    Ok(files.into_iter().map(|(path, _)| path).collect())
+    Ok((files.into_iter().map(|(path, _)| path).collect(), voters))
 }
 
 fn same_file(one: &Path, other: &Path) -> bool {

@@ -11,6 +11,7 @@ use quorate::error::EXIT_DONE;
 use quorate::limits::SOLO_WAIT_S_MAX;
 use quorate::runtime::Endpoint;
 use quorate::runtime::admin::client::decode;
+use quorate::runtime::config::inherit::underived_keys;
 use quorate::runtime::config::{Layers, joining_file, priority, units};
 use quorate::runtime::members::{ChangeRequest, Member, Members};
 use quorate::runtime::terminal::{complain, with_stdout};
@@ -69,6 +70,9 @@ enum Change {
         /// Node name [default: `node-` and the id]
         #[arg(long)]
         name: Option<String>,
+        /// Its site [default: the active site]
+        #[arg(long, value_name = "NAME", value_parser = super::site::site_name)]
+        site: Option<String>,
         /// Allow reusing the id or name of a removed node
         #[arg(long)]
         again: bool,
@@ -101,6 +105,14 @@ enum Change {
         /// never (0), normal (1), high (2), highest (3), or up to 255; a leader set to never hands over
         #[arg(value_parser = priority::parse)]
         priority: u8,
+    },
+    /// Move an observer to a site
+    Site {
+        /// Node id or name
+        node: String,
+        /// The site
+        #[arg(value_parser = super::site::site_name)]
+        site: String,
     },
     /// Let one of exactly two voters continue alone when the other is unreachable
     Solo {
@@ -185,7 +197,7 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     };
     let (node, answer) = admin.change_member(request, Duration::from_secs(args.wait))?;
     let list = decode(&answer)?;
-    let file = template.map(|(dir, like)| write_configuration(like, dir, NodeId(node), &answer));
+    let file = template.map(|(dir, like)| write_configuration(&like, dir, NodeId(node), &answer));
     let file = file.transpose()?;
     Ok(with_stdout(|out| {
         print(out, &list, &answer, false, args.json)?;
@@ -217,7 +229,12 @@ fn print(
         let (data, name) = (escape::text(&member.data), escape::text(&member.name));
         let solo = member.solo_wait_s.map(|s| format!("  may continue alone after {s} s"));
         let solo = solo.unwrap_or_default();
-        writeln!(out, "{node:>4}  {role:<8}  {priority:>8}  {data:<21}  {name}{state}{solo}")?;
+        let site = member.site.as_ref().map(|site| format!("  site {}", escape::text(site)));
+        let site = site.unwrap_or_default();
+        writeln!(
+            out,
+            "{node:>4}  {role:<8}  {priority:>8}  {data:<21}  {name}{site}{state}{solo}"
+        )?;
     }
     Ok(())
 }
@@ -230,7 +247,8 @@ fn build_request(change: &Change, list: &Members) -> Result<ChangeRequest, Failu
     };
     let mut request = ChangeRequest::default();
     let (action, node) = match change {
-        Change::Add { at, number, name, again, .. } => {
+        Change::Add { at, number, name, again, site, .. } => {
+            request.site.clone_from(site);
             at.fill(&mut request);
             (request.name, request.again) = (name.clone(), Some(*again));
             ("add", *number)
@@ -238,6 +256,10 @@ fn build_request(change: &Change, list: &Members) -> Result<ChangeRequest, Failu
         Change::Promote { node, priority } => {
             request.priority = Some((*priority).into());
             ("promote", Some(id(node)?))
+        }
+        Change::Site { node, site } => {
+            request.site = Some(site.clone());
+            ("site", Some(id(node)?))
         }
         Change::Demote { node } => ("demote", Some(id(node)?)),
         Change::Remove { node } => ("remove", Some(id(node)?)),
@@ -281,7 +303,7 @@ fn transfer_leadership_from(admin: Admin<'_>, node: u64) -> Result<(), Failure> 
 
 /// Writes the configuration file of a node that has just been added.
 fn write_configuration(
-    like: Layers,
+    like: &Layers,
     dir: &Path,
     node: NodeId,
     members: &Value,
@@ -291,11 +313,14 @@ fn write_configuration(
         Failure::usage(format!("node {node} was added, but {path} cannot be written: {error}"))
     };
     let dir = std::path::absolute(dir).map_err(|error| failed(dir, error))?;
-    let text = joining_file(like, &dir, node, members)?;
+    let text = joining_file(like.clone(), &dir, node, members)?;
     fs::create_dir_all(&dir).map_err(|error| failed(&dir, error))?;
     let path = dir.join(format!("node-{node}.toml"));
     let file = OpenOptions::new().write(true).create_new(true).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| failed(&path, error))?;
+    for key in underived_keys(like, &Layers::new().text(&path, &text)) {
+        complain(&format_args!("warning: set {key} for the new host in {}", escape::path(&path)));
+    }
     Ok(path)
 }

@@ -1,6 +1,8 @@
 //! Subcommands that create, run, inspect and change a group.
 
+mod client_file;
 pub(crate) mod config;
+mod config_files;
 pub(crate) mod delta_control;
 mod delta_profile;
 pub(crate) mod discard;
@@ -12,10 +14,13 @@ pub(crate) mod member_file;
 pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod readdress;
+mod rebuild;
 pub(crate) mod recover;
 mod recover_running;
-mod service_events;
+pub(super) mod service_events;
 pub(crate) mod set;
+mod shell;
+pub(crate) mod site;
 pub(crate) mod skip;
 pub(crate) mod status;
 pub(crate) mod stop;

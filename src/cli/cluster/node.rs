@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
+use quorate::client::ClientConfig;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::io::bus_error::exit_on_mapping_fault;
 use quorate::runtime::config::GroupSettings;
@@ -36,6 +37,7 @@ pub(crate) struct Args {
 pub(crate) fn run<S: Service + Clone + 'static>(
     args: &Args,
     service: &impl Fn(&GroupSettings) -> S,
+    handler: Option<service_events::NewHandler>,
 ) -> u8 {
     let settings = match args.config.settings() {
         Ok(settings) => settings,
@@ -55,12 +57,13 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     let service = service(&settings.group);
     let crew = Some(OWN_PROGRAM.into());
     // The built-in services emit no events.
-    let is_custom = service.name().parse::<ServiceKind>().is_err();
-    let print_events = || {
+    let is_custom = handler.is_some() || service.name().parse::<ServiceKind>().is_err();
+    let consume_events = || {
         let _background = Placement::enter(&settings.threads);
-        service_events::print(service.clone())
+        let handler = handler.map(|new| new(ClientConfig::of(&settings))).transpose()?;
+        service_events::start(service.clone(), handler)
     };
-    let outlet = match is_custom.then(print_events).transpose() {
+    let outlet = match is_custom.then(consume_events).transpose() {
         Ok(outlet) => outlet,
         Err(error) => {
             complain(&format!("cannot start the thread for service events: {error}"));

@@ -9,13 +9,13 @@ use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate::runtime::config::{GroupSettings, Settings};
-use quorate::runtime::node::survivor::{Survey, SurvivorError, go_on_alone, survey};
+use quorate::runtime::node::survivor::{Survey, SurvivorError, force_stopped, survey_assuming};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::Service;
 use quorate::text::escape;
 use serde_json::json;
 
-use super::{discard, recover_running};
+use super::{delta_control, discard, recover_running};
 use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
 
@@ -39,12 +39,19 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", conflicts_with = "discard",
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
     required_nodes: Option<u16>,
+    /// Treat these nodes as down although they cannot be polled or their ports are open
+    #[arg(long, value_name = "IDS", conflicts_with = "discard", value_delimiter = ',',
+          value_parser = clap::value_parser!(u16).range(..NODES_MAX as i64))]
+    assume_down: Vec<u16>,
     /// Instead, discard this node's divergent entries so that it can rejoin the running group
     #[arg(long)]
     discard: bool,
     /// With --discard: discard the whole log, and fetch it again from the group
     #[arg(long, requires = "discard")]
     pub(crate) all: bool,
+    /// Instead, replay the log of a stopped node whose state has diverged
+    #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes"])]
+    rebuild_state: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -55,6 +62,9 @@ pub(crate) struct Args {
 
 pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> S) -> Outcome {
     let target = args.node.target()?;
+    if args.rebuild_state {
+        return super::rebuild::run(target.local_settings("--rebuild-state")?, args);
+    }
     if args.discard {
         let settings = target.local_settings("--discard")?;
         return discard::run(settings, args, || service(&settings.group));
@@ -62,8 +72,12 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
     let node = target.admin();
     let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
     if target.settings().is_none() || node.ask("members").is_ok() {
-        let request = PlanRequest { required: args.required_nodes, overwrite: args.overwrite };
-        let (plan, token) = recover_running::plan(node, request)?;
+        let request = PlanRequest {
+            required: args.required_nodes,
+            overwrite: args.overwrite,
+            down: args.assume_down.clone(),
+        };
+        let (plan, token) = recover_running::plan(node, &request)?;
         let opened = agree(&plan)?.then(|| recover_running::confirm(node, &token)).transpose()?;
         return Ok(report(args, &plan, opened.as_deref(), "this node is the leader"));
     }
@@ -73,10 +87,16 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
         ));
     }
     let settings = target.local_settings("recovering a stopped node")?;
+    if delta_control::load(settings).map_err(Failure::usage)?.always_follower {
+        return Err(Failure::refused(
+            "DELTACONTROL_ALWAYS_SLAVE=YES keeps this node from leading, so it cannot become the \
+             only voter; remove that setting first",
+        ));
+    }
     let service = || service(&settings.group);
-    let found = survey(settings, service(), args.overwrite)?;
+    let found = survey_assuming(settings, service(), args.overwrite, &args.assume_down)?;
     let plan = plan_of(settings, &found);
-    let force = || go_on_alone(settings, service(), &found, &Peer::own().name());
+    let force = || force_stopped(settings, service(), &found, &Peer::own().name(), args.overwrite);
     let opened = agree(&plan)?.then(force).transpose()?.map(|generation| generation.to_string());
     Ok(report(args, &plan, opened.as_deref(), "start this node, and it becomes leader"))
 }
@@ -113,25 +133,34 @@ pub(super) fn confirm(
     node_name: &str,
     plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<bool, Failure> {
-    if !args.json {
+    ask_operator((args.yes, args.json), ("node", node_name), plan)
+}
+
+/// As [`confirm`], with the name of any `kind` of thing.
+pub(super) fn ask_operator(
+    (yes, json): (bool, bool),
+    (kind, name): (&str, &str),
+    plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<bool, Failure> {
+    if !json {
         match with_stdout(|out| plan(out).map(|()| EXIT_DONE)) {
             EXIT_DONE => {}
             code => return Err(code.into()),
         }
     }
-    let agreed = args.yes || (!args.json && typed_name(node_name));
+    let agreed = yes || (!json && typed_name(kind, name));
     if !agreed {
         complain(&"nothing was changed; add --yes to proceed");
     }
     Ok(agreed)
 }
 
-fn typed_name(name: &str) -> bool {
+fn typed_name(kind: &str, name: &str) -> bool {
     const LINE_BYTES_MAX: u64 = 4096;
     if !io::stdin().is_terminal() {
         return false;
     }
-    complain(&format_args!("to proceed, type the name of this node ({name}):"));
+    complain(&format_args!("to proceed, type the name of this {kind} ({name}):"));
     let mut line = String::new();
     io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line).is_ok() && line.trim() == name
 }

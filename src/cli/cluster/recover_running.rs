@@ -17,15 +17,24 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 const RESULT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the node's plan, and the token that confirms it.
-pub(super) fn plan(node: Admin<'_>, request: PlanRequest) -> Result<(Plan, String), Failure> {
-    let (line, begin) = (format!("recover plan {}", json!(request)), Instant::now());
+pub(super) fn plan(node: Admin<'_>, request: &PlanRequest) -> Result<(Plan, String), Failure> {
+    await_plan(node, &format!("recover plan {}", json!(request)))
+}
+
+/// Repeats an admin command until it is answered with a plan.
+pub(super) fn await_plan(node: Admin<'_>, line: &str) -> Result<(Plan, String), Failure> {
+    let (begin, mut asked) = (Instant::now(), Ok(node.ask(line)?));
     while begin.elapsed() < PLAN_TIMEOUT {
-        let answer = node.ask(&line)?;
-        if answer["waits"] != true {
-            return Ok((decode(&answer)?, answer["plan"].as_str().unwrap_or_default().to_owned()));
+        // The node does not answer while it restarts to install a peer's snapshot.
+        if let Ok(answer) = &asked
+            && answer["waits"] != true
+        {
+            return Ok((decode(answer)?, answer["plan"].as_str().unwrap_or_default().to_owned()));
         }
         sleep(POLL_INTERVAL);
+        asked = node.ask(line);
     }
+    asked?;
     Err(Failure::refused("the node made no plan in time; nothing was changed"))
 }
 

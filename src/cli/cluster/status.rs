@@ -180,6 +180,9 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     if let Some(event) = &status.diverged {
         line(out, "DIVERGED", &format!("{} {}", event.code, event.text))?;
     }
+    if let Some(problem) = status.histories.problem() {
+        line(out, "SPLIT", &problem)?;
+    }
     let (identity, positions) = (&status.identity, &status.positions);
     for (key, value) in [
         ("node", text(&identity.node)),
@@ -232,6 +235,9 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
         let detail = format!(" ({} messages missing, {} lost)", history.missing, history.lost);
         let detail = if history.missing > 0 { detail.as_str() } else { "" };
         line(out, "output_history", &format!("{}{detail}", history.state))?;
+    }
+    for site in &status.sites {
+        line(out, &format!("site_{}", escape::text(&site.name)), &site.to_string())?;
     }
     print_retention(out, &status.retention)?;
     print_network(out, status)?;

@@ -5,10 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate::io::files::LOCK_NAME;
-use quorate::runtime::{AdminError, EventReader};
-use serde_json::{Value, json};
+use quorate::runtime::admin::client::decode;
+use quorate::runtime::status::{GroupEnd, GroupStop, Status};
+use quorate::runtime::terminal::complain;
+use serde_json::json;
 
-use crate::cli::admin::{Admin, NodeFlags, status};
+use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -25,7 +27,7 @@ const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
-    /// Stop all nodes, each with the same log on disk; all nodes must be running
+    /// Stop all nodes, each with the same log on disk, except those with another history
     #[arg(long)]
     group: bool,
     /// Print one JSON object
@@ -35,55 +37,87 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let target = args.node.target()?;
-    let data_dir = target.settings().map(|settings| settings.node.data_dir.as_path());
-    let earlier = data_dir.filter(|_| args.group).and_then(last_entry);
-    stop(target.admin(), args.group)?;
-    let mut end = Value::Null;
-    if let Some(data_dir) = data_dir {
-        wait_for_unlock(data_dir);
-        if let Some(earlier) = earlier {
-            end = confirm_group_stop(data_dir, &earlier)?;
+    let node = target.admin();
+    let id = node.status()?.identity.node;
+    let GroupStop { end, left_out, .. } = if args.group {
+        stop_group(node)?
+    } else {
+        // The node was running, so a lost reply may mean that it has stopped.
+        if let Ok(reply) = node.ask("stop") {
+            node.accepted(reply)?;
+        }
+        GroupStop::default()
+    };
+    if !left_out.contains(&id) {
+        wait_for_exit(node, id)?;
+        if let Some(settings) = target.settings() {
+            wait_for_unlock(&settings.node.data_dir);
         }
     }
-    Ok(if args.json {
-        print_line(json!({"stopped": true, "group": end}))
-    } else if end.is_object() {
-        let (position, entry) = (&end["position"], &end["entry"]);
-        print_line(format_args!("the group stopped at position {position}, entry {entry}"))
-    } else {
-        print_line("stopped")
+    for node in &left_out {
+        complain(&format_args!(
+            "warning: node {node} has another history or does not respond, and was not stopped; \
+             if it runs, use `quorate stop` there"
+        ));
+    }
+    Ok(match end {
+        _ if args.json => print_line(json!({"stopped": true, "group": end, "left_out": left_out})),
+        Some(GroupEnd { position, entry, .. }) => {
+            print_line(format_args!("the group stopped at position {position}, entry {entry}"))
+        }
+        None => print_line("stopped"),
     })
 }
 
-/// Sends the stop command and waits until the node no longer answers.
-fn stop(node: Admin<'_>, group: bool) -> Result<(), Failure> {
-    let begin = Instant::now();
-    // The leader coordinates a group stop, and knows why one failed.
-    let ask = if group { Admin::ask_leader } else { Admin::ask };
-    node.ask("status")?;
-    // The node was running, so a lost reply may mean that it has stopped.
-    if let Ok(reply) = ask(node, if group { "stop group" } else { "stop" }) {
+/// Has the leader stop the group, and returns its confirmation. Silence is none: the leader may
+/// have crashed.
+fn stop_group(node: Admin<'_>) -> Result<GroupStop, Failure> {
+    let before = node.accepted(node.ask_leader("status stopping")?)?;
+    let can_confirm = before["group_stop"].get("end").is_some();
+    if let Ok(reply) = node.ask_leader("stop group") {
         node.accepted(reply)?;
     }
+    let begin = Instant::now();
     while begin.elapsed() < TIMEOUT {
-        match ask(node, "status") {
-            Ok(reply) => {
-                if let Some(reason) = status(reply)?.group_stop.failure.filter(|_| group) {
-                    return Err(Failure::refused(reason));
-                }
+        let status = node.ask_leader("status stopping").and_then(|reply| decode::<Status>(&reply));
+        match status.map(|status| status.group_stop) {
+            Ok(GroupStop { failure: Some(reason), .. }) => return Err(Failure::refused(reason)),
+            // Another leader has taken over.
+            Ok(stop) if !stop.under_way => break,
+            Ok(stop) if stop.end.is_some() => {
+                // If this is lost, the leader exits a few seconds later.
+                let _ = node.ask("lead status stopped");
+                return Ok(stop);
             }
-            Err(AdminError::Unreachable { error, .. }) if node.0.shows_stop(&error) => {
-                return Ok(());
+            Err(error) if error.is_not_running() && can_confirm => break,
+            Err(error) if error.is_not_running() => {
+                complain(&"warning: the leader's release cannot confirm a stop; check each node");
+                return Ok(GroupStop::default());
             }
-            Err(error) if begin.elapsed() >= TIMEOUT => {
-                return Err(Failure::failed(format!("cannot confirm the stop: {error}")));
-            }
-            Err(_) => {}
+            _ => std::thread::sleep(POLL_INTERVAL),
         }
-        std::thread::sleep(POLL_INTERVAL);
     }
-    let seconds = TIMEOUT.as_secs();
-    Err(Failure::refused(format!("the node still runs after {seconds} s; see `quorate events`")))
+    Err(Failure::failed(
+        "the leader did not confirm the group's stop, so nodes may still run; check each with \
+         `quorate status`",
+    ))
+}
+
+/// Waits until nothing listens at the address of node `id`.
+fn wait_for_exit(node: Admin<'_>, id: u16) -> Result<(), Failure> {
+    let begin = Instant::now();
+    loop {
+        match node.status() {
+            Err(error) if error.is_not_running() => return Ok(()),
+            _ if begin.elapsed() < TIMEOUT => std::thread::sleep(POLL_INTERVAL),
+            Err(error) => return Err(Failure::failed(format!("cannot confirm the stop: {error}"))),
+            Ok(_) => {
+                let seconds = TIMEOUT.as_secs();
+                let text = format!("node {id} still runs after {seconds} s; see `quorate events`");
+                return Err(Failure::refused(text));
+            }
+        }
+    }
 }
 
 /// A node closes its socket before it unlocks its data directory, which the next command may need.
@@ -97,50 +131,11 @@ fn wait_for_unlock(data_dir: &Path) {
     }
 }
 
-/// Where the group has stopped. A node that crashes stops answering too, but records no new stop.
-fn confirm_group_stop(data_dir: &Path, earlier: &Value) -> Result<Value, Failure> {
-    last_entry(data_dir).filter(|end| end.is_object() && end != earlier).ok_or_else(|| {
-        Failure::failed(
-            "this node ended without recording the group's stop, so other nodes may still run; \
-             check each with `quorate status`",
-        )
-    })
-}
-
-/// The position and entry of the last group stop, or null. `None` if the event file is unreadable.
-fn last_entry(data_dir: &Path) -> Option<Value> {
-    let mut reader = EventReader::open(data_dir).ok()?;
-    let mut last = Value::Null;
-    while let Ok(Some(line)) = reader.next_line() {
-        if let Ok(event) = serde_json::from_str::<Value>(&line)
-            && event["code"] == "Q-1124"
-        {
-            last = event["details"].clone();
-        }
-    }
-    Some(last)
-}
-
 #[cfg(test)]
 mod tests {
     use quorate::io::files::HostDisk;
 
     use super::*;
-
-    #[test]
-    fn only_a_new_event_confirms_a_group_stop() {
-        let directory = tempfile::tempdir().unwrap();
-        let end = |entry: u64| json!({"position": 64 * entry, "entry": entry});
-        let record = |code: &str| {
-            let event = json!({"code": code, "details": end(7)});
-            std::fs::write(directory.path().join("events.jsonl"), format!("{event}\n")).unwrap();
-        };
-        record("Q-1010");
-        assert!(confirm_group_stop(directory.path(), &Value::Null).is_err());
-        record("Q-1124");
-        assert!(confirm_group_stop(directory.path(), &end(7)).is_err());
-        assert_eq!(confirm_group_stop(directory.path(), &end(3)).ok(), Some(end(7)));
-    }
 
     #[test]
     fn the_data_directory_is_free_after_the_wait() {

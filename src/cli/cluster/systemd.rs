@@ -1,6 +1,9 @@
 //! Tells systemd when a node is ready, and feeds its watchdog while the core and control threads run.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
@@ -29,11 +32,11 @@ impl Notifier {
     /// Starts no thread unless `NOTIFY_SOCKET` is set.
     pub(super) fn start(stop: Arc<AtomicBool>) -> io::Result<Self> {
         let phase = Arc::new(Mutex::new(Phase::Starting));
-        if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        if let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) {
             let phase = Arc::downgrade(&phase);
             thread::Builder::new()
                 .name("quorate-notify".into())
-                .spawn(move || run(&phase, &stop))?;
+                .spawn(move || run(&socket, &phase, &stop))?;
         }
         Ok(Self(phase))
     }
@@ -45,7 +48,17 @@ impl Notifier {
     }
 }
 
-fn run(phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
+/// `sd_notify::notify` takes `@name` for a path, but it stands for an abstract socket.
+fn notify(socket: &OsStr, messages: &[NotifyState<'_>]) -> io::Result<()> {
+    let address = match socket.as_encoded_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(socket),
+    }?;
+    let text: String = messages.iter().map(|message| message.to_string() + "\n").collect();
+    UnixDatagram::unbound()?.send_to_addr(text.as_bytes(), &address).map(drop)
+}
+
+fn run(socket: &OsStr, phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
     let watchdog = sd_notify::watchdog_enabled();
     let tick = watchdog.map_or(TICK, |timeout| (timeout / 4).clamp(Duration::from_millis(1), TICK));
     let (mut sent_ready, mut sent_status, mut has_failed) = (false, "", false);
@@ -64,7 +77,7 @@ fn run(phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
             messages.extend(is_stopping.then_some(NotifyState::Stopping));
             messages.push(NotifyState::Status(status));
         }
-        let sent = if messages.is_empty() { Ok(()) } else { sd_notify::notify(&messages) };
+        let sent = if messages.is_empty() { Ok(()) } else { notify(socket, &messages) };
         match sent {
             Ok(()) => (sent_ready, sent_status) = (sent_ready || is_alive, status),
             Err(error) if !has_failed => {

@@ -1,14 +1,19 @@
 //! `quorate transfer` and `quorate step-down`: planned leadership transfer.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use quorate::error::EXIT_DONE;
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::members::Members;
+use quorate::runtime::status::Role;
 use quorate::text::escape;
 use serde_json::json;
 
 use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Transfer leadership to a given node
 ///
@@ -33,6 +38,9 @@ pub(crate) struct TransferArgs {
 pub(crate) struct StepDownArgs {
     #[command(flatten)]
     node: NodeFlags,
+    /// Succeed at once if the node is not the leader, and retry a refusal for 10 s
+    #[arg(long)]
+    if_leader: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -40,13 +48,9 @@ pub(crate) struct StepDownArgs {
 
 pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
     let target = args.node.target()?;
-    let named = if let Some(settings) = target.settings() {
-        settings.members.iter().find(|member| member.name == args.to).map(|member| member.id.0)
-    } else {
-        let list: Members = decode(&target.admin().ask("members")?)?;
-        let mut members = list.members.iter().map(|located| &located.member);
-        members.find(|member| member.name == args.to).map(|member| member.node)
-    };
+    let list: Members = decode(&target.admin().ask("members")?)?;
+    let mut members = list.members.iter().map(|located| &located.member);
+    let named = members.find(|member| member.name == args.to).map(|member| member.node);
     let Some(id) = named.or_else(|| args.to.parse().ok()) else {
         let name = escape::quoted(&args.to);
         return Err(Failure::refused(format!("no member is named {name}; see `quorate members`")));
@@ -56,7 +60,17 @@ pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
 
 pub(crate) fn run_step_down(args: &StepDownArgs) -> Outcome {
     let target = args.node.target()?;
-    transfer(target.admin(), None, args.json)
+    let began = Instant::now();
+    loop {
+        if args.if_leader && target.admin().status()?.role != Role::Leader {
+            return Ok(EXIT_DONE);
+        }
+        let outcome = transfer(target.admin(), None, args.json);
+        if outcome.is_ok() || !args.if_leader || began.elapsed() >= RETRY_TIMEOUT {
+            return outcome;
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
 }
 
 fn transfer(node: Admin<'_>, to: Option<u16>, json: bool) -> Outcome {

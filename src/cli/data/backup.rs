@@ -11,13 +11,23 @@ use quorate::io::background;
 use quorate::io::backup_folder::{BackupFolder, BackupFolderError};
 use quorate::io::beside::BesideDisk;
 use quorate::io::log_reader::{OpenError, ReadOptions, Tiers};
-use quorate::journal::backup::{BackupError, Taken, Taking, take};
+use quorate::journal::backup::{BackupError, Context, Flaw, Taken, Taking, take_with};
+use quorate::journal::output::OUTPUT_FOLDER;
+use quorate::journal::parting::Parting;
+use quorate::journal::snapshot::SnapshotReader;
+use quorate::journal::{Disk, service_name};
 use quorate::runtime::config::{Settings, units};
+use quorate::runtime::node::description;
+use quorate::runtime::state_limits;
 use quorate::runtime::terminal::complain;
-use quorate::types::Timestamp;
+use quorate::service::Echo;
+use quorate::session::State;
+use quorate::types::{Position, Timestamp};
 
+use crate::cli::admin::Admin;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
 
 /// The default copy rate, which leaves most of a disk's bandwidth to the log.
 const BYTES_PER_SECOND: u64 = 64 << 20;
@@ -62,7 +72,7 @@ impl PaceFlags {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     background::enter();
     let settings = args.config.settings()?;
     let extent = committed(&settings)?;
@@ -72,16 +82,60 @@ pub(crate) fn run(args: &Args) -> Outcome {
     })?;
     let from = BesideDisk::new(&settings.node.data_dir);
     let mut limit = || committed(&settings).ok().map(|extent| extent.limit);
-    let taken = take(&from, folder.disk(), &extent, &mut limit, &mut args.pace.pace());
-    let taken = taken.map_err(|error| match error {
+    if quorate::runtime::node::has_diverged(&settings) {
+        complain(
+            &"warning: this node's state has diverged (Q-1105 or Q-1106); its snapshots may be wrong",
+        );
+    }
+    if matches!(Parting::noted(&from), Ok(Some(_))) {
+        complain(
+            &"warning: this node has diverged (Q-1182); the backup has its history, not the group's",
+        );
+    }
+    let holes = output_holes(&settings);
+    let service = service_name::owner(&from, settings.group.id);
+    let service = service.as_deref().unwrap_or_else(|| program.codec(&settings.group).name());
+    let context = Context {
+        description: Some(&description(&settings, service)),
+        published: &|at| published(folder.disk(), &settings, at),
+    };
+    let taken =
+        take_with(&from, folder.disk(), (&extent, &context), &mut limit, &mut args.pace.pace());
+    let mut taken = taken.map_err(|error| match error {
         BackupError::Nothing => Failure::refused(error),
         _ => Failure::failed(error),
     })?;
     folder.finish().map_err(Failure::failed)?;
+    let is_hole = |flaw: &Flaw| flaw.file == OUTPUT_FOLDER;
+    if let Some(holes) = holes {
+        // Unlike its files, a running node also knows of a missing tail.
+        taken.left_out.retain(|flaw| !is_hole(flaw));
+        taken.left_out.push(holes);
+    }
     for flaw in &taken.left_out {
-        complain(&format_args!("skipped a corrupt file: {flaw}"));
+        let prefix = if is_hole(flaw) { "warning" } else { "skipped a corrupt file" };
+        complain(&format_args!("{prefix}: {flaw}"));
     }
     Ok(report(args, &taken))
+}
+
+/// The number of messages that were published up to the snapshot at `position`.
+fn published(disk: &impl Disk, settings: &Settings, position: Position) -> Option<u64> {
+    let state = State::new(Echo::new(), state_limits(settings));
+    let reader = SnapshotReader::open(disk, settings.group.id, position);
+    let total =
+        reader.map_err(std::io::Error::other).and_then(|mut image| state.published_in(&mut image));
+    let warn = |error: &_| {
+        complain(&format_args!("warning: cannot check that the output is complete: {error}"));
+    };
+    total.inspect_err(warn).ok()
+}
+
+/// The output messages that the node lacks, if it runs.
+fn output_holes(settings: &Settings) -> Option<Flaw> {
+    let missing = Admin(&settings.node.admin_socket).status().ok()?.output_history?.missing;
+    let what = format!("the node lacks {missing} output messages, so the backup may lack them too");
+    (missing > 0).then(|| Flaw { file: OUTPUT_FOLDER.to_owned(), what })
 }
 
 /// The part of the log that is committed and on disk now.

@@ -1,4 +1,4 @@
-//! Recognizes commands in the log that never reached the service. Leaders of version 0.1.0 can
+//! Recognizes commands in the stream `log` that never reached the service. Leaders of version 0.1.0 can
 //! append a command twice, and those up to 0.1.1 can append one after its session's close.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -15,6 +15,7 @@ use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::MessageKind;
 use quorate::service::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
 use quorate::text::{Lines, ReadError, editor_artifact, escape};
+use quorate::typed::Schema;
 
 use super::codec::Codec;
 use crate::cli::failure::Failure;
@@ -38,6 +39,9 @@ pub(crate) struct InputFlags {
     /// Validate the input and exit, without contacting the group
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Ignore the cluster's schema, and send bytes
+    #[arg(long, hide = crate::cli::program::is_custom())]
+    pub(super) raw: bool,
 }
 
 /// What the lines of an input mean.
@@ -81,30 +85,65 @@ pub(crate) struct Input {
     format: Format,
     /// For a validated file, its length then. Lines that are appended later are not read.
     validated_bytes: Option<u64>,
+    /// The bytes that [`Input::adopt`] took from a pipe.
+    peeked: Vec<u8>,
 }
 
 impl Input {
     /// Opens `path`, and validates it if it is a regular file.
     pub(crate) fn open(path: &Path, format: Format) -> Result<Self, Failure> {
         let mut input = Self::new(path, format)?;
-        let fail = |error: io::Error| Failure::usage(format_args!("{}: {error}", input.name));
-        if input.file.metadata().map_err(fail)?.is_file() {
-            let mut file = &input.file;
+        input.check().map(|()| input)
+    }
+
+    /// Reads the lines as the JSON of `schema`, unless the first one is binary; then validates a
+    /// regular file. Returns the codec in use. With a schema, this waits for a pipe's first bytes.
+    pub(super) fn adopt(&mut self, schema: Option<Schema>) -> Result<Codec, Failure> {
+        if let Some(schema) = schema {
+            let start = self.peek();
+            if !is_binary(&start.map_err(|e| Failure::usage(format_args!("{}: {e}", self.name)))?) {
+                self.format.service = Codec::json(schema);
+            }
+        }
+        self.check().map(|()| self.format.service)
+    }
+
+    fn peek(&mut self) -> io::Result<Vec<u8>> {
+        let mut start = vec![0; 256];
+        let length = if self.file.is_terminal() { 0 } else { self.file.read(&mut start)? };
+        start.truncate(length);
+        if self.file.metadata()?.is_file() {
+            self.file.seek_relative(-(length as u64).cast_signed())?;
+        } else {
+            self.peeked.clone_from(&start);
+        }
+        Ok(start)
+    }
+
+    fn check(&mut self) -> Result<(), Failure> {
+        let fail = |error: io::Error| Failure::usage(format_args!("{}: {error}", self.name));
+        if self.file.metadata().map_err(fail)?.is_file() {
+            let mut file = &self.file;
             let start = file.stream_position().map_err(fail)?;
-            if input.validate()? == 0 {
-                complain(&format_args!("{}: no {} found", input.name, format.noun()));
+            if self.validate()? == 0 {
+                complain(&format_args!("{}: no {} found", self.name, self.format.noun()));
             }
             let end = file.stream_position().map_err(fail)?;
             file.seek(SeekFrom::Start(start)).map_err(fail)?;
-            input.validated_bytes = Some(end - start);
+            self.validated_bytes = Some(end - start);
         }
-        Ok(input)
+        Ok(())
     }
 
     /// Validates `path` to its end, and prints the number of requests.
     pub(super) fn dry_run(path: &Path, format: Format, as_json: bool) -> Result<u8, Failure> {
         let input = Self::new(path, format)?;
         let count = input.validate()?;
+        if format.service.is_assumed() {
+            complain(
+                &"checked only the lengths of the lines; a service's own program checks their content",
+            );
+        }
         Ok(with_stdout(|out| {
             if as_json {
                 writeln!(out, "{}", json!({ format.noun(): count }))?;
@@ -115,14 +154,15 @@ impl Input {
         }))
     }
 
-    fn new(path: &Path, format: Format) -> Result<Self, Failure> {
+    /// Opens `path` for a service that is not known yet. Call [`Input::adopt`] next.
+    pub(super) fn new(path: &Path, format: Format) -> Result<Self, Failure> {
         let (name, file) = if path.as_os_str() == "-" {
             ("stdin".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
         } else {
             (escape::path(path).into_owned(), File::open(path))
         };
         let file = file.map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
-        Ok(Self { name, file, format, validated_bytes: None })
+        Ok(Self { name, file, format, validated_bytes: None, peeked: Vec::new() })
     }
 
     /// Reads to the end, and returns the number of requests.
@@ -147,9 +187,9 @@ impl Input {
 
     /// Starts reading on another thread, so that the caller can serve its session meanwhile.
     pub(crate) fn start(self) -> Result<Requests, Failure> {
-        let Self { name, file, format, validated_bytes } = self;
+        let Self { name, file, format, validated_bytes, peeked } = self;
         let typed = file.is_terminal();
-        let file = file.take(validated_bytes.unwrap_or(u64::MAX));
+        let file = io::Cursor::new(peeked).chain(file).take(validated_bytes.unwrap_or(u64::MAX));
         let mut parser = Parser::new(name.clone(), file, format, !typed);
         parser.warns = validated_bytes.is_none();
         let (sender, batches) = sync_channel(1);
@@ -174,6 +214,15 @@ impl Input {
         reading.map_err(|error| Failure::failed(format_args!("cannot start a thread: {error}")))?;
         Ok(Requests { name, batches, batch: Vec::new().into_iter(), typed, mistyped: false })
     }
+}
+
+/// Whether an input starts with an encoded message, rather than JSON or an attempt at it.
+fn is_binary(start: &[u8]) -> bool {
+    const TEXT: [&[u8]; 6] = [b"{", b"[", b"\"", b"\xEF\xBB\xBF", b"\xFF\xFE", b"\xFE\xFF"];
+    let line = start.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii();
+    let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    !TEXT.iter().any(|text| line.starts_with(text))
+        && (line.iter().any(is_control) || str::from_utf8(line).is_err())
 }
 
 /// What [`Requests::next`] found.

@@ -1,7 +1,9 @@
 //! Asks the node on this host whether the log in its data directory is the group's newest.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use quorate::runtime::AdminError;
 use quorate::runtime::config::Settings;
 use quorate::runtime::status::Standing;
 
@@ -17,11 +19,21 @@ pub(super) struct Stale {
     pub(super) reason: String,
 }
 
-/// Returns `None` if the node is current or does not answer: a stopped node's log is read as it is.
+/// Returns `None` if the node is current or not running: a stopped node's log is read as it is.
 pub(super) fn staleness(settings: &Settings) -> Option<Stale> {
     let (socket, end) = (&settings.node.admin_socket, Instant::now() + PATIENCE);
     loop {
-        let status = Admin(socket).status().ok()?;
+        let status = match Admin(socket).status() {
+            Ok(status) => status,
+            Err(AdminError::Unreachable { error, .. })
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
+            {
+                let reason = "the node runs but does not answer".to_owned();
+                return Some(Stale { has_diverged: false, reason });
+            }
+            // Reading the log needs no access to the admin socket.
+            Err(_) => return None,
+        };
         let health = status.health.filter(|health| !health.ready)?;
         let has_diverged = status.standing == Standing::Diverged;
         if has_diverged || Instant::now() >= end {

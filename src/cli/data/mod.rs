@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod codec;
+mod connection;
 mod dead_commands;
 pub(crate) mod events;
 pub(crate) mod input;
@@ -11,6 +12,8 @@ pub(crate) mod query;
 mod remote;
 pub(crate) mod replay;
 pub(crate) mod restore;
+pub(crate) mod restore_check;
+pub(crate) mod schema;
 pub(crate) mod send;
 pub(crate) mod session_file;
 pub(crate) mod snapshot;

@@ -10,18 +10,17 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::limits::LOCAL_QUESTION_BYTES_MAX;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{ConnectOptions, HostReader, Read, ReadError};
+use quorate::runtime::{HostReader, Read, ReadError};
 use quorate::service::{MessageKind, Rejection};
-use quorate::text::escape;
 use quorate::types::{Nanos, NodeId, Sequence};
 
 use super::codec::Codec;
+use super::connection::ClientFlags;
 use super::input::{Format, Input, InputFlags, Next};
+use super::schema::{Learned, of_nodes};
 use super::send::{self, reply_json};
 use crate::cli::failure::{Exit, Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
-use crate::cli::security::credential::CredentialFlag;
 
 /// Query one node's local state and print the answers
 ///
@@ -33,12 +32,10 @@ use crate::cli::security::credential::CredentialFlag;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    client: ClientFlags,
     #[command(flatten)]
     input: InputFlags,
-    #[command(flatten)]
-    credential: CredentialFlag,
-    /// Ask this node [default: the node of the configuration file]
+    /// Ask this node [default: the configured node; with --client, any]
     #[arg(long, value_name = "ID", conflicts_with = "credential")]
     node: Option<u16>,
     /// Limit the staleness of an answer; 0 gives a linearizable read [default: no limit]
@@ -68,12 +65,17 @@ impl Args {
 }
 
 pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
-    if args.credential.is_set() {
-        let queries = send::Args::queries(args.config, args.input, args.credential, args.json);
-        return send::run(&queries, program);
+    let connection = args.client.load()?;
+    if connection.has_credential() {
+        if args.node.is_some() || args.at_least > 0 {
+            return Err(Failure::usage(
+                "--node and --at-least cannot be used with the client file's credential_file",
+            ));
+        }
+        let queries = send::Args::queries(args.client, args.input, args.json);
+        return send::run_with(&queries, &connection, program);
     }
-    let settings = args.config.settings()?;
-    let kind = program.codec(&settings.group);
+    let kind = program.codec(&connection.group);
     let format = Format {
         service: kind,
         queries: true,
@@ -83,14 +85,21 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
     if args.input.dry_run {
         return Input::dry_run(&args.input.input, format, args.json);
     }
-    let mut requests = Input::open(&args.input.input, format)?.start()?;
-    let mut options = ConnectOptions::of(&settings, "quorate query");
-    options.faults = None;
-    let mut reader = HostReader::new(&options).map_err(Failure::failed)?;
-    reader.configure(&settings);
-    let node = args.node.map_or(settings.node.id, NodeId);
+    let mut input = Input::new(&args.input.input, format)?;
+    let (mut reader, nodes) = connection.reader()?;
+    let mut nodes = args.node.map_or(nodes, |node| vec![NodeId(node)]);
+    let (mut schema, mut is_unsure) = (None, false);
+    if kind.is_assumed() && !args.input.raw {
+        match of_nodes(&connection, &mut reader, &mut nodes, args.demand().wait_ns)? {
+            Learned::Typed(typed) => schema = Some(*typed),
+            Learned::Untyped => {}
+            Learned::Nothing => is_unsure = true,
+        }
+    }
+    let kind = input.adopt(schema)?;
+    let mut requests = input.start()?;
     Ok(with_stdout(|out| {
-        let mut code = EXIT_DONE;
+        let (mut code, mut is_checked) = (EXIT_DONE, false);
         loop {
             out.flush()?;
             // A reader has no session that could expire meanwhile.
@@ -103,7 +112,25 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
             };
             let (name, number) = (&requests.name, request.line);
             let mut payload = Vec::new();
-            match reader.ask_with_payload(node, &request.bytes, args.demand(), &mut payload) {
+            let read = ask(&mut reader, &mut nodes, &request.bytes, args.demand(), &mut payload);
+            // After the query, so that a silent node is waited for only once.
+            if !is_checked && !matches!(read, Err(ReadError::Unanswered(_, None))) {
+                match super::schema::check_node(&mut reader, nodes[0], kind) {
+                    Ok(answered) => is_checked = answered,
+                    Err(failure) => return Ok(Err(failure).exit_code()),
+                }
+            }
+            if is_unsure && read.is_ok() {
+                if !matches!(
+                    of_nodes(&connection, &mut reader, &mut nodes, args.demand().wait_ns),
+                    Ok(Learned::Untyped)
+                ) {
+                    complain(&"the node did not send its schema in time; repeat the command");
+                    return Ok(EXIT_FAILURE);
+                }
+                is_unsure = false;
+            }
+            match read {
                 Ok(read) => print(out, kind, number, &read, args.json)?,
                 Err(ReadError::Unanswered(outcome, lag)) => {
                     code = code.max(code_of(outcome));
@@ -121,6 +148,25 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
             }
         }
     }))
+}
+
+/// Asks the nodes in turn until one has not failed. That node is first afterwards.
+fn ask(
+    reader: &mut HostReader,
+    nodes: &mut [NodeId],
+    query: &[u8],
+    demand: Demand,
+    payload: &mut Vec<u8>,
+) -> Result<Read, ReadError> {
+    for _ in 1..nodes.len() {
+        match reader.ask_with_payload(nodes[0], query, demand, payload) {
+            Err(ReadError::Unanswered(outcome, _)) if code_of(outcome) == EXIT_FAILURE => {
+                nodes.rotate_left(1);
+            }
+            read => return read,
+        }
+    }
+    reader.ask_with_payload(nodes[0], query, demand, payload)
 }
 
 /// A node that is silent or stopping has failed. Any other refusal is a valid answer.
@@ -144,7 +190,7 @@ fn print(
     }
     let (reply, lag) = (reply_json(&described), lag_json(Some(read.lag)));
     let object = json!({ "request": number, "outcome": "answered", "reply": reply, "lag": lag });
-    writeln!(out, "{}", escape::json(&object.to_string()))
+    writeln!(out, "{}", kind.json_line(&object, MessageKind::Answer, &read.reply))
 }
 
 fn refused(
@@ -170,7 +216,8 @@ fn refused(
     }
     let lag = lag_json(lag);
     let object = json!({ "request": number, "outcome": word, "reply": text, "lag": lag });
-    writeln!(out, "{object}")
+    let ReadOutcome::Rejected { code } = outcome else { return writeln!(out, "{object}") };
+    writeln!(out, "{}", kind.json_line(&object, MessageKind::Rejection(Rejection(code)), payload))
 }
 
 fn lag_json(lag: Option<Lag>) -> Value {

@@ -9,7 +9,7 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::ServiceKind;
-use quorate::subscribe::{Message, Start, StreamName, SubscribeError, Subscriber};
+use quorate::subscribe::{Message, Start, StreamName, StreamPosition, SubscribeError, Subscriber};
 use quorate::subscription::history::Claim;
 use quorate::subscription::notice::parse_generation;
 use quorate::types::NodeId;
@@ -34,7 +34,10 @@ pub(crate) struct RemoteFlags {
     /// Try this node first [default: the node of the configuration]
     #[arg(long, value_name = "ID")]
     node: Option<u16>,
-    /// Generation in which the earlier messages were read, or `current`; needed after `recover`
+    /// Resume after the message for which `subscribe --json` printed this value of `after`
+    #[arg(long, value_name = "POSITION", conflicts_with_all = ["from", "generation"])]
+    after: Option<StreamPosition>,
+    /// Generation in which the earlier messages were read, or `current`; needed after a cut
     #[arg(long, value_name = "GENERATION", value_parser = claim)]
     generation: Option<Claim>,
     /// How long to look for a node that serves the subscription, in seconds or with a unit
@@ -62,6 +65,7 @@ impl RemoteFlags {
         self.client.is_some()
             || self.credential.is_some()
             || self.node.is_some()
+            || self.after.is_some()
             || self.generation.is_some()
     }
 
@@ -126,7 +130,15 @@ impl RemoteFlags {
         stream: StreamName,
         start: Start,
     ) -> Result<Subscriber, Failure> {
-        let mut subscriber = Subscriber::new(client, stream, start).map_err(Failure::usage)?;
+        let subscriber = match &self.after {
+            Some(after) if after.stream() != stream => {
+                let text = format!("--after is a position in {}, not in {stream}", after.stream());
+                return Err(Failure::usage(text));
+            }
+            Some(after) => Subscriber::resume(client, after),
+            None => Subscriber::begin(client, stream, start),
+        };
+        let mut subscriber = subscriber.map_err(Failure::usage)?;
         if let Some(node) = self.node.map(NodeId) {
             if client.outputs.iter().all(|&(id, _)| id != node) {
                 return Err(Failure::usage(format_args!("node {node} has no output address")));

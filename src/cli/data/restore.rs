@@ -1,18 +1,24 @@
 //! `quorate restore`: restores a backup into a node's data directory, or seeds a new group with it.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::json;
 
+use quorate::frame::members::MemberRole;
 use quorate::io::beside::BesideDisk;
 use quorate::io::files::HostDisk;
 use quorate::journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
+use quorate::runtime::admin::members::Member;
 use quorate::runtime::config::Settings;
+use quorate::runtime::node::stored_members::stored_members;
+use quorate::runtime::terminal::complain;
 use quorate::types::GroupId;
 
 use super::backup::PaceFlags;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
 
 /// Restore a backup into a node's empty data directory
 ///
@@ -24,9 +30,10 @@ pub(crate) struct Args {
     /// Backup directory
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// Start a new group from the backup; ID must equal group.id in the configuration
+    /// Start a new group from the backup; an ID, if given, must equal group.id
     #[arg(long, value_name = "ID", value_parser = identity)]
-    as_new_group: Option<GroupId>,
+    #[allow(clippy::option_option)] // a flag with an optional value
+    as_new_group: Option<Option<GroupId>>,
     #[command(flatten)]
     pace: PaceFlags,
     /// Print one JSON object
@@ -34,10 +41,10 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let settings = args.config.settings()?;
     let group = settings.group.id;
-    if let Some(wanted) = args.as_new_group.filter(|wanted| *wanted != group) {
+    if let Some(wanted) = args.as_new_group.flatten().filter(|wanted| *wanted != group) {
         return Err(Failure::usage(format!(
             "--as-new-group {:016x} differs from group.id {:016x}; set the new id in the \
              configuration of every node",
@@ -51,8 +58,34 @@ pub(crate) fn run(args: &Args) -> Outcome {
     };
     let disk = HostDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed)?;
     let from = BesideDisk::new(&args.from);
+    let fits = program.check_backup(&from, &settings);
+    fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))?;
     let restored = restore(&from, &disk, &restoring, &mut args.pace.pace());
-    Ok(report(args, &settings, &restored.map_err(|error| failure(args, &error))?))
+    let restored = restored.map_err(|error| failure(args, &error))?;
+    if let Some(why) = why_insufficient(&settings) {
+        complain(&format_args!(
+            "warning: {why}. To start a cluster from this backup, restore every node"
+        ));
+    }
+    Ok(report(args, &settings, &restored))
+}
+
+/// Why empty nodes could not be relied on to elect this restored node.
+fn why_insufficient(settings: &Settings) -> Option<String> {
+    let voters = |members: Vec<Member>| -> BTreeSet<u16> {
+        let votes = |member: &Member| member.role.as_deref() == Some(MemberRole::Voter.name());
+        members.into_iter().filter(votes).map(|member| member.node).collect()
+    };
+    let in_files = settings.members.iter().filter(|member| settings.starts_as_voter(member));
+    let in_files: BTreeSet<_> = in_files.map(|member| member.id.0).collect();
+    let node = settings.node.id.0;
+    match stored_members(settings).map(voters) {
+        Err(error) => Some(format!("cannot read the backup's members: {error}")),
+        Ok(logged) if !logged.is_empty() && logged != in_files => Some(format!(
+            "the voters are {logged:?} in the backup, but {in_files:?} in the configuration"
+        )),
+        Ok(_) => (!in_files.contains(&node)).then(|| format!("node {node} does not vote")),
+    }
 }
 
 fn failure(args: &Args, error: &BackupError) -> Failure {

@@ -2,16 +2,17 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
-use quorate::client::{Answer, ClientState, ConnectError, Credential, Outcome, Refusal, Request};
+use quorate::client::{Answer, Outcome, Refusal, Request};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::config::{Settings, units};
+use quorate::runtime::HostClient;
+use quorate::runtime::config::units;
 use quorate::runtime::terminal::complain;
-use quorate::runtime::{ConnectOptions, HostClient};
 use quorate::service::book::command::{KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS};
 use quorate::service::book::{Query, report};
 use quorate::service::describe::Description;
@@ -19,13 +20,12 @@ use quorate::service::{MessageKind, Rejection};
 use quorate::text::escape;
 use quorate::types::Nanos;
 
+use super::connection::{ClientFlags, Connection};
 use super::input::{Format, Input, InputFlags, Next, Requests};
 use super::output::Output;
 use super::session_file::SavedSession;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
-use crate::cli::security::credential::CredentialFlag;
 
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);
@@ -33,18 +33,16 @@ const IDLE_POLL: Duration = Duration::from_millis(10);
 /// Send commands to a running group and print the replies
 ///
 /// Each input line is one command, and each output line is one reply. The `book` service takes orders such as
-/// `new buy 100 @ 585.33 id 7`, and LOBSTER messages. `echo` and `sequencer` take any bytes. Your own service takes
-/// its text form, or any bytes if it has none.
+/// `new buy 100 @ 585.33 id 7`, and LOBSTER messages. `echo` and `sequencer` take any bytes. A typed service takes
+/// JSON, and any other its text form or bytes.
 ///
 /// Exit code 1 if a command was rejected, 2 if the input is invalid, 3 if a command could not be sent or got no reply.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    client: ClientFlags,
     #[command(flatten)]
     input: InputFlags,
-    #[command(flatten)]
-    credential: CredentialFlag,
     /// Send the lines as linearizable queries to the leader
     #[arg(long)]
     query: bool,
@@ -64,39 +62,65 @@ pub(crate) struct Args {
 
 impl Args {
     /// The arguments of `send --query` with its default timeout.
-    pub(super) fn queries(
-        config: ConfigFlags,
-        input: InputFlags,
-        credential: CredentialFlag,
-        json: bool,
-    ) -> Self {
-        Self { config, input, credential, query: true, timeout: 10, session: None, json }
+    pub(super) fn queries(client: ClientFlags, input: InputFlags, json: bool) -> Self {
+        Self { client, input, query: true, timeout: 10, session: None, json }
     }
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
-    let settings = args.config.settings()?;
-    let format = Format {
-        service: program.codec(&settings.group),
+    run_with(args, &args.client.load()?, program)
+}
+
+pub(super) fn run_with(
+    args: &Args,
+    connection: &Connection,
+    program: &dyn Program,
+) -> Result<u8, Failure> {
+    let mut format = Format {
+        service: program.codec(&connection.group),
         queries: args.query,
-        payload_bytes_max: settings.group.command_bytes_max,
+        payload_bytes_max: connection.group.command_bytes_max,
         too_long_code: EXIT_FAILURE,
     };
     if args.input.dry_run {
         return Input::dry_run(&args.input.input, format, args.json);
     }
-    let input = Input::open(&args.input.input, format)?;
-    let mut options = ConnectOptions::of(&settings, "quorate send");
-    options.faults = None;
+    let asks_cluster = format.service.is_assumed() && !args.input.raw;
+    let open = if asks_cluster { Input::new } else { Input::open };
+    let mut input = open(&args.input.input, format)?;
     let mut saved = SavedSession::default();
     if let Some(file) = &args.session {
         let unreadable = |error| Failure::usage(format_args!("{}: {error}", escape::path(file)));
         saved = SavedSession::read(file).map_err(unreadable)?;
-        // The longest timeout that the group allows, so that a later run can resume.
-        (options.session_timeout_ns, options.resume) = (u64::MAX, saved.ticket);
     }
     let timeout_ns = args.timeout.saturating_mul(Nanos::SECOND);
-    let client = connect(options, args.credential.load()?.as_ref(), &settings, timeout_ns)?;
+    let connected = connection.session("quorate send", timeout_ns, |options| {
+        if args.session.is_some() {
+            // The longest timeout that the group allows, so that a later run can resume.
+            (options.session_timeout_ns, options.resume) = (u64::MAX, saved.ticket);
+        }
+    });
+    if connected.is_err() && asks_cluster {
+        input.adopt(None)?;
+    }
+    let mut client = connected?;
+    let checked = if asks_cluster {
+        let learned = match saved.ticket {
+            Some(_) => super::schema::of_resumed(connection, &mut client, timeout_ns),
+            None => super::schema::of_leader(&mut client, timeout_ns),
+        };
+        learned.and_then(|(schema, queries)| {
+            format.service = while_polling(&mut client, || input.adopt(schema))?;
+            Ok(queries)
+        })
+    } else {
+        super::schema::check_leader(&mut client, format.service, timeout_ns)
+    };
+    // A resumed session stays open for a later run.
+    if checked.is_err() && saved.commands.is_empty() {
+        client.close(Nanos::SECOND);
+    }
+    let own_queries = checked?;
     let (mut requests, output) = (input.start()?, Output::start());
     let output = output.map_err(|e| Failure::failed(format_args!("cannot start a thread: {e}")))?;
     let replies = Replies {
@@ -105,6 +129,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
         output,
         unanswered: args.session.as_ref().map(|_| saved.commands.iter().cloned().collect()),
         drops_stale: None,
+        own_queries,
         counts: Counts::default(),
     };
     let mut sender = Sender { client, replies, timeout_ns };
@@ -125,27 +150,21 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
     Ok(codes.into_iter().find(|code| *code != EXIT_DONE).unwrap_or(EXIT_DONE))
 }
 
-/// Opens a session, or returns the most specific reason why that failed.
-fn connect(
-    options: ConnectOptions,
-    credential: Option<&Credential>,
-    settings: &Settings,
-    timeout_ns: u64,
-) -> Result<HostClient, Failure> {
-    let mut client = HostClient::new(options).map_err(Failure::failed)?;
-    client.configure(settings);
-    if let Some(credential) = credential {
-        client.authenticate(credential).map_err(Failure::usage)?;
-    }
-    let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
-    if let ConnectError::Credential(refusal) = error {
-        return Err(Failure::failed(refusal));
-    }
-    let closed = matches!(client.client.state(), ClientState::Closed(_));
-    Err(Failure::failed(match client.diagnosis().filter(|_| !closed) {
-        Some(cause) => format!("no session after {} ms: {cause}", timeout_ns / Nanos::MILLISECOND),
-        None => error.to_string(),
-    }))
+/// Keeps an idle session alive while `work` runs.
+fn while_polling<T: Send>(
+    client: &mut HostClient,
+    work: impl FnOnce() -> Result<T, Failure> + Send,
+) -> Result<T, Failure> {
+    thread::scope(|scope| {
+        let worker = thread::Builder::new().spawn_scoped(scope, work);
+        let worker =
+            worker.map_err(|e| Failure::failed(format_args!("cannot start a thread: {e}")))?;
+        while !worker.is_finished() {
+            client.poll(|_| {});
+            thread::sleep(Duration::from_millis(1));
+        }
+        worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Submits requests, and keeps polling the session while the input or the output is slow.
@@ -241,6 +260,9 @@ impl Sender {
         self.wait_for_replies();
         // Giving up leaves the session open in the group, so that it can be resumed.
         if self.client.client.unanswered() > 0 {
+            if let Some(cause) = self.client.diagnosis() {
+                complain(&cause);
+            }
             self.client.client.give_up(|answer| self.replies.take(&answer));
         }
         if let Some(bytes) = self.client.client.reduced_datagram_bytes() {
@@ -282,6 +304,8 @@ struct Replies {
     unanswered: Option<VecDeque<Vec<u8>>>,
     /// The leader's answer to [`Query::drops_stale`].
     drops_stale: Option<bool>,
+    /// The session's queries before the first one of the input.
+    own_queries: u64,
     counts: Counts,
 }
 
@@ -290,7 +314,7 @@ impl Replies {
         let known = answer.outcome != Outcome::Unknown;
         let number = match answer.request {
             Request::Command(command) => command.0,
-            Request::Query(query) if self.format.queries => query,
+            Request::Query(query) if self.format.queries => query.saturating_sub(self.own_queries),
             Request::Query(_) => {
                 self.drops_stale = known.then_some(answer.outcome == Outcome::Applied);
                 return;
@@ -320,7 +344,15 @@ impl Replies {
             let reply = text.map_or_else(|| reply_json(&applied()), Value::from);
             let sequence = answer.sequence.0;
             let object = json!({ "request": number, "outcome": outcome, "sequence": sequence, "reply": reply });
-            escape::json(&object.to_string()).into_owned()
+            match answer.outcome {
+                Outcome::Applied => service.json_line(&object, kind, answer.reply),
+                Outcome::Rejected { code } => service.json_line(
+                    &object,
+                    MessageKind::Rejection(Rejection(code)),
+                    answer.reply,
+                ),
+                _ => object.to_string(),
+            }
         } else {
             text.map_or_else(|| applied().text, |text| format!("{outcome}: {text}"))
         };

@@ -1,23 +1,34 @@
 //! `quorate subscribe`: prints the messages of an output stream.
 
 use std::io::{self, Write};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+use std::{mem, thread};
 
 use serde_json::json;
 
+use quorate::client::ClientConfig;
+use quorate::runtime::terminal::complain;
+use quorate::service::describe::Description;
 use quorate::subscribe::{Message, Start, StreamName};
-use quorate::text::escape;
+use quorate::typed::Schema;
 
-use super::codec::Codec;
+use super::codec::{Codec, with_value};
+use super::connection::Connection;
 use super::remote::{Extent, RemoteFlags};
+use super::schema::{Learned, of_nodes};
 use super::tail;
-use crate::cli::failure::Outcome;
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
+
+/// The pause between attempts to get the schema.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// Print an output stream and follow it as it grows
 ///
 /// Connects to the node's output.listen, and continues at another node if that one fails. Exits
-/// with 1 if access is denied, the message is no longer kept, or `recover` cut the stream before it.
+/// with 1 if access is denied, the message is no longer kept, or the stream was cut before it.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -36,9 +47,12 @@ pub(crate) struct Args {
     /// Exit after the messages that the node has now
     #[arg(long)]
     no_follow: bool,
-    /// Print one JSON object per message, with its generation and its bytes in hexadecimal
+    /// Print one JSON object per message, with its position, log entry and bytes in hexadecimal
     #[arg(long)]
     json: bool,
+    /// Ignore the schema
+    #[arg(long)]
+    raw: bool,
 }
 
 fn start(text: &str) -> Result<Start, &'static str> {
@@ -54,22 +68,88 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let (client, codec) = args.remote.client(&args.config, program)?;
     let extent = Extent { start: args.from, count: args.count, no_follow: args.no_follow };
     if args.stream == StreamName::LOG {
-        return tail::remote(&args.remote, &client, extent, codec, args.json);
+        return tail::remote(&args.remote, &client, extent, codec, args.json, true);
     }
+    let asks_cluster = codec.is_assumed() && !args.raw;
+    let attempts = asks_cluster.then(|| ask_in_background(&client)).transpose()?;
+    let (mut typed, mut is_first) = (codec.schema().filter(|_| !args.raw).map(Codec::json), true);
     args.remote.follow(&client, args.stream, extent, |out, message| {
-        print(out, args, codec, message).map(|()| true)
+        if let Some(attempts) = &attempts {
+            match if mem::take(&mut is_first) {
+                attempts.recv().ok()
+            } else {
+                attempts.try_recv().ok()
+            } {
+                Some(Ok(schema)) => typed = schema.map(Codec::json),
+                Some(Err(why)) => complain(&format_args!(
+                    "warning: printing bytes until the schema is known: {why}"
+                )),
+                None => {}
+            }
+        }
+        let describe = |codec: Codec| codec.describe_message(args.stream, message.bytes);
+        let json = typed.and_then(describe);
+        let own = describe(codec).filter(|_| json.is_none() || !codec.is_assumed());
+        let text = own.or_else(|| json.clone());
+        let text = text.unwrap_or_else(|| Description::of_bytes(message.bytes).text);
+        print(out, args, message, &text, json.as_deref()).map(|()| true)
     })
 }
 
-fn print(out: &mut dyn Write, args: &Args, codec: Codec, message: Message<'_>) -> io::Result<()> {
-    let text = codec.describe_message(args.stream, message.bytes);
+/// The cluster's schema if it has one, or why that is unknown.
+type Attempt = Result<Option<Schema>, String>;
+
+/// Asks for the schema until a node answers. The receiver gets the first attempt, and the last.
+fn ask_in_background(client: &ClientConfig) -> Result<Receiver<Attempt>, Failure> {
+    let (client, (sender, attempts)) = (client.clone(), sync_channel(2));
+    // Not joined: it may still be asking when the subscription ends.
+    let thread = thread::Builder::new().name("quorate-schema".into()).spawn(move || {
+        let mut attempt = ask(&client);
+        if attempt.is_err() {
+            sender.send(attempt.clone()).ok()?;
+        }
+        while attempt.is_err() {
+            thread::sleep(ASK_AGAIN);
+            attempt = ask(&client);
+        }
+        sender.send(attempt).ok()
+    });
+    thread
+        .map(|_| attempts)
+        .map_err(|e| Failure::failed(format_args!("cannot start a thread: {e}")))
+}
+
+fn ask(client: &ClientConfig) -> Attempt {
+    let learned = Connection::of_client(client).and_then(|connection| {
+        let (mut reader, mut nodes) = connection.reader()?;
+        of_nodes(&connection, &mut reader, &mut nodes, 0)
+    });
+    match learned.map_err(|failure| failure.message)? {
+        Learned::Typed(schema) => Ok(Some(*schema)),
+        Learned::Untyped => Ok(None),
+        Learned::Nothing if client.key_file.is_none() => {
+            Err("no node answered without a key_file".to_owned())
+        }
+        Learned::Nothing => Err("no node answered on its data port".to_owned()),
+    }
+}
+
+fn print(
+    out: &mut dyn Write,
+    args: &Args,
+    message: Message<'_>,
+    text: &str,
+    value: Option<&str>,
+) -> io::Result<()> {
     if !args.json {
         return writeln!(out, "{} {text}", message.number);
     }
     let object = json!({
         "stream": args.stream.as_str(), "number": message.number,
         "generation": message.generation.to_string(), "bytes": message.bytes.len(),
+        "after": message.position.to_string(), "sequence": message.sequence.map(|entry| entry.0),
+        "timestamp": message.time.map(|time| time.0),
         "text": text, "hex": hex::encode(message.bytes),
     });
-    writeln!(out, "{}", escape::json(&object.to_string()))
+    writeln!(out, "{}", with_value(&object, value))
 }

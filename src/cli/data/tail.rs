@@ -14,13 +14,13 @@ use quorate::log::Found;
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::MessageKind;
-use quorate::subscribe::{Start, StreamName};
+use quorate::subscribe::{Start, StreamName, StreamPosition};
 use quorate::text::escape;
 use quorate::types::{Position, Sequence};
 use zerocopy::FromBytes;
 
 use super::codec::Codec;
-use super::dead_commands::{Dead, DeadCommands};
+use super::dead_commands::DeadCommands;
 use super::local_node::{Stale, staleness};
 use super::remote::{Extent, RemoteFlags};
 use crate::cli::failure::{Failure, Outcome};
@@ -70,22 +70,24 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let (client, codec) = args.remote.client(&args.config, program)?;
     let start = args.from.filter(|&from| from > 0).map_or(Start::Oldest, Start::At);
     let extent = Extent { start, count: args.count, no_follow: args.no_follow };
-    remote(&args.remote, &client, extent, codec, args.json)
+    remote(&args.remote, &client, extent, codec, args.json, false)
 }
 
-/// Prints the log that a node serves.
+/// Prints the log that a node serves. With `resumable`, JSON has the value for `--after`.
 pub(super) fn remote(
     flags: &RemoteFlags,
     client: &ClientConfig,
     extent: Extent,
     codec: Codec,
     as_json: bool,
+    resumable: bool,
 ) -> Outcome {
     let mut dead = DeadCommands::default();
     flags.follow(client, StreamName::LOG, extent, |out, message| {
         match message.log_entry().filter(|found| dead.judge(found).is_none()) {
             Some(Found { position, header, payload }) => {
-                print(out, codec, as_json, position, &header, payload).map(|()| true)
+                let after = resumable.then_some(&message.position);
+                print(out, codec, as_json, position, &header, payload, after).map(|()| true)
             }
             None => Ok(false),
         }
@@ -101,25 +103,24 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
     }
     let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
     let kind = program.codec(&settings.group);
-    let (mut repeats, mut dead) = (reader.repeats(), DeadCommands::default());
+    let mut ignored = reader.ignored_commands();
     Ok(with_stdout(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
-        let (mut sought, mut warned) = (args.from.is_none(), false);
+        let (mut from, mut warned) = (args.from, false);
         while left > 0 {
-            if let Some(from) = args.from
-                && !sought
-            {
-                sought = reader.seek_sequence(Sequence(from)).unwrap_or(false);
-            }
-            let next = if sought { reader.next_frame() } else { Ok(None) };
+            let next = match from.map(|from| reader.seek_sequence(Sequence(from))) {
+                None | Some(Ok(true)) => {
+                    from = None;
+                    reader.next_frame()
+                }
+                Some(unreached) => unreached.map(|_| None),
+            };
             match next {
                 Ok(Some(found)) => {
-                    if found.header.kind() == Some(Kind::Padding)
-                        || dead.judge(&found) == Some(Dead::AfterClose)
-                    {
+                    if found.header.kind() == Some(Kind::Padding) {
                         continue;
                     }
-                    match repeats.original(&found) {
+                    match ignored.check(&found) {
                         Ok(None) => {}
                         Ok(Some(_)) => continue,
                         Err(error) => complain(&format!(
@@ -128,7 +129,15 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
                             found.header.term()
                         )),
                     }
-                    print(out, kind, args.json, found.position, &found.header, found.payload)?;
+                    print(
+                        out,
+                        kind,
+                        args.json,
+                        found.position,
+                        &found.header,
+                        found.payload,
+                        None,
+                    )?;
                     left -= 1;
                 }
                 Ok(None) => {
@@ -177,6 +186,7 @@ fn print(
     position: Position,
     header: &FrameHeader,
     payload: &[u8],
+    after: Option<&StreamPosition>,
 ) -> std::io::Result<()> {
     let kind = header.kind().map_or("unknown", Kind::name);
     let command = match header.kind() {
@@ -185,13 +195,16 @@ fn print(
     };
     let text = command.map(|(_, bytes)| service.describe(MessageKind::Command, bytes).text);
     if as_json {
-        let object = json!({
+        let mut object = json!({
             "sequence": header.sequence().0, "position": position.0, "term": header.term().0,
             "kind": kind, "timestamp": header.timestamp().0, "bytes": payload.len(),
             "session": command.map(|(prefix, _)| prefix.session.get()),
             "client_sequence": command.map(|(prefix, _)| prefix.client_sequence.get()),
             "command": text,
         });
+        if let Some(after) = after {
+            object["after"] = after.to_string().into();
+        }
         return writeln!(out, "{}", escape::json(&object.to_string()));
     }
     let sequence = header.sequence().0;

@@ -10,14 +10,10 @@ use crate::cli::failure::Failure;
 pub(crate) struct CredentialFlag {
     /// Authenticate with this file from `quorate identity issue` [default: stay anonymous]
     #[arg(long, value_name = "FILE")]
-    credential: Option<PathBuf>,
+    pub(crate) credential: Option<PathBuf>,
 }
 
 impl CredentialFlag {
-    pub(crate) fn is_set(&self) -> bool {
-        self.credential.is_some()
-    }
-
     pub(crate) fn load(&self) -> Result<Option<Credential>, Failure> {
         self.credential.as_ref().map(Credential::load).transpose().map_err(Failure::usage)
     }

@@ -26,7 +26,7 @@ pub(crate) enum Args {
     Remove(KeyArgs),
     /// Make the running node reload its key file and certificate, as SIGHUP does
     Reload(NodeFlags),
-    /// Print a key file for clients, with only the client keys
+    /// Print a key file for clients; it signs with the newest client key
     Clients(ConfigFlags),
     /// Turn AES-256-GCM encryption of datagrams on or off in the key file
     ///
@@ -96,6 +96,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Args::Add(args) => change(args, |keys, kind| {
             let id = (1..=u8::MAX).find(|&id| keys.find(kind, id).is_none()).unwrap_or(1);
             keys.add(draw_key(kind, id).map_err(Failure::refused)?).map_err(Failure::refused)?;
+            if kind == KeyKind::Client {
+                keys.set_next_client_key(id);
+            }
             Ok(format!("added {} key {id}", kind.name()))
         }),
         Args::Use(KeyArgs { id, of }) => change(of, |keys, kind| {
@@ -120,7 +123,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Args::Reload(node) => reload(&node.target()?),
         Args::Clients(config) => {
             let keys = read_keys(key_file(&config.settings()?)?, &[KeyKind::Client]);
-            Ok(print_line(keys.map_err(Failure::refused)?.text(&[KeyKind::Client]).trim_end()))
+            Ok(print_line(keys.map_err(Failure::refused)?.client_text().trim_end()))
         }
     }
 }

@@ -6,10 +6,11 @@
 //! | 1 | DNS names in the member list | a logged list has one |
 //! | 2 | service versions, and new commands of built-in services | the version is raised, or such a command is applied |
 //! | 3 | output streams, identities, encryption | the leader has appended the switch |
+//! | 4 | the records and messages that release 0.1.1 lacks | the leader has appended the switch |
 //!
 //! # Invariants
 //!
-//! * The leader switches only while every member responds and reports the level.
+//! * The leader switches only while every member responds, to the highest level that all report.
 //! * Each used level gets a marker in the data directory, which makes older releases refuse it.
 //! * A marker cannot stop an older release in an empty directory. So no message is accepted from
 //!   a member that reports a lower level than the log uses. It is sent only announcements, and
@@ -18,8 +19,9 @@
 //!   a voter only if the process that follows this leader has reported.
 
 use crate::control::election::Election;
-use crate::control::message::{Announce, Message, Standing};
+use crate::control::message::{Announce, FEATURE_LEVEL, Message, Standing};
 use crate::control::output::{Output, Outputs, Record, Report};
+use crate::frame::levels::switched_level;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::limits::NODES_MAX;
@@ -49,6 +51,8 @@ struct Peer {
     recovering: bool,
     /// The last process that confirmed that it follows this node.
     following: Option<u64>,
+    /// A process whose confirmation overtook its announcement. It does not confirm again.
+    unannounced: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,7 +70,7 @@ pub(crate) struct FeatureLevels {
     /// By node id, including this node.
     peers: [Peer; NODES_MAX],
     /// By level.
-    levels: [Level; OUTPUT_LEVEL as usize + 1],
+    levels: [Level; FEATURE_LEVEL as usize + 1],
     in_force: u64,
     switch_at: Nanos,
     mutants: Mutants,
@@ -93,7 +97,7 @@ impl FeatureLevels {
         self.supported
     }
 
-    /// The level that the applied entries have switched to: 0 or [`OUTPUT_LEVEL`].
+    /// The level that the applied entries have switched to: 0, or at least [`OUTPUT_LEVEL`].
     pub(crate) const fn in_force(&self) -> u64 {
         self.in_force
     }
@@ -139,13 +143,17 @@ impl FeatureLevels {
             Message::Announce(Announce { standing, instance, .. }) => {
                 (peer.announced, peer.recovering) = (instance, standing != Standing::Clean);
                 peer.announced_at = now;
+                let early = peer.unannounced.take_if(|early| *early == instance);
+                peer.following = early.or(peer.following);
                 peer.following.take_if(|following| *following == instance && !peer.recovering);
             }
             Message::Following { instance } if instance == peer.announced => {
                 peer.following = Some(instance);
             }
             // Either message may be a late one. The next periodic announcement decides.
-            Message::Following { .. } => peer.recovering = false,
+            Message::Following { instance } => {
+                (peer.recovering, peer.unannounced) = (false, Some(instance));
+            }
             _ => {}
         }
     }
@@ -180,8 +188,8 @@ impl FeatureLevels {
 
     pub(in crate::control) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
         self.in_force = level;
-        if level >= OUTPUT_LEVEL && !self.is_used(OUTPUT_LEVEL) {
-            self.mark_used(OUTPUT_LEVEL);
+        if level >= OUTPUT_LEVEL && !self.is_used(level) {
+            (OUTPUT_LEVEL..=level).for_each(|included| self.mark_used(included));
             outputs.report(Report::LevelRaised(level));
         }
     }
@@ -204,8 +212,8 @@ impl FeatureLevels {
     /// A member that has not started does not delay a new cluster's level, because the messages of
     /// the first commands would be lost. If it starts with an older release, it is excluded.
     pub(in crate::control) fn bootstrap_level(&self, members: &MemberList) -> u64 {
-        let mut reported = members.members().filter_map(|member| self.of(member.node()));
-        if reported.all(|level| level >= OUTPUT_LEVEL) { OUTPUT_LEVEL } else { 0 }
+        let reported = members.members().filter_map(|member| self.of(member.node()));
+        switched_level(reported.fold(self.supported, u64::min))
     }
 
     /// On the leader: asks the core to append the switch, if it is due.
@@ -216,20 +224,24 @@ impl FeatureLevels {
         members: &MemberList,
         outputs: &mut Outputs,
     ) {
-        if self.in_force < OUTPUT_LEVEL && election.leads() && now >= self.switch_at {
+        if self.in_force < self.supported && election.leads() && now >= self.switch_at {
             self.switch_at = now.plus(SWITCH_RETRY_NS);
-            if self.may_switch(members, |node| election.is_present(node)) {
-                outputs.push(Output::ToCore(ControlToCore::RaiseLevel(OUTPUT_LEVEL)));
+            let level = self.common_level(members, |node| election.is_present(node));
+            if level > self.in_force {
+                outputs.push(Output::ToCore(ControlToCore::RaiseLevel(level)));
             }
         }
     }
 
+    /// The highest level that every member can switch to.
+    ///
     /// The report of a member that is down does not count: it may return with an older release.
-    fn may_switch(&self, members: &MemberList, responds: impl Fn(NodeId) -> bool) -> bool {
+    fn common_level(&self, members: &MemberList, responds: impl Fn(NodeId) -> bool) -> u64 {
         let unasked = self.mutants.has(Mutant::SwitchUnasked);
         let level = |node| if unasked { Some(self.supported) } else { self.of(node) };
-        let mut nodes = members.members().map(ListedMember::node);
-        nodes.all(|node| responds(node) && level(node) >= Some(OUTPUT_LEVEL))
+        let nodes = members.members().map(ListedMember::node);
+        let levels = nodes.map(|node| level(node).filter(|_| responds(node)).unwrap_or(0));
+        switched_level(levels.fold(self.supported, u64::min))
     }
 }
 
@@ -241,7 +253,7 @@ mod tests {
     use crate::types::{Incarnation, Position};
 
     fn levels() -> FeatureLevels {
-        FeatureLevels::new((NodeId(0), OUTPUT_LEVEL), |_| false, Mutants::NONE)
+        FeatureLevels::new((NodeId(0), FEATURE_LEVEL), |_| false, Mutants::NONE)
     }
 
     #[test]
@@ -250,15 +262,15 @@ mod tests {
         let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
         let members = MemberList::of([0, 1].map(member)).unwrap();
         let decide = |levels: &FeatureLevels, responds: bool| {
-            let may_switch = levels.may_switch(&members, |node| node != other || responds);
-            (levels.bootstrap_level(&members), may_switch)
+            let common = levels.common_level(&members, |node| node != other || responds);
+            (levels.bootstrap_level(&members), common)
         };
-        assert_eq!(decide(&levels, true), (OUTPUT_LEVEL, false));
-        levels.record(other, OUTPUT_LEVEL - 1);
-        assert_eq!(decide(&levels, true), (0, false));
-        levels.record(other, OUTPUT_LEVEL);
-        assert_eq!(decide(&levels, true), (OUTPUT_LEVEL, true));
-        assert_eq!(decide(&levels, false), (OUTPUT_LEVEL, false));
+        assert_eq!(decide(&levels, true), (4, 0));
+        for (reported, common) in [(2, 0), (3, 3), (4, 4), (5, 4)] {
+            levels.record(other, reported);
+            assert_eq!(decide(&levels, true), (common, common));
+            assert_eq!(decide(&levels, false), (common, 0));
+        }
     }
 
     #[test]
@@ -281,6 +293,8 @@ mod tests {
             (Message::Following { instance: 3 }, false),
             (Message::Following { instance: 5 }, true),
             (announce(Standing::Provisional, 3), false),
+            (Message::Following { instance: 7 }, true),
+            (announce(Standing::Provisional, 7), false),
         ] {
             levels.record_instance(Nanos(0), node, &message);
             assert_eq!(
@@ -293,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
-        for in_use in 1..=OUTPUT_LEVEL {
+        for in_use in 1..=FEATURE_LEVEL {
             let (mut levels, node, mut outputs) = (levels(), NodeId(2), Outputs::default());
             levels.record(node, in_use - 1);
             assert!(levels.admit(node, &mut outputs), "the level is not in use yet");

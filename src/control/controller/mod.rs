@@ -28,6 +28,7 @@
 
 mod peers;
 mod requests;
+mod sites;
 
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -44,6 +45,7 @@ use crate::control::cluster::skips::Skips;
 use crate::control::cluster::stop::{Closing, Ending, Surroundings};
 use crate::control::datagram::Datagram;
 use crate::control::election::{self, Election, ElectionSettings, Glance};
+use crate::control::forced_recovery::former_voters;
 use crate::control::forced_recovery::online::Order;
 use crate::control::forced_recovery::overwrite::{Modes, Overwrite};
 use crate::control::forced_recovery::survivor::Recovery;
@@ -51,10 +53,14 @@ use crate::control::membership::changes::{ChangeOutput, Changes};
 use crate::control::message::{Envelope, Standing};
 use crate::control::monitor::backlog::LIMIT_FEATURE_LEVEL;
 use crate::control::monitor::disk::{DiskFacts, DiskSettings, DiskWatch};
+use crate::control::monitor::histories::Histories;
 use crate::control::monitor::intake::IntakeLimiter;
 use crate::control::monitor::peer_progress::Holdings;
 use crate::control::monitor::view::View;
 use crate::control::output::{Output, Outputs, Record, Report, Restart, Stop};
+use crate::control::sites::progress::Progress;
+use crate::control::sites::switch::Switch;
+use crate::frame::levels::LEVEL_4;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::versions::VersionRange;
 use crate::link::{ControlToCore, CoreToControl, ListInForce, Shared};
@@ -112,8 +118,6 @@ pub(crate) enum Input<'a> {
 /// The state machines of one node's control thread.
 pub(crate) struct Controller {
     own: NodeId,
-    /// The configuration makes this node an observer, whatever the log says.
-    is_observer: bool,
     shared: Shared,
     /// The time of the last input.
     now: Nanos,
@@ -132,9 +136,17 @@ pub(crate) struct Controller {
     /// Work on the log for the driver, before it starts the node again.
     order: Option<Order>,
     cluster_stop: Closing,
+    /// The members for which the last cluster stop does not wait.
+    not_stopped: Vec<NodeId>,
     intake: IntakeLimiter,
+    site_progress: Progress,
+    site_switch: Switch,
+    is_switching_sites: bool,
+    /// The log syncs that the current take-over has started.
+    take_over_syncs: u8,
     disk: DiskWatch,
     view: View,
+    histories: Histories,
     primary_second_ns: u64,
     few_voters_report_at: Nanos,
     outputs: Outputs,
@@ -152,7 +164,6 @@ impl Controller {
         let election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
         let mut controller = Self {
             own,
-            is_observer: !election.is_voter(),
             shared,
             now,
             election,
@@ -169,9 +180,15 @@ impl Controller {
             overwrite: Overwrite::new(own, settings.modes, leader_timeout_ns, mutants),
             order: None,
             cluster_stop: Closing::default(),
+            not_stopped: Vec::new(),
             intake: IntakeLimiter::new(own, mutants),
+            site_progress: Progress::default(),
+            site_switch: Switch::new(own, leader_timeout_ns, mutants),
+            is_switching_sites: false,
+            take_over_syncs: 0,
             disk: DiskWatch::new(settings.disk),
             view: View::new(now),
+            histories: Histories::new(leader_timeout_ns),
             primary_second_ns: settings.primary_second_ns,
             few_voters_report_at: Nanos(0),
             outputs: Outputs::default(),
@@ -252,6 +269,7 @@ impl Controller {
     }
 
     fn update_electorate(&mut self, now: Nanos) {
+        self.election.set_has_sites(self.members.list().sites().is_some());
         self.election.set_members(now, &self.overwrite.electorate(self.members.members()));
     }
 
@@ -275,6 +293,7 @@ impl Controller {
         self.cluster_stop.on_core(&notification);
         self.skips.on_core(&notification);
         self.overwrite.on_core(&notification);
+        self.histories.on_core(&notification);
         match notification {
             CoreToControl::Weighed(progress) => {
                 self.members.weighed(&progress, |node| self.election.is_present(node));
@@ -310,10 +329,19 @@ impl Controller {
         self.limit_intake(now);
         self.election.handle(now, election::Input::Tick);
         // After the election, which decides whether this node still leads.
+        self.tick_sites(now);
         self.tick_members(now);
     }
 
     fn tick_cluster_stop(&mut self, now: Nanos) {
+        // A returning member may report its divergence only after the stop has begun.
+        if self.cluster_stop.is_under_way() {
+            for node in self.left_out_of_stop(now) {
+                if self.histories.apart(now, node).is_some() {
+                    self.stop_without(node);
+                }
+            }
+        }
         let around = Surroundings {
             tail: self.tail(),
             leads: self.election.leads(),
@@ -326,16 +354,27 @@ impl Controller {
                 self.request_stop(Stop::Cluster(position, entry));
             }
             Some(Ending::GoesOn) => {
-                self.outputs.report(Report::ClusterStopFailed { absent: self.absent_members() });
+                self.outputs.report(Report::ClusterStopFailed { absent: self.blocking_stop(now) });
                 self.outputs.push(Output::ToCore(ControlToCore::KeepLead));
                 self.election.ends_group(false);
             }
         }
     }
 
+    fn stop_without(&mut self, node: NodeId) {
+        if !self.not_stopped.contains(&node) {
+            self.not_stopped.push(node);
+            self.outputs.push(Output::ToCore(ControlToCore::StopWithout(node)));
+        }
+    }
+
     fn tick_forced_recovery(&mut self, now: Nanos) {
         self.overwrite.tick(now, &self.election, &self.view);
         let (from, leadership) = (self.own, self.election.promised());
+        let led = self.view.quorum().then_some(leadership.generation);
+        if let Some(report) = self.histories.tick(now, led) {
+            self.outputs.report(report);
+        }
         for (node, message) in self.recovery.questions(now, self.members.list()) {
             self.send_envelope(node, Envelope { from, leadership, message });
         }
@@ -355,11 +394,23 @@ impl Controller {
         }
     }
 
+    fn few_voters(&self) -> Option<(usize, usize)> {
+        if self.levels.in_use() < LEVEL_4 {
+            return self.members.few_voters();
+        }
+        let list = self.members.list();
+        // This runs in every cycle, and a list is too large to copy without need.
+        if list.members().all(|member| member.solo == 0) {
+            return self.members.few_voters_of(list);
+        }
+        self.members.few_voters_of(&former_voters::restored(list))
+    }
+
     fn tick_members(&mut self, now: Nanos) {
         let leads = self.election.leads();
         if leads
             && now >= self.few_voters_report_at
-            && let Some((voters, configured)) = self.members.few_voters()
+            && let Some((voters, configured)) = self.few_voters()
         {
             self.few_voters_report_at = now.plus(FEW_VOTERS_NS);
             self.outputs.report(Report::FewVoters { voters, configured });
@@ -441,6 +492,7 @@ impl Controller {
             }
             LaneOutput::Event(event) => {
                 self.overwrite.on_catch_up(&event);
+                self.histories.on_catch_up(&event);
                 self.outputs.report(Report::Event(event));
             }
         }
@@ -463,9 +515,11 @@ impl Controller {
         Commit(position(&self.shared.words().commit))
     }
 
-    fn absent_members(&self) -> Vec<NodeId> {
+    /// The members that a cluster stop needs, and that do not respond.
+    fn blocking_stop(&self, now: Nanos) -> Vec<NodeId> {
+        let left_out = self.left_out_of_stop(now);
         let nodes = self.members.list().members().map(ListedMember::node);
-        nodes.filter(|node| !self.election.is_present(*node)).collect()
+        nodes.filter(|node| !self.election.is_present(*node) && !left_out.contains(node)).collect()
     }
 }
 
@@ -503,6 +557,10 @@ impl Controller {
         &self.disk
     }
 
+    pub(crate) const fn histories(&self) -> &Histories {
+        &self.histories
+    }
+
     pub(crate) const fn view(&self) -> &View {
         &self.view
     }
@@ -515,6 +573,10 @@ impl Controller {
     /// Whether this leader waits for the other members to stop.
     pub(crate) const fn is_stopping_cluster(&self) -> bool {
         self.cluster_stop.is_under_way()
+    }
+
+    pub(crate) fn not_stopped(&self) -> &[NodeId] {
+        &self.not_stopped
     }
 
     /// A member that has not reported this feature level.

@@ -14,7 +14,7 @@ use crate::control::datagram::{Datagram, Release, Sender};
 use crate::control::election::{Glance, Input};
 use crate::control::forced_recovery::online::{Notice, Order, Reaction};
 use crate::control::forced_recovery::overwrite::Situation;
-use crate::control::message::{Envelope, Message};
+use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::control::output::{Output, Record, Report};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::frame::output::OUTPUT_LEVEL;
@@ -102,7 +102,8 @@ impl Controller {
             Datagram::IntakeLimit(node, limit) if is_listed => {
                 self.intake.receive(now, node, limit);
             }
-            Datagram::IntakeLimit(..) => return Admission::Rejected,
+            Datagram::Progress(node, report) if is_listed => self.on_progress(now, node, report),
+            Datagram::IntakeLimit(..) | Datagram::Progress(..) => return Admission::Rejected,
         }
         Admission::Consumed
     }
@@ -125,6 +126,7 @@ impl Controller {
         let is_genuine = self.addresses.accepts(&envelope, from);
         if is_genuine {
             self.levels.record_instance(now, node, &envelope.message);
+            self.compare_histories(now, &envelope, sender);
         }
         if let Some(release) = sender.release.filter(|_| is_genuine) {
             self.levels.record(node, release.feature_level);
@@ -154,6 +156,28 @@ impl Controller {
         self.on_removal_notice(&envelope);
         self.election.handle(now, Input::Message(envelope));
         Admission::Admitted
+    }
+
+    /// Precedes the other checks, because two histories may differ in their settings and releases too.
+    fn compare_histories(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
+        let leadership = self.election.promised();
+        let diverged = sender.notice.is_some_and(|notice| notice.diverged);
+        self.histories.hear(now, leadership.generation, envelope, diverged);
+        // This generation's leader does not announce itself to an unlisted rival.
+        if matches!(envelope.message, Message::Lead { .. })
+            && self.addresses.listed(envelope.from).is_none()
+            && self.histories.rival().is_some_and(|rival| rival.node == envelope.from)
+        {
+            let message = Message::Opinion(Opinion {
+                round: 0,
+                hears: true,
+                seen_leader: true,
+                standing: Standing::Provisional,
+                recency: Glance::of(self.shared.words()).recency,
+                disk: self.election.disk(),
+            });
+            self.send_envelope(envelope.from, Envelope { from: self.own, leadership, message });
+        }
     }
 
     /// A removed node may never have received the list that removes it.
@@ -228,7 +252,10 @@ impl Controller {
             constants: *self.validator.constants(),
             skipped: self.skips.count(),
             release: Some(release),
-            notice: Some(self.overwrite.notice(self.members.list(), to)),
+            notice: Some(Notice {
+                diverged: self.histories.has_diverged(),
+                ..self.overwrite.notice(self.members.list(), to)
+            }),
         };
         Datagram::Election(envelope, sender)
     }

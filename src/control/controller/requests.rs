@@ -5,17 +5,18 @@ use super::Controller;
 use crate::control::cluster::service_version::VersionRefusal;
 use crate::control::cluster::skip::SkipRefusal;
 use crate::control::election::{Glance, NotLeading, TransferRefusal};
-use crate::control::forced_recovery::online::{Order, Refusal, Request, Survivor};
-use crate::control::forced_recovery::rules::{OverrideRefusal, as_survivor};
+use crate::control::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
+use crate::control::forced_recovery::rules::as_survivor;
 use crate::control::forced_recovery::survivor::Plan;
-use crate::control::membership::changes::Changes;
+use crate::control::membership::changes::{Changes, Wish};
 use crate::control::message::Opinion;
 use crate::control::output::Output;
 use crate::frame::controls::{GroupControl, Who};
+use crate::frame::levels::LEVEL_4;
 use crate::frame::members::ListedMember;
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::frame::skip::Resolution;
-use crate::link::ControlToCore;
+use crate::link::{ControlToCore, Durability};
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// Why the cluster is not stopped.
@@ -58,6 +59,37 @@ impl Controller {
         self.election.set(setting, value, by)
     }
 
+    /// As [`Controller::set`], for an operator who may not lower the durability.
+    pub(crate) fn raise_durability(&mut self, to: Durability, by: Who) -> Result<(), NotLeading> {
+        if !self.election.leads() {
+            return Err(NotLeading);
+        }
+        self.outputs.push(Output::ToCore(ControlToCore::RaiseDurability { to, by }));
+        Ok(())
+    }
+
+    /// An operator has changed the durability in the log, so the nodes' files need not agree on it.
+    pub(crate) fn ignore_configured_durability(&mut self) {
+        if self.levels.in_use() >= LEVEL_4 {
+            self.validator.set_constants(self.validator.constants().durability_by_log());
+        }
+    }
+
+    /// A process that never leads, but would have to after this change.
+    pub(crate) fn follower_needed_as_leader(&self, wish: &Wish) -> Option<NodeId> {
+        let never_leads = |node: &NodeId| self.overwrite.never_leads(*node);
+        match *wish {
+            Wish::Solo { node, after_s: Some(_) } => Some(node).filter(never_leads),
+            Wish::Rank { node, priority: 0 } | Wish::Demote(node) | Wish::Remove(node) => {
+                let mut rest = self.members.members();
+                rest.retain(|member| member.is_electable() && member.node != node);
+                let first = rest.first()?.node;
+                rest.iter().all(|member| never_leads(&member.node)).then_some(first)
+            }
+            _ => None,
+        }
+    }
+
     /// The leader whose process the driver should watch. There is none while older releases may be
     /// members: one that won on a false hint would not extend its edge waits.
     pub(crate) fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
@@ -91,16 +123,33 @@ impl Controller {
         Ok(Resolved::Proposed)
     }
 
-    /// Stops all members at the same entry.
+    /// The members for which a cluster stop does not wait: those that cannot take its entry, and
+    /// silent observers where a forced recovery or a demotion may have left dead ones.
+    pub(crate) fn left_out_of_stop(&self, now: Nanos) -> Vec<NodeId> {
+        let list = self.members.list();
+        let is_reduced =
+            self.election.promised().generation.counter > 1 || is_only_voter(list, self.own);
+        let is_left_out = |member: &&ListedMember| {
+            self.histories.apart(now, member.node()).is_some()
+                || (is_reduced && !member.is_voter() && !self.election.is_present(member.node()))
+        };
+        list.members().filter(is_left_out).map(ListedMember::node).collect()
+    }
+
+    /// Stops the members at the same entry.
     pub(crate) fn stop_cluster(&mut self, now: Nanos, by: Who) -> Result<(), ClusterStopRefusal> {
         if !self.election.leads() {
             return Err(ClusterStopRefusal::NotLeader);
         }
-        let absent = self.absent_members();
+        let absent = self.blocking_stop(now);
         if !absent.is_empty() {
             return Err(ClusterStopRefusal::Absent(absent));
         }
         self.outputs.push(Output::ToCore(ControlToCore::StopGroup(by)));
+        self.not_stopped.clear();
+        for node in self.left_out_of_stop(now) {
+            self.stop_without(node);
+        }
         self.cluster_stop.asked(now);
         self.election.ends_group(true);
         Ok(())
@@ -161,8 +210,6 @@ impl Controller {
     fn may_recover(&self) -> Result<(), Refusal> {
         if self.view.quorum() {
             Err(Refusal::Led(self.own))
-        } else if self.is_observer {
-            Err(OverrideRefusal::Observer(self.own).into())
         } else if !self.overwrite.modes().supervised {
             Err(Refusal::Unsupervised)
         } else if self.order.is_some() {

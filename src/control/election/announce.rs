@@ -12,9 +12,15 @@ const LIVENESS_NS: u64 = 500 * Nanos::MILLISECOND;
 const LEFT_NS: u64 = 3 * Nanos::SECOND;
 
 impl Election {
+    #[cfg(feature = "io")]
+    pub(crate) fn state_hashes(&self) -> &super::StateHashes {
+        &self.hashes
+    }
+
     /// Halts the node if its state hash differs from the majority's, or there is no majority.
-    pub(super) fn on_hash_comparison(&mut self, comparison: Comparison, sequence: Sequence) {
-        let event = match comparison {
+    pub(super) fn compare_hash(&mut self, of: NodeId, sequence: Sequence, hash: u64) {
+        self.hashes.enter(self.current().generation);
+        let event = match self.hashes.hear(of, sequence, hash) {
             Comparison::Open => return,
             _ if self.has(Mutant::IgnoreStateHash) => return,
             Comparison::Minority { own, majority } => {
@@ -22,6 +28,10 @@ impl Election {
             }
             Comparison::NoMajority => Event::NoMajorityState { sequence },
         };
+        // A peer that was down has missed this hash, and needs it for its own verdict.
+        if let Some(hash) = self.hashes.own_at(sequence) {
+            self.broadcast(Message::StateHash { sequence, hash });
+        }
         self.event(event);
         self.outputs.push_back(Output::Halt);
     }

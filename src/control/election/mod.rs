@@ -220,6 +220,8 @@ pub struct Election {
     /// When this node last had a leader (possibly itself), or else when it started.
     led_at: Nanos,
     seen_leader: bool,
+    /// The observers may be a standby site, which can take over without the voters.
+    has_sites: bool,
     /// A newer generation in which a peer has reported a leader.
     led_elsewhere: Generation,
     round: u64,
@@ -287,6 +289,7 @@ impl Election {
             started: None,
             led_at: Nanos(0),
             seen_leader: false,
+            has_sites: false,
             led_elsewhere: Generation::default(),
             // Each process instance starts at another round, so that replies to an earlier one do not match.
             round: settings.instance >> 1,
@@ -499,8 +502,7 @@ impl Election {
             }
             CoreToControl::StateHash { sequence, hash } => {
                 self.broadcast(Message::StateHash { sequence, hash });
-                let comparison = self.hashes.hear(self.settings.node, sequence, hash);
-                self.on_hash_comparison(comparison, sequence);
+                self.compare_hash(self.settings.node, sequence, hash);
             }
             CoreToControl::Event(event) => {
                 for event in Event::of_core(event).into_iter().flatten() {
@@ -792,8 +794,9 @@ impl Election {
                 }
             }
             Message::StateHash { sequence, hash } => {
-                let comparison = self.hashes.hear(from, sequence, hash);
-                self.on_hash_comparison(comparison, sequence);
+                if leadership.generation == self.current().generation {
+                    self.compare_hash(from, sequence, hash);
+                }
             }
             Message::Canvass { round } => self.on_pre_vote_request(now, index, round),
             Message::Opinion(opinion) => self.on_pre_vote_response(index, opinion),

@@ -8,7 +8,7 @@ use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason};
 use crate::control::event::Event;
 use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::link::Recency;
-use crate::types::Nanos;
+use crate::types::{Generation, Nanos, NodeId};
 
 /// First interval between canvass requests, at the default leader timeout. It doubles up to the timeout.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -29,7 +29,7 @@ pub(super) struct PreCandidate {
     /// When this node campaigns, and its rank.
     campaign_at: Option<(Nanos, usize)>,
     /// The previous leader, whose response is not awaited.
-    lost: Option<crate::types::NodeId>,
+    lost: Option<NodeId>,
     collected: bool,
 }
 
@@ -55,6 +55,15 @@ pub(super) enum Advice {
 /// Whether the responder knows of a bootstrapped cluster.
 fn is_of_group(opinion: &Opinion) -> bool {
     opinion.standing != Standing::Stateless || opinion.seen_leader
+}
+
+/// Whether an observer has a newer log than every voter. Before a bootstrap, that is a restored backup.
+fn observer_is_ahead(members: &[Member], responses: &[Option<Opinion>]) -> bool {
+    let newest = |voter| {
+        let side = members.iter().zip(responses).filter(|(member, _)| member.voter == voter);
+        side.filter_map(|(_, of)| Some((*of)?.recency)).max()
+    };
+    newest(false) > newest(true)
 }
 
 /// Evaluates the pre-vote responses for member `own`. Nodes with the same responses get the same ranking.
@@ -88,7 +97,7 @@ pub(super) fn advise(
     let founded = (0..members.len())
         .filter(|&index| !members[index].voter)
         .any(|index| responses[index].as_ref().is_some_and(is_of_group));
-    let founds = stateless == count && !founded;
+    let founds = stateless == count && !founded && !observer_is_ahead(members, responses);
     let by_all = voters().all(|index| willing(index).is_some())
         && (stateless == 0 || founds || mutants.has(Mutant::StatelessIsWitness));
     if !by_quorum && !by_all {
@@ -131,6 +140,28 @@ pub(super) fn advise(
         Some((recency, from)) if place == 0 && !priority_first => Advice::SyncLog { from, recency },
         _ => Advice::Campaign { place },
     }
+}
+
+/// While no clean voter has an entry of `generation`, a candidate needs every vote. Counting the
+/// voters as provisional then makes [`advise`] wait for all of them, and rank all their logs.
+fn discount_founders(
+    members: &[Member],
+    responses: &[Option<Opinion>],
+    generation: Generation,
+) -> Vec<Option<Opinion>> {
+    let mut voters =
+        members.iter().zip(responses).filter_map(|(member, of)| of.filter(|_| member.voter));
+    let needs_all = voters.all(|of| match of.standing {
+        Standing::Clean => of.recency.last.generation < generation,
+        Standing::Provisional => true,
+        // Only a clean majority can win beside a stateless voter.
+        Standing::Stateless => false,
+    });
+    let discount = |of: Opinion| match of.standing {
+        Standing::Clean if needs_all => Opinion { standing: Standing::Provisional, ..of },
+        _ => of,
+    };
+    responses.iter().map(|of| of.map(discount)).collect()
 }
 
 /// Whether a provisional node campaigns after all others, because its log is the newest and no clean
@@ -215,8 +246,17 @@ impl Election {
 
     /// How long to wait for missing responses. A sole voter waits longer: no vote can reveal what it missed.
     fn collect_ns(&self) -> u64 {
-        let alone = self.settings.voters() == 1;
-        if alone { self.settings.leader_timeout_ns } else { self.wait_ns(COLLECT_NS) }
+        let waits = self.waits_for_observers();
+        if waits { self.settings.leader_timeout_ns } else { self.wait_ns(COLLECT_NS) }
+    }
+
+    /// A node that has just started must also hear the other sites, which may have taken over.
+    fn waits_for_observers(&self) -> bool {
+        self.settings.voters() == 1 || (self.has_sites && !self.seen_leader)
+    }
+
+    pub(crate) const fn set_has_sites(&mut self, has_sites: bool) {
+        self.has_sites = has_sites;
     }
 
     /// Repeats the pre-vote requests, and campaigns when it is this node's turn.
@@ -227,7 +267,9 @@ impl Election {
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may
         // know that the cluster has continued.
         let (collect_ns, election_ns) = (self.collect_ns(), self.election_ns());
-        let asks_all = self.voter_status == Standing::Stateless || self.settings.voters() == 1;
+        let asks_all = self.voter_status == Standing::Stateless || self.waits_for_observers();
+        // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
+        let stands_by = self.has_sites && !self.is_electable();
         let Phase::PreCandidate(pre_candidate) = &mut self.phase else { return };
         pre_candidate.responses[self.own] = Some(own);
         let members = &self.settings.members;
@@ -236,17 +278,19 @@ impl Election {
             opinion.is_some() || !needed || pre_candidate.lost == Some(member.node)
         });
         pre_candidate.collected |= everybody || now.since(pre_candidate.since) >= collect_ns;
-        if !pre_candidate.collected || starting || outlived || now < self.not_before {
+        if !pre_candidate.collected || starting || outlived || stands_by || now < self.not_before {
             return;
         }
         let mutants = self.settings.mutants;
         let no_sync = mutants.has(Mutant::NoLeaderSync);
-        let advice = advise(members, self.own, &pre_candidate.responses, mutants);
+        let responses =
+            discount_founders(members, &pre_candidate.responses, self.current_term.generation);
+        let advice = advise(members, self.own, &responses, mutants);
         let place = match advice {
             Advice::Wait => {
                 pre_candidate.campaign_at = None;
                 let mut others = pre_candidate.responses.iter().flatten();
-                let group = others.any(is_of_group);
+                let group = others.any(is_of_group) || observer_is_ahead(members, &responses);
                 return self.report_cannot_campaign(group);
             }
             Advice::SyncLog { from, recency } if !no_sync => {
@@ -337,6 +381,34 @@ impl Election {
             self.transition(Phase::SyncingLog, Reason::LogSyncStarted);
             self.outputs.push_back(Output::Pull { from: node, recency });
         }
+    }
+
+    /// Starts a log sync for a site's take-over, on a node without a leader. Returns whether it did.
+    pub(crate) fn sync_log_from(&mut self, now: Nanos, from: NodeId, recency: Recency) -> bool {
+        let has_no_task = matches!(
+            self.phase,
+            Phase::Waiting { .. } | Phase::PreCandidate(_) | Phase::Following { .. }
+        );
+        let is_newer = recency > self.core_status.recency
+            && recency.last.generation == self.current_term.generation;
+        if let Some(from) = self.settings.index_of(from)
+            && has_no_task
+            && is_newer
+            && !self.is_busy()
+            && !self.hears(now)
+        {
+            self.start_log_sync(now, from, recency);
+        }
+        self.is_syncing_log()
+    }
+
+    pub(crate) const fn is_syncing_log(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::SyncingLog
+                | Phase::Fencing(Intent::SyncLog { .. })
+                | Phase::Persisting { intent: Intent::SyncLog { .. }, .. }
+        )
     }
 
     pub(super) fn on_log_synced(&mut self, now: Nanos, whole: bool) {
@@ -514,6 +586,16 @@ mod tests {
             all(&group, &[blank, blank, blank]),
             [start_campaign(0), start_campaign(1), start_campaign(2)]
         );
+    }
+
+    #[test]
+    fn nobody_bootstraps_without_the_backup_that_an_observer_has() {
+        let new = |of| Some(Opinion { standing: Standing::Stateless, seen_leader: false, ..of });
+        let blank = new(Opinion { recency: Recency::default(), ..opinion(0, 0) });
+        let (restored, mut group) = (opinion(3, 500), members(&[1; 3]));
+        group[2].voter = false;
+        assert_eq!(all(&group, &[blank, blank, new(restored)]), [Advice::Wait; 3]);
+        assert_eq!(all(&group, &[new(restored), blank, new(restored)])[0], start_campaign(0));
     }
 
     #[test]

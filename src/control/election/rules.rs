@@ -99,6 +99,8 @@ pub(super) struct Tally {
     pub(super) clean: usize,
     /// Granted votes of stateless voters.
     pub(super) stateless: usize,
+    /// The candidate's log has an entry of the generation in which it campaigns.
+    pub(super) has_generation: bool,
 }
 
 /// Whether, and how, a candidate has won.
@@ -115,11 +117,19 @@ pub(super) enum Outcome {
 }
 
 impl Tally {
+    /// Whether some commit quorum has no clean voter, so that every copy of an entry may be gone.
+    pub(super) fn may_lack_committed(&self) -> bool {
+        self.voters >= self.clean + self.quorum
+    }
+
     /// The rule for winning an election.
     pub(super) fn outcome(&self) -> Outcome {
         // A majority overlaps every commit quorum, and a clean voter in the overlap still has the
         // entry. So the winner's log has every committed entry (Raft §5.4.1).
-        if self.own == Standing::Clean && self.clean >= self.quorum {
+        // That does not hold for a restored backup, which may be on only one voter. A candidate has
+        // all of it if it has a later entry, or if every voter has compared logs.
+        let has_backup = self.has_generation || self.granted == self.voters;
+        if self.own == Standing::Clean && self.clean >= self.quorum && has_backup {
             return Outcome::Majority;
         }
         // Any other voter may have lost entries that it acknowledged, so a majority proves nothing:

@@ -79,7 +79,9 @@ fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
             (from, to),
             (Candidate(_) | Persisting { intent: Intent::Win { .. }, .. }, Leading(_))
         ),
-        Reason::LogSyncStarted => matches!((from, to), (PreCandidate(_), SyncingLog)),
+        Reason::LogSyncStarted => {
+            matches!((from, to), (PreCandidate(_) | Waiting { .. } | Following { .. }, SyncingLog))
+        }
         Reason::LogSyncEnded => matches!((from, to), (SyncingLog, PreCandidate(_))),
         Reason::MembersChanged => {
             matches!((from, to), (Waiting { .. } | PreCandidate(_) | Candidate(_), Waiting { .. }))

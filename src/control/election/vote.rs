@@ -10,7 +10,7 @@
 use super::rules::{Outcome, Request, Screening, Tally};
 use super::{Election, Intent, Mutant, Phase, Reason};
 use crate::control::message::{Message, Standing};
-use crate::link::Recency;
+use crate::link::{ControlToCore, Recency};
 use crate::types::{Incarnation, Leadership, Nanos, NodeId};
 
 /// Interval between requests for missing votes, at the default leader timeout.
@@ -155,7 +155,8 @@ impl Election {
     fn count(&mut self, now: Nanos) {
         let Phase::Candidate(candidacy) = &self.phase else { return };
         let Candidacy { leadership, recency, .. } = *candidacy;
-        let founding = match self.tally(candidacy).outcome() {
+        let tally = self.tally(candidacy);
+        let founding = match tally.outcome() {
             Outcome::Open => return,
             Outcome::Majority => return self.become_leader(now, leadership, false),
             Outcome::Unanimous => false,
@@ -165,6 +166,9 @@ impl Election {
             for (known, ballot) in self.known.iter_mut().zip(&candidacy.ballots) {
                 known.founder = ballot.map(|ballot| ballot.incarnation);
             }
+        }
+        if !founding && tally.may_lack_committed() {
+            self.outputs.push_back(super::Output::ToCore(ControlToCore::MayLackCommitted));
         }
         if self.voter_status == Standing::Clean {
             self.become_leader(now, leadership, false);
@@ -191,6 +195,7 @@ impl Election {
             granted: clean + provisional + stateless,
             clean,
             stateless,
+            has_generation: candidacy.recency.last.generation >= candidacy.leadership.generation,
         };
 
         let bootstrap = stateless == tally.voters;
@@ -199,6 +204,7 @@ impl Election {
         }
         if self.has(Mutant::StatelessVotesCount) {
             (tally.own, tally.clean) = (Standing::Clean, tally.clean + stateless);
+            tally.has_generation = true;
         }
         if self.has(Mutant::StatelessIsWitness) && !bootstrap {
             tally.stateless = 0;
@@ -271,7 +277,7 @@ impl Election {
     fn fence_for_vote(&mut self, now: Nanos, intent: Intent) {
         if self.has(Mutant::VoteBeforeFence) {
             self.persist(now, intent, self.core_status.recency);
-            let fence = crate::link::ControlToCore::Fence(intent.leadership());
+            let fence = ControlToCore::Fence(intent.leadership());
             self.outputs.push_back(super::Output::ToCore(fence));
         } else {
             self.fence(intent);

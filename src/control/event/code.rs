@@ -142,10 +142,10 @@ catalogue! {
         "None for a torn write. Otherwise run `quorate-log dump` on the quarantined file and compare it with the replies that clients received.",
     1105 STATE_HASH_MISMATCH Error
         "This node's state hash differs from the majority's. The node halts."
-        "The service is not deterministic, or memory is faulty. Keep the data directory and find the cause before restarting.",
+        "The service is not deterministic, or memory is faulty. Fix the cause, then run `quorate recover --rebuild-state`.",
     1106 NO_MAJORITY_STATE Error
         "No majority agrees on the state hash. Every node halts."
-        "As for Q-1105. Roll the service back to its previous version.",
+        "As for Q-1105.",
     1107 DISK_FAILED Error
         "A write or sync failed. The node stops acknowledging and exits with code 3."
         "Repair the disk and restart the node. A failed sync is never retried; recovery rewrites the unsynced data.",
@@ -282,7 +282,7 @@ catalogue! {
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."
         "Decide which history to keep. `quorate recover --discard` discards this node's entries.",
     1183 FEW_VOTERS Warning
-        "The current voters are not a majority of the configured voters. Repeated every minute."
+        "The current voters are not a majority of the former voters. Repeated every minute."
         "Run `quorate member promote` for the other nodes.",
     1184 LOG_DISCARDED Warning
         "An operator discarded this node's divergent entries or its whole log. Q-1122 follows."
@@ -313,7 +313,7 @@ catalogue! {
         "The key and certificate files were reloaded. A warning if the reload failed and the old ones stay in use."
         "After a failure, correct the file and reload again.",
     1196 CERTIFICATE_PROBLEM Warning
-        "A catch-up connection failed its certificate check (at most once a minute per reason), or this node's certificate is invalid or expires within 30 days (once a day)."
+        "A catch-up connection failed its certificate check (at most once a minute per reason), or a certificate chain of this node is invalid or expires within 30 days (once a day)."
         "Issue a valid certificate and reload the keys.",
     1199 POLL_FAILED Error
         "The control thread's poll failed. The node halts."
@@ -427,7 +427,7 @@ catalogue! {
         "Check who can reach `http.listen`, and that HTTPS clients trust the certificate.",
     1351 HTTP_CERTIFICATE_UNUSABLE Warning
         "The file `http.certificate` has changed and cannot be used. The previous certificate stays in use."
-        "Correct the file. The next HTTPS connection reads it again.",
+        "Correct the file.",
     1355 LOGIN_FAILED Warning
         "An HTTPS request had no valid operator secret, or the operator list is unusable. Reported at most once a second; Q-1350 has the total."
         "If the operator should have access, copy the current `access.operators` file to this node.",
@@ -444,7 +444,7 @@ catalogue! {
         "`DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set but has no effect, for the reason in the text."
         "Remove the variable.",
     1373 LOG_OVERWRITTEN Warning
-        "Another node's start-up overwrite makes this node discard entries that may have been acknowledged. Q-1122 follows."
+        "A start-up overwrite or `site rejoin` makes this node discard entries that may have been acknowledged. Q-1122 follows."
         "Inspect the entries in `quarantine/` with `quorate-log loss`.",
     1374 RECOVERY_FAILED Error
         "A confirmed recovery, a start-up overwrite or the resulting discard failed. The node starts again."
@@ -452,4 +452,59 @@ catalogue! {
     1380 EDGE_IGNORES_SETTINGS Warning
         "A location has modules with settings, but its edge runs an older release and starts them without."
         "Upgrade the edge.",
+    1420 SPLIT_BRAIN Error
+        "Two generations each have a leader and accept commands. The node is not ready. Repeated every minute."
+        "Run `quorate stop --group` on one side, and choose a history.",
+    1421 SPLIT_BRAIN_ENDED Info
+        "The node no longer hears two leaders."
+        "Check that one has stopped.",
+    1460 SITE_SWITCH_BEGUN Info
+        "A site switch has begun."
+        "",
+    1461 SITE_SWITCH_DONE Info
+        "A site switch has ended: only the active site votes."
+        "",
+    1462 SITE_SWITCH_STALLED Warning
+        "A site switch has made no progress for 10 s."
+        "Start the target site's members, or switch back.",
+    1480 SCHEMA_REFUSED Error
+        "This build's types cannot read the service's data. The node stops or does not start."
+        "Correct the named type.",
+    1481 SCHEMA_RISK Warning
+        "A type of the service can lose data, or lacks a recorded part."
+        "Correct the named type.",
+    1482 SCHEMA_PARTIAL Info "Changes to the named types are not detected." "",
+    1500 QUERY_PANICKED Error
+        "The service panicked on a query, which was rejected. Reported at most once a second."
+        "Fix the service.",
+    1501 TIMER_FAILING Error
+        "Timers keep being rolled back. Repeated each minute."
+        "Remove the named cause, or cancel the timer with a command.",
+    1502 CONSUMER_STALLED Warning
+        "Service events have waited 5 s without an acknowledgement. Repeated each minute."
+        "Check the leader's consumer and stderr.",
+    1503 STATE_DISPUTED Error
+        "State hashes differ, and absent voters must decide. The node keeps serving."
+        "Start those voters.",
+    1504 STATE_RESET Warning
+        "An operator ran `quorate recover --rebuild-state`."
+        "",
+    1505 HOOK_FAILED Error
+        "A limit refused a call in a session or upgrade hook, whose other changes remain."
+        "Check `Cx::failure` there, or defer the call to a timer.",
+    1540 FIX_LOGGED_ON Info
+        "A counterparty logged on. FIX events appear only on a gateway's stderr."
+        "",
+    1541 FIX_DISCONNECTED Info
+        "A FIX connection ended."
+        "",
+    1542 FIX_REFUSED Warning
+        "A FIX connection ended without logging on."
+        "Check the named cause.",
+    1543 FIX_MESSAGES_LOST Error
+        "Retention, a recovery or a sequence reset has removed FIX messages."
+        "Reconcile orders with the counterparty.",
+    1544 FIX_MESSAGE_REJECTED Warning
+        "A counterparty rejected a message, or the service rolled one back."
+        "Check the named cause.",
 }

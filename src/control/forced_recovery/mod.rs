@@ -4,6 +4,7 @@
 //! rules for running nodes, which `survivor.rs` applies to an operator's request and `overwrite.rs`
 //! to the start-up overwrite.
 
+pub(crate) mod former_voters;
 pub(crate) mod online;
 pub(crate) mod overwrite;
 pub mod rules;

@@ -115,13 +115,13 @@ pub(crate) fn recovery_list(
 
 /// The member list of a start-up overwrite on `own`. Every other member must give up conflicting
 /// entries, and the former voters vote again afterwards. If an earlier recovery has left `own` as
-/// the only voter, the former voters are those of `configured`.
+/// the only voter, the former voters are those of `intended`.
 pub(crate) fn overwrite_list(
     list: &MemberList,
-    configured: &MemberList,
+    intended: &MemberList,
     own: NodeId,
 ) -> Result<MemberList, OverrideRefusal> {
-    let former = if is_only_voter(list, own) { configured } else { list };
+    let former = if is_only_voter(list, own) { intended } else { list };
     Ok(alone(list, own)?.map(|member| {
         if member.role() != Some(MemberRole::Observer) {
             return *member;
@@ -147,12 +147,16 @@ pub(crate) struct Notice {
     pub(crate) never_leads: bool,
     /// The sender's generation overwrites the receiver's log.
     pub(crate) overwrites: bool,
+    /// The sender's log has diverged from its leader's. Only announcements carry this.
+    pub(crate) diverged: bool,
 }
 
 impl Notice {
     // Votes and vote requests use these two bits for other purposes.
     const OVERWRITES: u16 = 16;
     const NEVER_LEADS: u16 = 32;
+    // A leader's announcement uses this bit for another purpose.
+    const DIVERGED: u16 = 256;
 
     const fn fits(message: &Message) -> bool {
         matches!(message, Message::Announce(_) | Message::Opinion(_) | Message::Lead { .. })
@@ -161,7 +165,9 @@ impl Notice {
     /// Adds the flags to the encoding of `message`, if that kind of message has them.
     pub(crate) fn write(self, message: &Message, datagram: &mut ControlDatagram) {
         if Self::fits(message) {
-            let flags = (u16::from(self.overwrites) * Self::OVERWRITES)
+            let diverged = self.diverged && matches!(message, Message::Announce(_));
+            let flags = (u16::from(diverged) * Self::DIVERGED)
+                | (u16::from(self.overwrites) * Self::OVERWRITES)
                 | (u16::from(self.never_leads) * Self::NEVER_LEADS);
             datagram.flags.set(datagram.flags.get() | flags);
         }
@@ -173,6 +179,7 @@ impl Notice {
         Self::fits(message).then_some(Self {
             never_leads: flags & Self::NEVER_LEADS != 0,
             overwrites: flags & Self::OVERWRITES != 0,
+            diverged: flags & Self::DIVERGED != 0 && matches!(message, Message::Announce(_)),
         })
     }
 }

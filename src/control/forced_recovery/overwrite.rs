@@ -95,7 +95,7 @@ impl Overwrite {
         let marked = list.find(to).is_some_and(|to| to.solo & ListedMember::OVERWRITTEN != 0);
         let overwrites = marked
             || (self.mutants.has(Mutant::OverwriteUnmarked) && is_only_voter(list, self.own));
-        Notice { never_leads: self.never_leads(self.own), overwrites }
+        Notice { never_leads: self.never_leads(self.own), overwrites, diverged: false }
     }
 
     /// Records whether another member may lead. Returns whether the electorate has changed.

@@ -13,6 +13,7 @@
 use crate::control::election::{Member, can_elect};
 use crate::control::membership::changes::members;
 use crate::control::message::{Opinion, Standing};
+use crate::control::sites::edit::taken_over;
 use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use crate::types::{Generation, NodeId, Position, Tail};
 
@@ -29,10 +30,9 @@ pub enum OverrideRefusal {
     /// The recovering node is not among the survivors.
     #[error("node {0} starts the new generation and must be one of its voters")]
     NotNamed(NodeId),
-    /// The node is configured as an observer, whatever the logged member list says.
-    #[error(
-        "node {0} is an observer; if it is the only node left, remove `observer` from its configuration first"
-    )]
+    /// Never returned: any member can be recovered.
+    #[doc(hidden)]
+    #[error("node {0} is an observer")]
     Observer(NodeId),
     /// The node has never been part of the cluster.
     #[error("node {0} has never been part of the group: it has no data to recover from")]
@@ -55,7 +55,7 @@ pub enum OverrideRefusal {
     /// The named peer is reachable but sends no valid response.
     #[error(
         "node {0} is reachable but sends no valid answer; check that both nodes have the same \
-         keys and the same version of Quorate"
+         keys and the same version of Quorate, and that no recovery is running there"
     )]
     Mute(NodeId),
     /// The reachable nodes, including this one, can elect a leader.
@@ -99,6 +99,12 @@ pub enum OverrideRefusal {
          if its log has diverged"
     )]
     NoParting,
+    /// The named peer sends nothing, but its catch-up port is open.
+    #[error(
+        "node {0} does not answer, but its catch-up port is open: it may hang, have other keys, or \
+         be behind a firewall for UDP. Stop it or, if it is certainly down, pass --assume-down {0}"
+    )]
+    Listening(NodeId),
 }
 
 /// The member list of a generation that is forced on `own`. The `named` survivors are its voters. All other
@@ -143,7 +149,7 @@ pub fn alone(list: &MemberList, own: NodeId) -> Result<MemberList, OverrideRefus
     };
     // A forced recovery ends any designation, because other nodes may have entries that this one lacks.
     let record = |member: &ListedMember| record(member).agreed(Solo::No);
-    Ok(list.map(record))
+    Ok(taken_over(list, &list.map(record), own))
 }
 
 /// A node's voter status for a forced recovery. An observer is never admitted and so stays stateless, but

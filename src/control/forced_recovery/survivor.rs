@@ -101,6 +101,12 @@ impl Recovery {
         Ok(Some(Plan { token, members, answers, log }))
     }
 
+    /// The member with the newest log among those that have answered the open poll.
+    pub(in crate::control) fn newest_answer(&self) -> Option<(NodeId, Recency)> {
+        let answers = self.poll.as_ref()?.answers.iter();
+        answers.map(|(node, opinion)| (*node, opinion.recency)).max_by_key(|(_, log)| *log)
+    }
+
     /// Uses up the plan with this token. Returns its request, and the end of the log that it is for.
     pub(in crate::control) fn take_offer(
         &mut self,

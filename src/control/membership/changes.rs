@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 
 use crate::control::election::Member;
 use crate::control::membership::{Change, Held, Leader, Membership, Refusal};
+use crate::control::sites::edit::{self, SiteEdit};
 use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole, Pact, Solo};
 use crate::limits::{LISTED_MAX, NODES_MAX};
 use crate::link::{ControlToCore, ListInForce, ListOrder, Weighed};
@@ -25,6 +26,8 @@ use crate::types::{Commit, Nanos, NodeId, Sequence};
 const AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The timeout of a request that the leader starts by itself, ns.
 const REJOIN_NS: u64 = Nanos::SECOND;
+/// The longest round in which a member catches up for its promotion, ns.
+const ROUND_NS: u64 = 500 * Nanos::MILLISECOND;
 
 /// A membership change request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,6 +73,8 @@ pub enum Wish {
     },
     /// The leader, which is this node, logs the addresses set by `quorate readdress`.
     Readdress(NodeId),
+    /// Change the sites, but no role. The node is the one that moves, or else the leader.
+    Sites(NodeId),
 }
 
 /// Why a membership change is refused.
@@ -121,6 +126,9 @@ pub enum WishRefusal {
         "this node does not lead any more, but the change may still commit; check `quorate members`"
     )]
     Deposed,
+    /// The change breaks this rule about sites.
+    #[error("{0}")]
+    Site(&'static str),
 }
 
 impl WishRefusal {
@@ -168,6 +176,16 @@ struct PendingChange {
     proposed: Option<MemberList>,
     /// The leader started this request itself, to promote a returning node or to log addresses.
     automatic: bool,
+    site_edit: Option<SiteEdit>,
+    /// The commit position when this round of catching up began, and when the round ends.
+    round: (Option<Commit>, Nanos),
+}
+
+impl PendingChange {
+    const fn new(now: Nanos, wish: Wish, patience_ns: u64, automatic: bool) -> Self {
+        let (until, round) = (now.plus(patience_ns), (None, now));
+        Self { wish, until, again_at: now, proposed: None, automatic, site_edit: None, round }
+    }
 }
 
 /// The state machine for membership changes.
@@ -283,8 +301,16 @@ impl Changes {
     /// That is so after a forced recovery, until the other nodes are promoted again.
     #[must_use]
     pub fn few_voters(&self) -> Option<(usize, usize)> {
-        let voters = |list| members(list).iter().filter(|member| member.voter).count();
-        let (now, configured) = (voters(self.list()), voters(&self.configured));
+        self.few_voters_of(&self.configured)
+    }
+
+    /// As [`Changes::few_voters`], compared with the voters of `intended`.
+    pub(crate) fn few_voters_of(&self, intended: &MemberList) -> Option<(usize, usize)> {
+        let stays = |node| self.list().members().any(|member| member.node() == node);
+        let voters = |list| members(list).iter().filter(|it| it.voter && stays(it.node)).count();
+        let of_site = self.list().sites().map(|sites| sites.electorate(sites.active()).count());
+        let now = voters(self.list());
+        let configured = of_site.unwrap_or_else(|| voters(intended));
         (now <= configured / 2).then_some((now, configured))
     }
 
@@ -308,9 +334,7 @@ impl Changes {
         if self.asked.is_some_and(|asked| !asked.automatic || asked.proposed.is_some()) {
             return Err(WishRefusal::Busy);
         }
-        let until = now.plus(patience_ns);
-        let automatic = false;
-        self.asked = Some(PendingChange { wish, until, again_at: now, proposed: None, automatic });
+        self.asked = Some(PendingChange::new(now, wish, patience_ns, false));
         self.host = None;
         self.number += 1;
         self.fate = Fate::Open(None);
@@ -320,6 +344,21 @@ impl Changes {
     /// Sets the DNS name of the node that the request just accepted by `ask` adds or moves.
     pub(crate) fn set_host(&mut self, host: Option<String>) {
         self.host = host;
+    }
+
+    /// Sets what the request that was just accepted does to the sites.
+    pub(crate) const fn set_site_edit(&mut self, edit: SiteEdit) {
+        if let Some(asked) = &mut self.asked {
+            asked.site_edit = Some(edit);
+        }
+    }
+
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.asked.is_none()
+    }
+
+    pub(crate) fn is_committed(&self, commit: Commit) -> bool {
+        self.now.end <= commit.0
     }
 
     /// Overrides the logged addresses with those of `list`, or ends the override.
@@ -361,7 +400,8 @@ impl Changes {
         if may_readdress && self.addressed() != *self.list() {
             self.request_automatically(now, Wish::Readdress(self.own));
         }
-        if leads && self.asked.is_none() {
+        // With sites, `sites::switch` promotes them.
+        if leads && self.asked.is_none() && self.list().sites().is_none() {
             self.rejoin_marked(now);
         }
         let Some(asked) = &mut self.asked else { return };
@@ -379,6 +419,9 @@ impl Changes {
                 _ => WishRefusal::TooSlow,
             };
             return self.end(Fate::Refused(why));
+        }
+        if now >= asked.round.1 {
+            asked.round = (None, now.plus(ROUND_NS));
         }
         if now >= asked.again_at {
             asked.again_at = now.plus(AGAIN_NS);
@@ -400,7 +443,12 @@ impl Changes {
             return;
         }
         let wish = asked.wish;
-        match self.decide(&wish, known, live) {
+        // Under load, a distant member always trails the commit position. It has caught up once it
+        // completes a short round (Raft thesis §4.2.1).
+        let goal = *asked.round.0.get_or_insert(known.commit);
+        let keeps_up = known.promised >= goal.0 && self.list().sites().is_some();
+        let promised = if keeps_up { known.commit.0 } else { known.promised };
+        match self.decide(&wish, &Weighed { promised, ..*known }, live) {
             Ok(list) => {
                 if let Some(asked) = &mut self.asked {
                     asked.proposed = Some(list);
@@ -446,10 +494,8 @@ impl Changes {
         }
     }
 
-    fn request_automatically(&mut self, now: Nanos, wish: Wish) {
-        let until = now.plus(REJOIN_NS);
-        self.asked =
-            Some(PendingChange { wish, until, again_at: now, proposed: None, automatic: true });
+    pub(in crate::control) fn request_automatically(&mut self, now: Nanos, wish: Wish) {
+        self.asked = Some(PendingChange::new(now, wish, REJOIN_NS, true));
     }
 
     fn decide(
@@ -462,7 +508,9 @@ impl Changes {
         let leader =
             Leader { node: self.own, term_opened: known.term_opened, commit: known.commit };
         let held = Held { provisional: known.provisional, promised: known.promised };
-        let after = self.lists().changed(leader, wish.change(), held);
+        let keeps_role = edit::keeps_role(self.list(), wish);
+        let change = if keeps_role { Change::Readdress } else { wish.change() };
+        let after = self.lists().changed(leader, change, held);
         let after = after.map_err(WishRefusal::List)?;
         let voters = || after.iter().filter(|member| member.voter);
         if !voters().any(Member::is_electable) {
@@ -473,7 +521,11 @@ impl Changes {
         if live < needed {
             return Err(WishRefusal::NoMajority { live, needed });
         }
-        let list = self.written(wish, &after);
+        let mut list = self.written(wish, &after);
+        let site_edit = self.asked.and_then(|asked| asked.site_edit);
+        if let Some(site_edit) = site_edit.or_else(|| edit::implied(self.list(), wish)) {
+            list = edit::apply(self.list(), &list, wish, site_edit).map_err(WishRefusal::Site)?;
+        }
         self.keeps_designated_primary(wish, &list)?;
         Ok(list)
     }
@@ -587,6 +639,7 @@ impl Wish {
             | Self::Move { node, .. }
             | Self::Solo { node, .. }
             | Self::Readdress(node)
+            | Self::Sites(node)
             | Self::Demote(node)
             | Self::Remove(node) => *node,
         }
@@ -601,7 +654,7 @@ impl Wish {
             Self::Rank { node, priority } => Change::Rank(node, priority),
             Self::Move { node, .. } => Change::Move(node),
             Self::Solo { node, .. } => Change::Solo(node),
-            Self::Readdress(_) => Change::Readdress,
+            Self::Readdress(_) | Self::Sites(_) => Change::Readdress,
         }
     }
 }

@@ -34,7 +34,7 @@ pub enum Change {
     Move(NodeId),
     /// Grant or revoke the designation as primary.
     Solo(NodeId),
-    /// The list records addresses that the members already use. Roles do not change.
+    /// The list records sites, or addresses that the members already use. Roles do not change.
     Readdress,
 }
 

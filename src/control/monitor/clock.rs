@@ -57,6 +57,12 @@ impl ClockGuard {
         Timestamp(now.0.saturating_add_signed(self.offset))
     }
 
+    /// Whether the time was compared with a majority's, or there is no other voter to ask.
+    #[cfg(feature = "io")]
+    pub(crate) fn is_checked(&self, members: &[Member]) -> bool {
+        self.checked || members.iter().all(|member| !member.voter || member.node == self.own)
+    }
+
     /// Records the wall clock of a member.
     pub(crate) fn hear(&mut self, now: Nanos, node: NodeId, wall: Timestamp) {
         self.readings.retain(|(other, seen)| *other != node && now.since(seen.at) < READING_NS);

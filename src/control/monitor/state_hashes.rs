@@ -1,6 +1,6 @@
 //! Detects diverged replicas. Nodes exchange state hashes at fixed entry intervals, and compare them here.
 
-use crate::types::{NodeId, Sequence};
+use crate::types::{Generation, NodeId, Sequence};
 
 /// The number of checkpoints kept. A node that lags further is compared at a later checkpoint.
 const CHECKPOINTS_MAX: usize = 64;
@@ -12,6 +12,9 @@ pub struct StateHashes {
     /// The nodes whose hashes count towards a majority.
     voters: Vec<NodeId>,
     checkpoints: Vec<Checkpoint>,
+    generation: Generation,
+    /// The last entry at which this node had the majority's hash.
+    agreed: Sequence,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -33,7 +36,7 @@ pub enum Comparison {
         /// The majority's hash.
         majority: u64,
     },
-    /// All voters have reported, and no hash has a majority.
+    /// No hash can reach a majority, whatever the remaining voters report.
     NoMajority,
 }
 
@@ -42,7 +45,39 @@ impl StateHashes {
     #[must_use]
     pub fn new(own: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Self {
         let voters = voters.into_iter().collect();
-        Self { own, voters, checkpoints: Vec::with_capacity(CHECKPOINTS_MAX) }
+        let checkpoints = Vec::with_capacity(CHECKPOINTS_MAX);
+        Self { own, voters, checkpoints, generation: Generation::default(), agreed: Sequence(0) }
+    }
+
+    /// Forgets the hashes of another generation, whose entries may have been replaced.
+    pub(crate) fn enter(&mut self, generation: Generation) {
+        if core::mem::replace(&mut self.generation, generation) != generation {
+            self.checkpoints.clear();
+        }
+    }
+
+    /// The last entry at which this node had the majority's hash; 0 if none is known.
+    #[cfg(any(test, feature = "io"))]
+    pub(crate) fn agreed(&self) -> Sequence {
+        self.agreed
+    }
+
+    /// A later entry at which a voter has another hash than this node, and that voter.
+    #[cfg(any(test, feature = "io"))]
+    pub(crate) fn dispute(&self) -> Option<(Sequence, NodeId)> {
+        let mut open = self.checkpoints.iter().rev().take_while(|checkpoint| !checkpoint.settled);
+        open.find_map(|Checkpoint { sequence, hashes, .. }| {
+            let (_, own) = hashes.iter().find(|(node, _)| *node == self.own)?;
+            let other =
+                hashes.iter().find(|(node, hash)| hash != own && self.voters.contains(node));
+            Some((*sequence, other?.0))
+        })
+    }
+
+    /// This node's hash after `sequence`, if it is still kept.
+    pub(crate) fn own_at(&self, sequence: Sequence) -> Option<u64> {
+        let checkpoint = self.checkpoints.iter().find(|kept| kept.sequence == sequence)?;
+        checkpoint.hashes.iter().find(|(node, _)| *node == self.own).map(|(_, hash)| *hash)
     }
 
     /// Records a hash, which may be this node's own. Returns a mismatch at most once per checkpoint.
@@ -64,7 +99,8 @@ impl StateHashes {
         };
         let checkpoint = &mut self.checkpoints[index];
         match checkpoint.hashes.iter_mut().find(|(from, _)| *from == node) {
-            Some(known) => known.1 = hash,
+            // A state can also change without an entry, for example in a query.
+            Some(known) => checkpoint.settled &= core::mem::replace(&mut known.1, hash) == hash,
             None => checkpoint.hashes.push((node, hash)),
         }
         self.compare(index)
@@ -79,18 +115,20 @@ impl StateHashes {
         let counted = || checkpoint.hashes.iter().filter(|(node, _)| self.voters.contains(node));
         let votes = |hash: u64| counted().filter(|(_, h)| *h == hash).count();
         let winner = counted().map(|(_, h)| *h).find(|&h| votes(h) >= majority);
-        let all_spoke = counted().count() >= self.voters.len();
+        let silent = self.voters.len().saturating_sub(counted().count());
+        let most = counted().map(|(_, hash)| votes(*hash)).max().unwrap_or(0);
         let own = checkpoint.hashes.iter().find(|(node, _)| *node == self.own).map(|(_, h)| *h);
         match (winner, own) {
             (Some(majority), Some(own)) => {
                 checkpoint.settled = true;
                 if own == majority {
+                    self.agreed = self.agreed.max(checkpoint.sequence);
                     Comparison::Open
                 } else {
                     Comparison::Minority { own, majority }
                 }
             }
-            (None, Some(_)) if all_spoke => {
+            (None, Some(_)) if most + silent < majority => {
                 checkpoint.settled = true;
                 Comparison::NoMajority
             }
@@ -165,5 +203,26 @@ mod tests {
         }
         assert_eq!(hashes.checkpoints.len(), CHECKPOINTS_MAX);
         assert_eq!(hashes.hear(NodeId(1), Sequence(3), 1), Comparison::Open);
+    }
+
+    #[test]
+    fn disagreement_is_a_dispute_only_while_absent_voters_can_decide_it() {
+        let mut hashes = StateHashes::new(NodeId(0), (0..5).map(NodeId));
+        for node in 0..3 {
+            hashes.hear(NodeId(node), Sequence(1), 7);
+            assert_eq!(hashes.hear(NodeId(node), Sequence(2), node.into()), Comparison::Open);
+        }
+        assert_eq!(hashes.dispute(), Some((Sequence(2), NodeId(1))));
+        assert_eq!(hashes.hear(NodeId(3), Sequence(2), 3), Comparison::NoMajority);
+        assert_eq!((hashes.agreed(), hashes.dispute()), (Sequence(1), None));
+    }
+
+    #[test]
+    fn hashes_of_an_earlier_generation_are_not_compared() {
+        let mut hashes = of_three(2);
+        hashes.hear(NodeId(0), Sequence(1), 1);
+        hashes.hear(NodeId(1), Sequence(1), 1);
+        hashes.enter(Generation::from_u64(9));
+        assert_eq!(hashes.hear(NodeId(2), Sequence(1), 2), Comparison::Open);
     }
 }

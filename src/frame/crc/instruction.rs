@@ -9,7 +9,7 @@ use archmage::{SimdToken, X64V2Token, arcane};
 use super::Covered;
 
 /// Up to so many bytes of payload one word after the other is the quickest way.
-const PAYLOAD_BYTES_MAX: usize = 512;
+const PAYLOAD_BYTES_MAX: usize = 1280;
 
 /// None: the processor cannot, or there is a quicker way for so much.
 #[inline]

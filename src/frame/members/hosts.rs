@@ -58,13 +58,13 @@ impl MemberList {
             Some(transmute!(record))
         });
         let members = Self::of(self.all().copied()).unwrap_or_default();
-        members.with_host_records(records)
+        members.with_host_records(records).with_sites(self.sites())
     }
 
-    /// The same names, with every member record passed through `change`.
+    /// The same names and sites, with every member record passed through `change`.
     pub(crate) fn map(&self, change: impl FnMut(&ListedMember) -> ListedMember) -> Self {
         let members = Self::of(self.all().map(change)).unwrap_or_default();
-        members.with_hosts(|node| self.host(node))
+        members.with_hosts(|node| self.host(node)).with_sites(self.sites())
     }
 
     /// The same list, where each member that `other` has too gets its addresses and name.

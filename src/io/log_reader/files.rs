@@ -11,6 +11,7 @@ use super::{Reads, Tier};
 use crate::frame::FrameHeader;
 use crate::io::files::read_full;
 use crate::io::hot_tier::list_segments;
+use crate::io::recyclable::open_pinned;
 use crate::journal::reader::LogBytes;
 use crate::journal::segment_header::SegmentHeader;
 use crate::journal::segment_name;
@@ -45,14 +46,15 @@ impl Files {
     fn open(&self, position: Position) -> io::Result<Option<(Position, File, Tier)>> {
         let directories = match &self.place {
             Place::File(path, base) => {
-                return File::open(path).map(|file| Some((*base, file, Tier::Durable)));
+                return open_pinned(File::options().read(true), path)
+                    .map(|file| Some((*base, file, Tier::Durable)));
             }
             Place::Directories(directories) => directories,
         };
         let base = position.segment_base(self.segment_bytes);
         for (tier, directory) in directories {
             let path = directory.join(segment_name(base));
-            match File::open(&path) {
+            match open_pinned(File::options().read(true), &path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
                 // A hot segment that was prepared and not entered yet holds nothing.
@@ -82,7 +84,7 @@ impl Files {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         let whole = self.read(position, &mut bytes).is_ok_and(|read| read == bytes.len());
         let header = <FrameHeader as zerocopy::FromBytes>::read_from_bytes(&bytes).ok()?;
-        whole.then(|| header.timestamp())
+        (whole && header.length() > 0).then(|| header.timestamp())
     }
 }
 
@@ -100,7 +102,7 @@ impl LogBytes for Files {
             let Some((base, file, tier)) = open.as_ref() else { return Ok(0) };
             let Some(offset) = position.0.checked_sub(base.0) else { return Ok(0) };
             Reads::count(&self.reads, bytes.len());
-            let read = read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset)?;
+            let read = read_full(file, bytes, offset.saturating_add(SEGMENT_HEADER_BYTES as u64))?;
             if *tier == Tier::Durable || !was_given_back(file, *base, read < bytes.len())? {
                 break read;
             }

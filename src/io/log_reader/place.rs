@@ -8,7 +8,7 @@ use super::{
     Files, LogReader, OpenError, Place, ReadOptions, SegmentFile, Tier, directories, host,
     list_segments, read_page, told_tier,
 };
-use crate::frame::{FrameHeader, Predecessor};
+use crate::frame::{FrameHeader, Predecessor, run};
 use crate::journal::reader::Trouble;
 use crate::journal::reader::proof::narrow;
 use crate::journal::segment_name;
@@ -38,6 +38,18 @@ impl Target {
             Self::Position(position) => before.position <= position,
             Self::Term(term) => before.term < term,
             Self::Time(wanted) => time().is_some_and(|time| time < wanted),
+        }
+    }
+
+    /// The number of entries of the frame at `at` that precede it.
+    pub(super) fn entries_before(self, at: Position, header: &FrameHeader) -> u64 {
+        match self {
+            _ if self.is_above(at, header) => header.entries(),
+            Self::Sequence(sequence) => sequence.0.saturating_sub(header.first_sequence().0),
+            Self::Position(position) => {
+                run::entries_below(at, header, position.plus(1)).saturating_sub(1)
+            }
+            Self::Time(_) | Self::Term(_) => 0,
         }
     }
 
@@ -160,9 +172,9 @@ impl LogReader {
             let narrowed =
                 narrow(files, files.segment_bytes, start, end, |at, h| target.is_above(at, h));
             // A place that cannot be read is found, and named, by the walk.
-            self.walker.restart(narrowed.unwrap_or(start));
+            self.restart(narrowed.unwrap_or(start));
         }
-        self.walker.seek(limit, |at, header| !target.is_above(at, header))
+        self.advance_past(limit, |at, header| target.entries_before(at, header))
     }
 
     /// The I/O that this reader has done so far.

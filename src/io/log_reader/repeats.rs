@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use zerocopy::FromBytes;
 
-use super::{Files, LogReader, Target};
+use super::{Files, LogReader, Runs, Target};
 use crate::frame::Kind;
 use crate::frame::payload::CommandPrefix;
 use crate::io::background::Pace;
@@ -13,13 +13,13 @@ use crate::types::{Position, Sequence, Term};
 
 /// How far the log is searched on each side of a term's start, in bytes: four replication windows
 /// of the default size.
-const REACH_BYTES: u64 = 16 * 1024 * 1024;
+pub(super) const REACH_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Tells whether an entry repeats an earlier command. Created by [`LogReader::repeats`].
 ///
 /// A leader that runs version 0.1.0 can append a command again when its client resends it during a
 /// failover. The service applies the command once. A program that acts on the log must skip the
-/// repeat.
+/// repeat. [`IgnoredCommands`](super::IgnoredCommands) finds the other commands to skip as well.
 ///
 /// Repeats follow the start of a term closely, so only the 16 MiB on each side of it are searched.
 /// The search has its own read position: entries can be checked in any order, wherever reading
@@ -53,6 +53,12 @@ impl LogReader {
     /// Returns a detector of repeated commands in this log.
     #[must_use]
     pub fn repeats(&self) -> Repeats {
+        let (reader, first, pace) = (self.second_reader(), HashMap::new(), Pace::default());
+        Repeats { reader, term: None, from: Position(u64::MAX), first, pace }
+    }
+
+    /// A reader of the same files with its own position.
+    pub(super) fn second_reader(&self) -> Self {
         let source = self.walker.source();
         let files = Files::new(source.segment_bytes, source.place.clone());
         let files = Files { cut: source.cut, ..files };
@@ -62,12 +68,30 @@ impl LogReader {
             tier: self.tier.clone(),
             shared: None,
             end: Position(u64::MAX),
-            walker: Walker::new(files, source.segment_bytes, self.before()),
+            walker: Walker::new(files, source.segment_bytes, self.walker.before()),
+            runs: Runs::default(),
             ..*self
         };
         reader.find_page();
-        let (first, pace) = (HashMap::new(), Pace::default());
-        Repeats { reader, term: None, from: Position(u64::MAX), first, pace }
+        // No command of a run is a repeat, or is repeated.
+        reader.keep_runs_packed();
+        reader
+    }
+
+    /// Makes sure that the files and the commit position up to `position` are known.
+    pub(super) fn learn_of(&mut self, position: Position) {
+        let base = position.segment_base(self.segment_bytes());
+        let known = self.segments.iter().rev().any(|file| file.base == base && file.header.is_ok());
+        if !known || self.limit() <= position {
+            let _ = self.refresh(); // the old list stays, and a read that needs more reports it
+        }
+    }
+
+    /// Lists the files again if retention has deleted the first.
+    pub(super) fn forget_deleted(&mut self) {
+        if self.segments.first().is_some_and(|file| self.has_left(file.base)) {
+            let _ = self.refresh(); // as above
+        }
     }
 }
 
@@ -103,7 +127,7 @@ impl Repeats {
         if position >= end {
             return Ok(false);
         }
-        self.reach(position);
+        self.reader.learn_of(position);
         while self.reader.before().position < position
             && let Some(found) = self.reader.next_frame()?
         {
@@ -118,10 +142,8 @@ impl Repeats {
     /// Prepares the search around the start of `term`, which holds `position`. Returns the position
     /// from which the term has no repeats.
     fn enter(&mut self, term: Term, position: Position) -> Result<Position, Trouble> {
-        self.reach(position);
-        if self.reader.has_left(self.reader.segments.first().map_or(position, |file| file.base)) {
-            self.refresh();
-        }
+        self.reader.learn_of(position);
+        self.reader.forget_deleted();
         let searched = self.reader.before();
         self.reader.go_to(Target::Term(term))?;
         let start = self.reader.before();
@@ -146,25 +168,10 @@ impl Repeats {
         self.term = Some((term, end));
         Ok(end)
     }
-
-    /// Makes sure that the reader knows the files and the commit position up to `position`.
-    fn reach(&mut self, position: Position) {
-        let base = position.segment_base(self.reader.segment_bytes());
-        let mut files = self.reader.segments.iter().rev();
-        let known = files.any(|file| file.base == base && file.header.is_ok());
-        if !known || self.reader.limit() <= position {
-            self.refresh();
-        }
-    }
-
-    fn refresh(&mut self) {
-        // After a failure the old list stays in use, and a read that needs more reports it.
-        let _ = self.reader.refresh();
-    }
 }
 
 /// Session and client sequence, if the entry is a command or a batch.
-fn command_of(found: &Found<'_>) -> Option<(u64, u64)> {
+pub(super) fn command_of(found: &Found<'_>) -> Option<(u64, u64)> {
     let is_command = matches!(found.header.kind(), Some(Kind::Command | Kind::CommandBatch));
     let (prefix, _) = CommandPrefix::ref_from_prefix(found.payload).ok().filter(|_| is_command)?;
     Some((prefix.session.get(), prefix.client_sequence.get()))

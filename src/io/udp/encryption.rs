@@ -46,6 +46,8 @@ pub(super) struct Protection {
     notices: Vec<SocketAddr>,
     /// When an unauthenticated request may next get a notice.
     notice_at: Nanos,
+    /// Of a client: the last encrypted datagram was a notice from a node to which it already encrypts.
+    pub(super) key_refused: bool,
 }
 
 impl Protection {
@@ -60,6 +62,7 @@ impl Protection {
             upgraded: Vec::with_capacity(ADDRESSES_MAX),
             notices: Vec::with_capacity(NOTICES_MAX),
             notice_at: Nanos(0),
+            key_refused: false,
         }
     }
 
@@ -148,6 +151,8 @@ impl Protection {
                 return None;
             }
         };
+        self.key_refused = decrypted.plaintext.is_empty()
+            && (self.mode == Encryption::Required || self.upgraded.contains(&from));
         if self.mode != Encryption::Required && decrypted.kind == KeyKind::Client {
             if !self.is_node {
                 self.upgrade(from);
@@ -240,8 +245,8 @@ impl Sockets {
     }
 
     /// Tells the refused clients what this node expects. An empty encrypted datagram makes a client
-    /// with the right key start encrypting. Any other client counts the notice as refused, which
-    /// explains its failure to connect.
+    /// with the right key start encrypting. To any other client, the notice explains its failure
+    /// to connect.
     #[cold]
     pub(super) fn send_notices(&mut self, guard: &mut Guard) {
         while let Some(to) = self.protection.notices.pop() {

@@ -4,7 +4,7 @@ use core::fmt;
 use std::collections::BTreeMap;
 
 use super::manifest::{FileSum, MANIFEST_NAME, Manifest, ManifestError, read_manifest};
-use super::{FollowError, LOCK_NAME, Pace, follow, sum};
+use super::{FollowError, LOCK_NAME, Pace, SIDE_FILES, follow, sum};
 use crate::frame::Predecessor;
 use crate::journal::memory::{Disk, DurableFile, segment_name};
 use crate::journal::segment_header::SegmentHeader;
@@ -68,6 +68,14 @@ pub fn check<D: Disk>(disk: &D, pace: &mut Pace<'_>) -> Result<Checked, Manifest
         flaws.extend(snapshot(disk, manifest.group, position, end, pace));
     }
     Ok(Checked { manifest, flaws, strays })
+}
+
+impl Manifest {
+    /// Whether the files that describe the service and its settings have the listed checksums.
+    pub fn describing_files_are_intact(&self, disk: &impl Disk) -> bool {
+        let mut files = self.files.iter().filter(|file| SIDE_FILES.contains(&file.name.as_str()));
+        files.all(|file| compare(disk, file, &mut |_| Ok(())).is_none())
+    }
 }
 
 /// Compares a file's length and checksum with the manifest.

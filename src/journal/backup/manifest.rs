@@ -14,9 +14,9 @@ use crate::types::{Chain, Generation, GroupId, NodeId, Position, Sequence, Term,
 
 /// Name of the file.
 pub const MANIFEST_NAME: &str = "backup.manifest";
-/// The newest version of the format. A backup without output files has version 1, which earlier
-/// releases restore.
-pub const MANIFEST_VERSION: u32 = 2;
+/// The newest version of the format. Version 2 adds output files, and version 3 the files that
+/// describe the service. A backup gets the lowest version that covers its files.
+pub const MANIFEST_VERSION: u32 = 3;
 /// What the first line begins with.
 const FIRST_LINE_PREFIX: &str = "quorate backup ";
 /// What the last line begins with.
@@ -52,7 +52,7 @@ pub struct Manifest {
     pub end: Predecessor,
     /// Generation of that entry.
     pub generation: Generation,
-    /// Its files: segments by position, then snapshots by position, then output files.
+    /// Its files: segments by position, then snapshots by position, then the others.
     pub files: Vec<FileSum>,
 }
 
@@ -106,8 +106,8 @@ impl Manifest {
     /// The text of the manifest file.
     #[must_use]
     pub fn encode(&self) -> String {
-        let has_output = self.files.iter().any(|file| is_output_file(&file.name));
-        let version = if has_output { MANIFEST_VERSION } else { 1 };
+        let versions = self.files.iter().filter_map(|file| first_version_with(&file.name));
+        let version = versions.max().unwrap_or(1);
         let mut text = format!("{FIRST_LINE_PREFIX}{version}\n");
         let mut line = |name: &str, value: &dyn fmt::Display| {
             // Writing to a string never fails.
@@ -222,14 +222,23 @@ impl<'a, I: Iterator<Item = &'a str>> Lines<'a, I> {
         let file = |line: &str| {
             let mut words = line.strip_prefix("file ")?.split(' ');
             let (name, bytes, crc) = (words.next()?, words.next()?, words.next()?);
-            let ours = parse_segment_name(name).is_some()
-                || parse_snapshot_name(name).is_some()
-                || is_output_file(name);
+            let ours = first_version_with(name).is_some();
             let crc = u32::from_str_radix(crc, 16).ok()?;
             let bytes = bytes.parse().ok()?;
             (ours && words.next().is_none()).then(|| FileSum { name: name.to_owned(), bytes, crc })
         };
         self.lines.map(|line| file(line).ok_or_else(|| cannot_be("file", line))).collect()
+    }
+}
+
+/// The format version that introduced this kind of file. `None` if no backup has such a file.
+fn first_version_with(name: &str) -> Option<u32> {
+    if parse_segment_name(name).is_some() || parse_snapshot_name(name).is_some() {
+        Some(1)
+    } else if is_output_file(name) {
+        Some(2)
+    } else {
+        super::SIDE_FILES.contains(&name).then_some(3)
     }
 }
 

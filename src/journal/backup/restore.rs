@@ -12,23 +12,29 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
-use zerocopy::IntoBytes;
+use zerocopy::{FromZeros, IntoBytes};
 
 use super::check::{Flaw, check};
 use super::manifest::{FileSum, Manifest};
 use super::{
-    BackupError, FollowError, LOCK_NAME, PIECE_BYTES, Pace, copy, failed, follow, seal_at, sum,
+    BackupError, FollowError, LOCK_NAME, PIECE_BYTES, Pace, SIDE_FILES, copy, failed, follow,
+    seal_at, sum,
 };
 use crate::frame::crc::{self, crc32c};
 use crate::frame::members::{LIST_IMAGE, ListImage};
-use crate::frame::{Kind, Predecessor};
+use crate::frame::run::is_inner;
+use crate::frame::skip::Resolution;
+use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::journal::files::LogFiles;
+use crate::journal::files::Standing;
 use crate::journal::memory::{Disk, DurableFile, segment_name};
 use crate::journal::node_state::NODE_STATE_NAME;
 use crate::journal::output::copy::{adopt, is_output_file};
 use crate::journal::reader::Walker;
+use crate::journal::replay_hashes::{HASHES_NAME, read_records};
 use crate::journal::segment_file::{file_bytes, file_offset, write_seal, write_zeroes};
 use crate::journal::segment_header::SegmentHeader;
+use crate::journal::small_file;
 use crate::journal::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Chain, CutEpoch, GroupId, Position};
@@ -83,6 +89,9 @@ pub fn restore<S: Disk, T: Disk>(
         return Err(BackupError::Damaged(checked.flaws));
     }
     begin(to)?;
+    for name in SIDE_FILES {
+        small_file::remove(to, name).map_err(failed("removing", name))?;
+    }
     let mut work = Work { from, to, manifest: &manifest, group: restoring.group, pace };
     let end = if restoring.as_new_group { work.chain_anew()? } else { work.copy_all()? };
     finish(to)?;
@@ -189,10 +198,35 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         for (position, before) in ends {
             self.snapshot(position, before)?;
         }
-        for file in self.manifest.files.iter().filter(|file| is_output_file(&file.name)) {
-            self.output_file(file)?;
+        for file in &self.manifest.files {
+            match file.name.as_str() {
+                HASHES_NAME => self.replay_hashes().map_err(failed("rewriting", HASHES_NAME))?,
+                name if SIDE_FILES.contains(&name) => self.copy_file(file)?,
+                name if is_output_file(name) => self.output_file(file)?,
+                _ => {}
+            }
         }
         Ok(end)
+    }
+
+    /// Copies the replay hashes of the backup's entries, with their checksums in the new log.
+    fn replay_hashes(&self) -> io::Result<()> {
+        let Manifest { group, segment_bytes, first, end, .. } = *self.manifest;
+        let old = LogFiles::new(self.from, segment_bytes);
+        let new = LogFiles::new(self.to, segment_bytes);
+        let (mut in_old, mut in_new, mut kept) = (None, None, Vec::new());
+        for mut record in read_records(self.from)?.0 {
+            let position = Position(record.position.get());
+            if (first..=end.position).contains(&position)
+                && chain_at(&old, group, &mut in_old, position)? == Some(Chain(record.chain.get()))
+                && let Some(chain) = chain_at(&new, self.group, &mut in_new, position)?
+            {
+                record.chain.set(chain.0);
+                record.seal();
+                kept.push(record);
+            }
+        }
+        small_file::replace(self.to, HASHES_NAME, kept.as_bytes())
     }
 
     /// Rewrites a segment so that its frames chain from `before`. Returns the end of its last frame.
@@ -223,7 +257,23 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             // The old member lists do not apply to the new group. Zeros encode an empty list.
             let nobody =
                 (header.kind() == Some(Kind::Membership)).then(|| vec![0; found.payload.len()]);
-            let payload = nobody.as_deref().unwrap_or(found.payload);
+            // A skip record names its entry by checksum. With the old one, the entry would be applied.
+            let mut renamed = None;
+            if let Some(Resolution { entry, .. }) = Resolution::read(&header, found.payload)
+                && (self.manifest.first..found.position).contains(&entry.position)
+            {
+                out.flush(pace)?;
+                let checksum = if is_inner(entry.position) {
+                    let log = LogFiles::new(self.to, old.segment_bytes);
+                    chain_at(&log, self.group, &mut None, entry.position)?.ok_or_else(|| {
+                        io::Error::other(format!("the log lacks the skipped entry {entry}"))
+                    })?
+                } else {
+                    header_at(self.to, old.segment_bytes, entry.position)?.chain()
+                };
+                renamed = Some(Resolution::with_checksum(found.payload, checksum));
+            }
+            let payload = nobody.as_deref().or(renamed.as_deref()).unwrap_or(found.payload);
             header.crc = crc::chain(at.chain, &header, found.position, payload).0.into();
             at = at.after(&header);
             note(at);
@@ -278,6 +328,14 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
     }
 }
 
+/// The header of the frame that starts at `position`.
+fn header_at(disk: &impl Disk, segment_bytes: u64, position: Position) -> io::Result<FrameHeader> {
+    let base = Position(position.0 - position.0 % segment_bytes);
+    let mut header = FrameHeader::new_zeroed();
+    disk.open(&segment_name(base))?.read_at(header.as_mut_bytes(), file_offset(base, position))?;
+    Ok(header)
+}
+
 /// The checksum of the entry that ends at `position`. `walker` continues from the previous call.
 fn chain_at<'a, 'd, D: Disk>(
     log: &'a LogFiles<'d, D>,
@@ -285,6 +343,10 @@ fn chain_at<'a, 'd, D: Disk>(
     walker: &mut Option<Walker<&'a LogFiles<'d, D>>>,
     position: Position,
 ) -> io::Result<Option<Chain>> {
+    if is_inner(position) {
+        let Standing::Entry(end) = log.look_at_entry(group, position)? else { return Ok(None) };
+        return Ok(Some(end.chain));
+    }
     if walker.is_none() {
         let before = log.predecessor_at(group, position)?;
         *walker = before.map(|before| Walker::new(log, log.segment_bytes, before));

@@ -1,16 +1,24 @@
 //! Takes a backup of a node that may be running.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+
+use zerocopy::IntoBytes;
 
 use super::check::{Flaw, snapshot};
 use super::manifest::{FileSum, MANIFEST_NAME, Manifest};
-use super::{BackupError, FollowError, Pace, Place, copy, failed, follow, seal_at, sum};
+use super::{
+    BackupError, FollowError, Pace, Place, SIDE_FILES, copy, failed, follow, seal_at, sum,
+};
 use crate::frame::Predecessor;
+use crate::frame::versions::version_in;
+use crate::journal::description::{Description, OF_BACKUP};
 use crate::journal::memory::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::journal::output::copy::back_up;
+use crate::journal::output::copy::{back_up, is_output_file};
+use crate::journal::replay_hashes::{HASHES_NAME, read_records};
 use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal};
 use crate::journal::segment_header::{Content, SegmentHeader};
+use crate::journal::small_file;
 use crate::journal::snapshot::{parse_snapshot_name, snapshot_name, snapshots, verify};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, NodeId, Position, Timestamp};
@@ -59,16 +67,48 @@ pub fn take<S: Disk, T: Disk>(
     limit: &mut dyn FnMut() -> Option<Position>,
     pace: &mut Pace<'_>,
 ) -> Result<Taken, BackupError> {
-    let mut taking = *taking;
+    take_with(from, to, (taking, &Context { description: None, published: &|_| None }), limit, pace)
+}
+
+/// What only a node's program knows.
+pub(crate) struct Context<'a> {
+    /// The description to use if the node has recorded none.
+    pub(crate) description: Option<&'a Description>,
+    /// The number of messages published up to the backup's snapshot at a position.
+    pub(crate) published: &'a dyn Fn(Position) -> Option<u64>,
+}
+
+/// As [`take`]. If the output files lack messages from before the older snapshot, the backup also gets
+/// all older snapshots and log, from which a restored node rebuilds those messages.
+pub(crate) fn take_with<S: Disk, T: Disk>(
+    from: &S,
+    to: &T,
+    (taking, context): (&Taking, &Context<'_>),
+    limit: &mut dyn FnMut() -> Option<Position>,
+    pace: &mut Pace<'_>,
+) -> Result<Taken, BackupError> {
+    let recorded = Description::read(from).map_err(failed("reading", "the recorded settings"))?;
+    let description = recorded.as_ref().or(context.description);
+    let (mut taking, mut snapshots_max) = (*taking, SNAPSHOTS);
     for _ in 0..ATTEMPTS_MAX {
         for name in to.list().map_err(failed("listing", "the backup"))? {
-            if parse_segment_name(&name).is_some() || parse_snapshot_name(&name).is_some() {
+            if parse_segment_name(&name).or_else(|| parse_snapshot_name(&name)).is_some()
+                || is_output_file(&name)
+            {
                 to.remove(&name).map_err(failed("removing", &name))?;
             }
         }
-        let mut attempt =
-            Attempt { from, to, taking: &taking, pace: &mut *pace, left_out: Vec::new() };
-        if let Some(manifest) = attempt.run()? {
+        let mut attempt = Attempt {
+            from,
+            to,
+            taking: &taking,
+            pace: &mut *pace,
+            published: context.published,
+            snapshots_max: &mut snapshots_max,
+            left_out: Vec::new(),
+            service_version: 0,
+        };
+        if let Some(manifest) = attempt.run(description)? {
             return Ok(Taken { manifest, left_out: attempt.left_out });
         }
         taking.limit = limit().map_or(taking.limit, |now| now.max(taking.limit));
@@ -84,12 +124,17 @@ struct Attempt<'a, 'p, S, T> {
     to: &'a T,
     taking: &'a Taking,
     pace: &'a mut Pace<'p>,
+    published: &'a dyn Fn(Position) -> Option<u64>,
+    /// With fewer snapshots than this, the backup has the whole retained log.
+    snapshots_max: &'a mut usize,
     left_out: Vec<Flaw>,
+    /// The highest version in the snapshots and entries copied so far.
+    service_version: u32,
 }
 
 impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
-    /// One attempt. `None` if a file was deleted before it was copied.
-    fn run(&mut self) -> Result<Option<Manifest>, BackupError> {
+    /// One attempt. `None` if a file was deleted before it was copied, or if older log is needed.
+    fn run(&mut self, description: Option<&Description>) -> Result<Option<Manifest>, BackupError> {
         let Taking { group, segment_bytes, node, limit, taken } = *self.taking;
         let names = self.from.list().map_err(failed("listing", "the data directory"))?;
         let mut bases: Vec<_> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
@@ -99,10 +144,10 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         let Some(opened) = self.open_snapshots(lowest)? else { return Ok(None) };
         let base_of = |at| seal_base(at, lowest, segment_bytes).max(lowest);
         // Copying the snapshots takes time, so first open the segments that are needed if they are valid.
-        let needed = opened.get(SNAPSHOTS - 1).map_or(lowest, |&(at, _)| base_of(at));
+        let needed = opened.get(*self.snapshots_max - 1).map_or(lowest, |&(at, _)| base_of(at));
         let mut held = self.hold(bases.iter().copied().filter(|&base| base >= needed))?;
         let stamps = self.snapshots(opened)?;
-        let oldest = stamps.first().filter(|_| stamps.len() == SNAPSHOTS);
+        let oldest = stamps.first().filter(|_| stamps.len() == *self.snapshots_max);
         let first = oldest.map_or(lowest, |&at| base_of(at));
         if first > Position(0) && stamps.is_empty() {
             return Err(BackupError::NoStart { first });
@@ -132,13 +177,51 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             manifest.files.push(self.summed(&name)?);
         }
         let output = back_up((self.from, self.to), (group, manifest.end.position), self.pace);
-        let output = output.map_err(failed("copying", "the output files"))?;
+        let mut output = output.map_err(failed("copying", "the output files"))?;
+        // The backup's log rebuilds the messages after this total.
+        let start = stamps.first().filter(|_| first > Position(0));
+        let rebuilds_after = start.and_then(|&at| (self.published)(at)).unwrap_or(0);
+        if oldest.is_some() && output.missing_below(rebuilds_after) > 0 {
+            *self.snapshots_max = usize::MAX;
+            return Ok(None);
+        }
+        output.note_holes(rebuilds_after);
         self.left_out.extend(output.damaged.iter().map(|(name, what)| Flaw::new(name, what)));
         for name in &output.files {
             manifest.files.push(self.summed(name)?);
         }
+        for &name in SIDE_FILES {
+            match self.side_file(name, description).map_err(failed("reading", name))? {
+                Some(bytes) => {
+                    small_file::replace(self.to, name, &bytes).map_err(failed("writing", name))?;
+                    manifest.files.push(self.summed(name)?);
+                }
+                // An interrupted backup may have left one.
+                None => small_file::remove(self.to, name).map_err(failed("removing", name))?,
+            }
+        }
         self.write_manifest(&manifest)?;
         Ok(Some(manifest))
+    }
+
+    /// The content that one of the [`SIDE_FILES`] has in the backup.
+    fn side_file(
+        &self,
+        name: &str,
+        description: Option<&Description>,
+    ) -> io::Result<Option<Vec<u8>>> {
+        match name {
+            OF_BACKUP => Ok(description.cloned().map(|mut description| {
+                description.set("service_version", self.service_version);
+                description.encode().into_bytes()
+            })),
+            // A running node overwrites this file in place, so a plain copy could be torn.
+            HASHES_NAME => {
+                let (records, _) = read_records(self.from)?;
+                Ok((!records.is_empty()).then(|| records.as_bytes().to_vec()))
+            }
+            _ => small_file::read(self.from, name),
+        }
     }
 
     /// Opens the snapshots, newest first. `None` if one was deleted before it was opened, or if the log
@@ -185,7 +268,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
     fn snapshots(&mut self, opened: Vec<Opened<S>>) -> Result<Vec<Position>, BackupError> {
         let mut kept = Vec::new();
         for (position, file) in opened {
-            if kept.len() < SNAPSHOTS && self.snapshot(position, &file)? {
+            if kept.len() < *self.snapshots_max && self.snapshot(position, &file)? {
                 kept.push(position);
             }
         }
@@ -204,11 +287,13 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         copied.map_err(failed("copying", &name))?;
         drop(target);
         let pace = &mut *self.pace;
-        let Err(error) = verify(self.to, self.taking.group, position, &mut |bytes| pace(bytes))
-        else {
-            return Ok(true);
-        };
-        self.left_out.push(Flaw::new(&name, error));
+        match verify(self.to, self.taking.group, position, &mut |bytes| pace(bytes)) {
+            Ok(stamp) => {
+                self.service_version = self.service_version.max(stamp.service_version);
+                return Ok(true);
+            }
+            Err(error) => self.left_out.push(Flaw::new(&name, error)),
+        }
         self.to.remove(&name).map_err(failed("removing", &name))?;
         Ok(false)
     }
@@ -286,7 +371,9 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             }
         };
         note(header.before);
-        let place = follow(&target, &header, limit, |_, before| {
+        let place = follow(&target, &header, limit, |found, before| {
+            let version = version_in(&found.header, found.payload);
+            self.service_version = self.service_version.max(version.unwrap_or(0));
             note(before);
             Ok(())
         });

@@ -58,6 +58,18 @@ impl Run<'_> {
     /// if it must start another run.
     #[inline(always)]
     pub fn push(&mut self, kind: Kind, payload_bytes: usize, fill: impl FnOnce(&mut [u8])) -> bool {
+        self.push_packed(kind, 0, payload_bytes, fill)
+    }
+
+    /// As [`Run::push`], for a [packed](crate::frame::run) frame with `further` commands after the first.
+    #[inline(always)]
+    pub(crate) fn push_packed(
+        &mut self,
+        kind: Kind,
+        further: u8,
+        payload_bytes: usize,
+        fill: impl FnOnce(&mut [u8]),
+    ) -> bool {
         let before = self.tail;
         if payload_bytes > self.payload_bytes_max || before.position >= self.step_at {
             return false;
@@ -73,8 +85,9 @@ impl Run<'_> {
         let (frame, rest) = room.split_at_mut(span);
         let frame = &mut frame[..length as usize];
         fill(&mut frame[FRAME_HEADER_BYTES..]);
-        let header =
-            FrameHeader::new(length, kind, before.term, before.sequence.next(), self.timestamp);
+        let last = Sequence(before.sequence.next().0 + u64::from(further));
+        let mut header = FrameHeader::new(length, kind, before.term, last, self.timestamp);
+        header.flags = further;
         self.tail = write_header(frame, &header, before);
         if self.first == 0 {
             self.first = length;

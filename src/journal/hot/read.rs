@@ -67,7 +67,7 @@ impl<M: SegmentMemory> HotLog<M> {
         (before.position == position).then_some(before)
     }
 
-    /// The position of entry `sequence`. `None` if it is not in memory or not yet written.
+    /// The position of the frame with entry `sequence`. `None` if it is not in memory or not yet written.
     #[must_use]
     pub fn seek_sequence(&self, sequence: Sequence) -> Option<Position> {
         if sequence > self.tail.sequence || sequence == Sequence(0) {
@@ -79,7 +79,7 @@ impl<M: SegmentMemory> HotLog<M> {
         loop {
             let position = before.position;
             before = before.after(&self.header_at(position)?);
-            if before.sequence == sequence {
+            if before.sequence >= sequence {
                 return Some(position);
             }
         }

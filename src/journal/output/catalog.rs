@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::Sender;
 
-use super::format::{LENGTH_BYTES, Span};
+use super::format::{Span, append_prefix};
 use super::holes::{Holes, total};
 use super::queue::{Consumer, Queue};
+use super::salvage::Salvage;
 use super::scan::Scan;
 use super::{FIRST_FILL, GenerationEnd, Mark, OutputEvent, OutputSettings};
+use crate::frame::lineage::{Fork, Lineage, Stamp, TermRecord};
 use crate::frame::output::StreamName;
 use crate::journal::Disk;
 use crate::limits::GENERATIONS_KEPT;
@@ -87,6 +89,7 @@ pub(super) struct Segment {
     pub(super) reindex: bool,
     /// It is corrupt, so its messages count as a hole.
     pub(super) damaged: bool,
+    pub(super) salvage: Salvage,
     /// The messages that it holds.
     pub(super) totals: Range<u64>,
     /// The end of its last entry, or 0 if that has not been read.
@@ -99,7 +102,17 @@ impl Segment {
         let first = |span: &Span| span.runs.first().map_or(span.next, |run| run.first);
         let totals = total(spans.iter().map(first))..total(spans.iter().map(|span| span.next));
         let position = Position(0);
-        Self { number, bytes, time, spans: None, reindex: false, damaged: false, totals, position }
+        Self {
+            number,
+            bytes,
+            time,
+            spans: None,
+            reindex: false,
+            damaged: false,
+            salvage: Salvage::Unwanted,
+            totals,
+            position,
+        }
     }
 
     /// An indexed segment with the blocks of `scan`.
@@ -136,6 +149,9 @@ pub(super) struct Catalog {
     pub(super) changes: u64,
     pub(super) generation: Generation,
     pub(super) ends: VecDeque<GenerationEnd>,
+    pub(super) lineage: Arc<Lineage>,
+    /// The entry of the newest messages, or a later one. Unknown below feature level 4.
+    pub(super) stamp: Stamp,
     pub(super) maintenance_fails: bool,
 }
 
@@ -220,8 +236,7 @@ impl Consumer for Catalog {
             self.changed.push(index);
         }
         stream.next += 1;
-        self.unwritten_bytes += LENGTH_BYTES + usize::from(length);
-        stream.unwritten.extend_from_slice(&length.to_le_bytes());
+        self.unwritten_bytes += append_prefix(&mut stream.unwritten, self.stamp, length);
         &mut stream.unwritten
     }
 
@@ -231,6 +246,19 @@ impl Consumer for Catalog {
         }
         let last = self.streams.iter().map(|stream| stream.next - 1).collect();
         self.ends.push_back(GenerationEnd { generation, last_entry, last });
+    }
+
+    #[inline]
+    fn stamp(&mut self, stamp: Stamp) {
+        self.stamp = stamp;
+    }
+
+    fn term(&mut self, term: TermRecord) {
+        Arc::make_mut(&mut self.lineage).add_term(term);
+    }
+
+    fn fork(&mut self, fork: Fork) {
+        Arc::make_mut(&mut self.lineage).add_fork(fork);
     }
 
     fn mark(&mut self, mark: Mark) {

@@ -1,11 +1,16 @@
 //! Copies output files into a backup, and from a backup into a new group.
 
+use core::ops::Range;
 use std::io::{self, ErrorKind};
 
+use super::catalog::Segment;
 use super::format::{encode_index, relabel};
 use super::purged::parse_purged_name;
 use super::scan::{Scan, invalid, read_block};
-use super::{Mark, fills_among, index_name, output_segment_name, segment_number, segments_among};
+use super::{
+    Mark, OUTPUT_FOLDER, fills_among, index_name, output_segment_name, segment_number,
+    segments_among,
+};
 use crate::journal::backup::Pace;
 use crate::journal::{Disk, DurableFile};
 use crate::types::{Chain, GroupId, Position};
@@ -14,8 +19,35 @@ use crate::types::{Chain, GroupId, Position};
 #[derive(Debug, Default)]
 pub(in crate::journal) struct Copied {
     pub(in crate::journal) files: Vec<String>,
-    /// Segments that were copied only up to some damage, and its description.
+    /// Segments that were copied only up to some damage, or the folder if it has holes, and why.
     pub(in crate::journal) damaged: Vec<(String, String)>,
+    /// Retention has passed the messages up to this total.
+    purged: u64,
+    /// The totals of the copied segments, by their start.
+    held: Vec<Range<u64>>,
+}
+
+impl Copied {
+    /// Counts the messages below `total` that are neither purged nor copied.
+    pub(in crate::journal) fn missing_below(&self, total: u64) -> u64 {
+        let (mut reached, mut missing) = (self.purged, 0);
+        for totals in self.held.iter().take_while(|totals| totals.start < total) {
+            missing += totals.start.saturating_sub(reached);
+            reached = reached.max(totals.end);
+        }
+        missing + total.saturating_sub(reached)
+    }
+
+    /// Adds the holes to `damaged`. The files should hold at least `total` messages.
+    pub(in crate::journal) fn note_holes(&mut self, total: u64) {
+        let missing =
+            self.missing_below(self.held.last().map_or(total, |last| last.end.max(total)));
+        if missing > 0 {
+            let text =
+                format!("{missing} messages are missing; back up a node whose history is complete");
+            self.damaged.push((OUTPUT_FOLDER.to_owned(), text));
+        }
+    }
 }
 
 /// Whether `name` is a file that [`back_up`] may write.
@@ -48,13 +80,16 @@ pub(in crate::journal) fn back_up(
             let mut index = to.create(&index_name(number))?;
             index.write_at(&encode_index(&scan.spans, scan.mark().time), 0)?;
             index.sync()?;
+            copied.held.push(Segment::scanned(number, &scan).totals);
             copied.files.extend([name, index_name(number)]);
         }
     }
     if let Some(name) = from.list()?.into_iter().rfind(|name| parse_purged_name(name).is_some()) {
         to.create(&name)?.sync()?;
+        copied.purged = parse_purged_name(&name).unwrap_or(0);
         copied.files.push(name);
     }
+    copied.held.sort_by_key(|totals| totals.start);
     Ok(copied)
 }
 

@@ -76,6 +76,8 @@ struct SegmentCopy {
     /// Bytes after the last whole block.
     buffer: Vec<u8>,
     fill: Option<Fill>,
+    /// The next block is corrupt, which the last request reports to the peer.
+    corrupt: bool,
 }
 
 enum Progress {
@@ -210,7 +212,7 @@ impl HistoryFetch {
         let Some(copy) = round.copy.as_mut().filter(|_| number == self.number) else { return };
         round.deadline = None;
         let progress = match Answer::read_from_prefix(bytes) {
-            Ok((answer, piece)) if answer.result == PIECE => {
+            Ok((answer, piece)) if answer.result == PIECE && !copy.corrupt => {
                 (copy.segment, copy.start) = (answer.segment.get(), answer.total.get());
                 copy.take(disk, &self.history, round.anchor, piece)
             }
@@ -273,13 +275,19 @@ impl SegmentCopy {
     fn request(&self, (position, chain): Anchor) -> Vec<u8> {
         let request = Request {
             from: self.hole.start.into(),
-            to: self.hole.end.into(),
+            to: if self.corrupt { self.hole.start } else { self.hole.end }.into(),
             segment: self.segment.into(),
             offset: (self.scan.bytes() + self.buffer.len() as u64).into(),
             anchor: position.0.into(),
             chain: chain.0.into(),
         };
         request.as_bytes().to_vec()
+    }
+
+    fn report_corruption(&mut self) -> Progress {
+        self.corrupt = true;
+        self.buffer.clear();
+        Progress::More
     }
 
     /// Checks the blocks that `piece` completes, and stores those that overlap the hole.
@@ -290,6 +298,9 @@ impl SegmentCopy {
         anchor: Anchor,
         piece: &[u8],
     ) -> io::Result<Progress> {
+        if piece.is_empty() && !self.buffer.is_empty() {
+            return Ok(self.report_corruption());
+        }
         if piece.is_empty() || self.scan.bytes() > u32::MAX.into() {
             return Ok(Progress::Done);
         }
@@ -299,11 +310,11 @@ impl SegmentCopy {
             let block = match block_length(rest) {
                 Ok(length) if length <= rest.len() => rest.split_off(..length).expect("it fits"),
                 Ok(_) | Err(FormatError::Truncated) => break,
-                Err(_) => return Ok(Progress::Done),
+                Err(_) => return Ok(self.report_corruption()),
             };
             let (mark, named) = (self.scan.mark(), self.scan.names.len());
             let Ok(runs) = self.scan.add(block, group, self.segment) else {
-                return Ok(Progress::Done);
+                return Ok(self.report_corruption());
             };
             let new_names = &self.scan.names[named..];
             if self.scan.mark().position > anchor.0 || !knows(history, named, new_names) {

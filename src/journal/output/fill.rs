@@ -4,12 +4,13 @@
 use std::io;
 
 use super::catalog::Segment;
-use super::format::{BlockBuilder, BlockInfo, Run};
+use super::format::{BlockBuilder, BlockInfo, Run, append_prefix};
 use super::holes::History;
 use super::maintenance::write_index;
 use super::scan::{Scan, invalid};
 use super::writer::SEGMENT_RUNS_MAX;
 use super::{Mark, OutputEvent, index_name, output_segment_name, remove_if_present};
+use crate::frame::lineage::Stamp;
 use crate::frame::output::StreamName;
 use crate::journal::{Disk, DurableFile};
 
@@ -71,18 +72,15 @@ impl Fill {
         self.streams.push(Pending { name, first: 1, bytes: Vec::new() });
     }
 
-    pub(crate) fn message(&mut self, stream: u32, bytes: &[u8]) {
-        self.append(stream, &(bytes.len() as u16).to_le_bytes());
-        self.append(stream, bytes);
+    pub(crate) fn message(&mut self, stream: u32, stamp: Stamp, bytes: &[u8]) {
+        let pending = &mut self.streams[stream as usize].bytes;
+        self.pending_bytes += append_prefix(pending, stamp, bytes.len() as u16);
+        pending.extend_from_slice(bytes);
     }
 
     pub(super) fn run(&mut self, run: &Run<'_>) {
-        self.append(run.stream, run.body());
-    }
-
-    fn append(&mut self, stream: u32, bytes: &[u8]) {
-        self.streams[stream as usize].bytes.extend_from_slice(bytes);
-        self.pending_bytes += bytes.len();
+        self.streams[run.stream as usize].bytes.extend_from_slice(run.body());
+        self.pending_bytes += run.body().len();
     }
 
     /// Ends the messages of the entries up to `mark`, and writes a block if there are enough.

@@ -8,12 +8,15 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Mark;
 use crate::frame::crc::crc32c;
+use crate::frame::lineage::Stamp;
 use crate::frame::output::{NAME_BYTES, StreamName};
 use crate::limits::{MESSAGE_BYTES_MAX, STREAMS_MAX};
-use crate::types::{Chain, Generation, GroupId, Position, Timestamp};
+use crate::types::{Chain, Generation, GroupId, Position, Sequence, Timestamp};
 
-/// The version of output segments and index files.
+/// The version of index files, and of blocks without stamps.
 pub const OUTPUT_VERSION: u32 = 1;
+/// The version of blocks with stamps, which only entries at feature level 4 get.
+const STAMPED_VERSION: u32 = 2;
 const BLOCK_MAGIC: [u8; 4] = *b"QOUT";
 const INDEX_MAGIC: [u8; 4] = *b"QIDX";
 /// The largest block: the writer's backlog, one full queue, and their headers.
@@ -21,10 +24,13 @@ const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A run ends with the message that takes it to this size.
 const RUN_BYTES: usize = 32 * 1024;
 /// Each message follows its length, a little-endian `u16`.
-pub(super) const LENGTH_BYTES: usize = size_of::<u16>();
+const LENGTH_BYTES: usize = size_of::<u16>();
+/// In place of a length: the entry's sequence and time follow, and then the length.
+const STAMP_MARKER: [u8; LENGTH_BYTES] = [0xFF; LENGTH_BYTES];
+const _: () = assert!(MESSAGE_BYTES_MAX < u16::MAX as usize);
 pub(super) const RUN_HEADER_BYTES: usize = size_of::<RunHeader>();
 pub(super) const RUN_BYTES_MAX: usize =
-    RUN_HEADER_BYTES + RUN_BYTES + LENGTH_BYTES + MESSAGE_BYTES_MAX;
+    RUN_HEADER_BYTES + RUN_BYTES + size_of::<StoredStamp>() + LENGTH_BYTES + MESSAGE_BYTES_MAX;
 pub(super) const BLOCK_HEADER_BYTES: usize = size_of::<BlockHeader>();
 /// Every record starts with the CRC-32C of its remaining bytes.
 const CRC_BYTES: usize = size_of::<u32>();
@@ -40,7 +46,9 @@ pub enum FormatError {
     #[error("the checksum does not match")]
     Checksum,
     /// The block has another format version.
-    #[error("the format version is {0}, but this build reads {OUTPUT_VERSION}")]
+    #[error(
+        "the format version is {0}, but this build reads {OUTPUT_VERSION} and {STAMPED_VERSION}"
+    )]
     Version(u32),
     /// A field has an impossible value.
     #[error("invalid {0}")]
@@ -81,6 +89,22 @@ struct RunHeader {
     first: U64,
     count: U32,
     length: U32,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct StoredStamp {
+    marker: [u8; LENGTH_BYTES],
+    sequence: U64,
+    time: U64,
+}
+
+/// A message in a run.
+pub(super) struct Stored<'a> {
+    pub(super) stamp: Stamp,
+    pub(super) bytes: &'a [u8],
+    /// Its size with the prefix.
+    pub(super) length: usize,
 }
 
 /// The fields of a block.
@@ -125,7 +149,7 @@ pub(super) fn block_length(header: &[u8]) -> Result<usize, FormatError> {
     let length = header.length.get() as usize;
     if header.magic != BLOCK_MAGIC {
         Err(FormatError::Field("block header"))
-    } else if header.version.get() != OUTPUT_VERSION {
+    } else if !(OUTPUT_VERSION..=STAMPED_VERSION).contains(&header.version.get()) {
         Err(FormatError::Version(header.version.get()))
     } else if (BLOCK_HEADER_BYTES..=BLOCK_BYTES_MAX).contains(&length) {
         Ok(length)
@@ -214,17 +238,37 @@ impl<'a> Run<'a> {
 
     /// Each message with its number.
     pub fn messages(&self) -> impl Iterator<Item = (u64, &'a [u8])> + use<'a> {
-        messages(self.body).zip(self.first..=u64::MAX).map(|(bytes, number)| (number, bytes))
+        messages(self.body).zip(self.first..=u64::MAX).map(|(it, number)| (number, it.bytes))
     }
 }
 
+/// Appends what precedes a message of `length` bytes, and returns the size of both.
+#[inline]
+pub(super) fn append_prefix(out: &mut Vec<u8>, stamp: Stamp, length: u16) -> usize {
+    let before = out.len();
+    if stamp.is_known() {
+        let (sequence, time) = (stamp.sequence.0.into(), stamp.time.0.into());
+        out.extend_from_slice(StoredStamp { marker: STAMP_MARKER, sequence, time }.as_bytes());
+    }
+    out.extend_from_slice(&length.to_le_bytes());
+    out.len() - before + usize::from(length)
+}
+
 /// The whole messages at the start of `bytes`.
-pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Stored<'_>> {
     core::iter::from_fn(move || {
-        let (length, rest) = bytes.split_first_chunk()?;
+        let (stamp, rest) = if bytes.starts_with(&STAMP_MARKER) {
+            let (StoredStamp { sequence, time, .. }, rest) =
+                StoredStamp::ref_from_prefix(bytes).ok()?;
+            (Stamp { sequence: Sequence(sequence.get()), time: Timestamp(time.get()) }, rest)
+        } else {
+            (Stamp::default(), bytes)
+        };
+        let (length, rest) = rest.split_first_chunk()?;
         let (message, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+        let length = bytes.len() - rest.len();
         bytes = rest;
-        Some(message)
+        Some(Stored { stamp, bytes: message, length })
     })
 }
 
@@ -233,7 +277,7 @@ pub(super) fn leading_messages(bytes: &[u8], budget: usize) -> (u32, usize) {
     let (mut count, mut length) = (0, 0);
     for message in messages(bytes) {
         count += 1;
-        length += LENGTH_BYTES + message.len();
+        length += message.length;
         if length >= budget {
             break;
         }
@@ -318,6 +362,9 @@ impl BlockBuilder {
 
     /// Adds length-prefixed messages, of which the first has the number `first`.
     pub(super) fn add(&mut self, stream: u32, mut first: u64, mut messages: &[u8]) {
+        if self::messages(messages).any(|message| message.stamp.is_known()) {
+            self.header().version = STAMPED_VERSION.into();
+        }
         while !messages.is_empty() {
             let (count, length) = leading_messages(messages, RUN_BYTES);
             let (body, rest) = messages.split_at(length);
@@ -336,10 +383,12 @@ impl BlockBuilder {
         }
     }
 
+    fn header(&mut self) -> &mut BlockHeader {
+        BlockHeader::mut_from_prefix(&mut self.bytes).expect("it was started").0
+    }
+
     pub(super) fn finish(&mut self) -> &[u8] {
-        let length = self.bytes.len() as u32;
-        let (header, _) = BlockHeader::mut_from_prefix(&mut self.bytes).expect("it was started");
-        header.length = length.into();
+        self.header().length = (self.bytes.len() as u32).into();
         set_crc(&mut self.bytes[..self.runs_at]);
         for (_, run) in &self.runs {
             set_crc(&mut self.bytes[run.offset as usize..][..run.length as usize]);

@@ -38,6 +38,14 @@ pub(super) struct Holes {
 }
 
 impl Holes {
+    /// Whether a hole that starts before `total` may still be filled.
+    pub(super) fn is_filling_before(&self, total: u64) -> bool {
+        let is_lost = |hole: &Range<u64>| {
+            self.lost.iter().any(|lost| lost.start <= hole.start && hole.end <= lost.end)
+        };
+        self.all.iter().any(|hole| hole.totals.start < total && !is_lost(&hole.totals))
+    }
+
     /// The oldest missing messages that the log may still produce.
     pub(super) fn for_log(&self) -> Option<Range<u64>> {
         let hole = self.all.iter().find(|hole| hole.totals.end > self.beyond_log)?;

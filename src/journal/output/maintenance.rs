@@ -8,7 +8,9 @@ use std::sync::Arc;
 use super::audit::{AUDIT_NS, Audit};
 use super::catalog::{Catalog, Segment, Store};
 use super::format::{Span, encode_index};
+use super::holes::History;
 use super::purged::record_purged;
+use super::salvage::{Salvage, salvage};
 use super::scan::Scan;
 use super::{OutputEvent, RETRY_NS, index_name, output_segment_name, remove_if_present};
 use crate::journal::{Disk, DurableFile};
@@ -44,13 +46,14 @@ impl<D: Disk> OutputKeeper<D> {
         }
     }
 
-    /// Does all the work that is due. `time` is the wall clock.
+    /// Does all the work that is due. Ages count up to `time`.
     pub fn step(&mut self, now: Nanos, time: Timestamp) {
         if self.retry_at.is_some_and(|at| now < at) {
             return;
         }
         self.audit.step(&self.disk, &self.store, now);
         let closed = self.sync(now).and_then(|()| self.rebuild_index());
+        self.salvage();
         // Purging frees space, so it must not depend on writing.
         let result = closed.and(self.purge(time).map_err(|error| ("delete", error)));
         self.store.lock().maintenance_fails = result.is_err();
@@ -154,6 +157,21 @@ impl<D: Disk> OutputKeeper<D> {
         }
         self.store.find_holes(&mut catalog);
         Ok(())
+    }
+
+    /// After a failure, a peer's next round asks for another attempt.
+    fn salvage(&self) {
+        let is_due = |of: &&Segment| of.salvage == Salvage::Wanted && of.spans.is_none();
+        let due = self.store.lock().all_segments().find(is_due).map(|segment| segment.number);
+        let history = History(Arc::clone(&self.store));
+        let Some(number) = due.filter(|_| history.has_space(&self.disk)) else { return };
+        let result = salvage(&self.disk, &history, number);
+        if let Some(segment) = self.store.lock().segment_mut(number) {
+            segment.salvage = if result.is_ok() { Salvage::Done } else { Salvage::Unwanted };
+        }
+        if let Err(error) = result {
+            self.store.report(OutputEvent::Failed { action: "salvage", error });
+        }
     }
 
     fn purge(&mut self, time: Timestamp) -> io::Result<()> {

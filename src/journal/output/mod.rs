@@ -39,6 +39,7 @@ mod reader;
 mod recovery;
 #[cfg(test)]
 pub(crate) mod rig;
+mod salvage;
 mod scan;
 #[cfg_attr(not(feature = "io"), allow(dead_code))]
 pub(crate) mod source;

@@ -2,6 +2,7 @@
 //!
 //! Each record starts with a word that holds an argument and either a message length or a tag.
 
+use core::array::from_fn;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -9,18 +10,23 @@ use std::sync::{Arc, OnceLock};
 
 use super::holes::History;
 use super::{Mark, OutputSettings};
+use crate::frame::lineage::{Fork, Stamp, TermRecord};
 use crate::frame::output::{NAME_BYTES, StreamName};
 use crate::link::Wake;
+use crate::mutants::Mutant;
 use crate::types::{Chain, Generation, Position, Sequence, Timestamp};
 
 const WORD_BYTES: usize = size_of::<u64>();
 const TAG_NAME: u32 = u32::MAX;
 const TAG_MARK: u32 = u32::MAX - 1;
 const TAG_GENERATION_END: u32 = u32::MAX - 2;
+const TAG_STAMP: u32 = u32::MAX - 3;
+const TAG_TERM: u32 = u32::MAX - 4;
+const TAG_FORK: u32 = u32::MAX - 5;
 /// The size of the record that names a new stream.
 pub(super) const NAME_RECORD_BYTES: usize = WORD_BYTES + NAME_BYTES;
-/// Room for a mark and the end of a generation.
-const CLOSING_WORDS: u64 = 8;
+/// Room for a mark, a stamp, a term, a fork and the end of a generation.
+const CLOSING_WORDS: u64 = 24;
 
 /// The threads that the queue wakes.
 #[derive(Clone, Debug)]
@@ -74,6 +80,9 @@ pub(super) trait Consumer {
     /// Counts a message of `length` bytes, and returns the buffer to append them to.
     fn message(&mut self, stream: u32, length: u16) -> &mut Vec<u8>;
     fn generation_ended(&mut self, generation: Generation, last_entry: Sequence);
+    fn stamp(&mut self, stamp: Stamp);
+    fn term(&mut self, term: TermRecord);
+    fn fork(&mut self, fork: Fork);
     fn mark(&mut self, mark: Mark);
 }
 
@@ -104,6 +113,12 @@ impl Queue {
     #[inline]
     fn word(&self, at: u64) -> &AtomicU64 {
         &self.words[at as usize & (self.words.len() - 1)]
+    }
+
+    /// The `count` words from `at` on, unless they wrap around.
+    #[inline]
+    fn adjacent(&self, at: u64, count: usize) -> Option<&[AtomicU64]> {
+        self.words[at as usize & (self.words.len() - 1)..].get(..count)
     }
 
     pub(super) fn head(&self) -> u64 {
@@ -173,12 +188,24 @@ impl Queue {
                     let generation = Generation::from_u64(take(&mut at));
                     consumer.generation_ended(generation, Sequence(take(&mut at)));
                 }
+                TAG_STAMP => consumer.stamp(Stamp {
+                    sequence: Sequence(take(&mut at)),
+                    time: Timestamp(take(&mut at)),
+                }),
+                TAG_TERM => consumer.term(TermRecord::from_words(from_fn(|_| take(&mut at)))),
+                TAG_FORK => consumer.fork(Fork::from_words(from_fn(|_| take(&mut at)))),
                 length => {
                     let buffer = consumer.message(argument, length as u16);
                     let (start, length) = (buffer.len(), length as usize);
                     buffer.resize(start + length.next_multiple_of(WORD_BYTES), 0);
-                    for chunk in buffer[start..].as_chunks_mut::<WORD_BYTES>().0 {
-                        *chunk = take(&mut at).to_le_bytes();
+                    let (chunks, _) = buffer[start..].as_chunks_mut::<WORD_BYTES>();
+                    if let Some(words) = self.adjacent(at, chunks.len()) {
+                        for (chunk, word) in chunks.iter_mut().zip(words) {
+                            *chunk = word.load(Relaxed).to_le_bytes();
+                        }
+                        at += words.len() as u64;
+                    } else {
+                        chunks.fill_with(|| take(&mut at).to_le_bytes());
                     }
                     buffer.truncate(start + length);
                 }
@@ -236,15 +263,22 @@ impl Producer {
 
     #[inline]
     fn push_bytes(&mut self, bytes: &[u8]) {
-        let (queue, mut head) = (&*self.queue, self.head);
         let (whole, rest) = bytes.as_chunks::<WORD_BYTES>();
-        for chunk in whole {
-            queue.word(head).store(u64::from_le_bytes(*chunk), Relaxed);
-            head += 1;
+        if let Some(words) = self.queue.adjacent(self.head, whole.len()) {
+            for (word, chunk) in words.iter().zip(whole) {
+                word.store(u64::from_le_bytes(*chunk), Relaxed);
+            }
+            self.head += whole.len() as u64;
+        } else {
+            for chunk in whole {
+                self.push(u64::from_le_bytes(*chunk));
+            }
         }
-        self.head = head;
         if !rest.is_empty() {
-            self.push(rest.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)));
+            self.push(match bytes.last_chunk() {
+                Some(last) => u64::from_le_bytes(*last) >> (8 * (WORD_BYTES - rest.len())),
+                None => rest.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)),
+            });
         }
     }
 
@@ -261,11 +295,34 @@ impl Producer {
         self.push_bytes(bytes);
     }
 
+    #[inline]
+    fn push_record<const WORDS: usize>(&mut self, tag: u32, words: [u64; WORDS]) {
+        let (ring, head) = (&*self.queue.words, self.head as usize);
+        let mask = ring.len() - 1;
+        ring[head & mask].store(tag.into(), Relaxed);
+        for (index, word) in words.into_iter().enumerate() {
+            ring[head.wrapping_add(1 + index) & mask].store(word, Relaxed);
+        }
+        self.head += 1 + WORDS as u64;
+    }
+
+    /// Names the entry that publishes the next messages.
+    #[inline]
+    pub(crate) fn stamp(&mut self, stamp: Stamp) {
+        self.push_record(TAG_STAMP, [stamp.sequence.0, stamp.time.0]);
+    }
+
+    /// Records the start of a term, and of the generation that begins with it.
+    pub(crate) fn term_started(&mut self, term: TermRecord, fork: Option<Fork>) {
+        self.push_record(TAG_TERM, term.to_words());
+        if let Some(fork) = fork {
+            self.push_record(TAG_FORK, fork.to_words());
+        }
+    }
+
     /// Records that `generation` ended with the messages so far.
     pub fn generation_ended(&mut self, generation: Generation, last_entry: Sequence) {
-        self.push(TAG_GENERATION_END.into());
-        self.push(generation.to_u64());
-        self.push(last_entry.0);
+        self.push_record(TAG_GENERATION_END, [generation.to_u64(), last_entry.0]);
     }
 
     /// Makes the records visible. They complete the output of the entries up to `mark`.
@@ -305,6 +362,9 @@ impl OutputFloor {
     #[must_use]
     pub fn covers(&self, position: Position) -> bool {
         self.0.as_ref().is_none_or(|history| {
+            if history.0.settings.mutants.has(Mutant::TrimUnstoredLog) {
+                return true;
+            }
             let queue = &history.0.queue;
             let published = queue.published.load(Acquire).min(position.0);
             queue.synced.load(Acquire) >= published && queue.needed.load(Acquire) >= position.0

@@ -7,16 +7,17 @@ use std::sync::Arc;
 
 use super::catalog::{Catalog, Store};
 use super::format::{
-    FormatError, INDEX_RECORD_BYTES, IndexFields, LENGTH_BYTES, RUN_BYTES_MAX, RUN_HEADER_BYTES,
-    Run, RunAt, leading_messages, messages,
+    FormatError, INDEX_RECORD_BYTES, IndexFields, RUN_BYTES_MAX, RUN_HEADER_BYTES, Run, RunAt,
+    leading_messages, messages,
 };
 use super::scan::invalid;
 use super::{OutputEvent, index_name, output_segment_name};
+use crate::frame::lineage::{Lineage, Stamp};
 use crate::frame::output::StreamName;
 use crate::journal::{Disk, DurableFile};
 use crate::link::Wake;
 use crate::mutants::Mutant;
-use crate::types::Generation;
+use crate::types::{Generation, Sequence};
 
 /// Runs that one call of [`OutputReader::read`] takes from the disk, at most.
 const RUNS_PER_READ: usize = 32;
@@ -220,6 +221,12 @@ impl OutputReader {
         self.store.lock().stream(stream).map_or(1, |(_, stream)| stream.next)
     }
 
+    /// Each stream with the number of its next message.
+    #[cfg(feature = "http")]
+    pub(crate) fn streams(&self) -> Vec<(StreamName, u64)> {
+        self.store.lock().streams.iter().map(|stream| (stream.name, stream.next)).collect()
+    }
+
     /// The stream's oldest number on this node, and its next number. They are equal if the node has
     /// no message of the stream.
     ///
@@ -243,6 +250,16 @@ impl OutputReader {
         budget: usize,
         mut deliver: impl FnMut(u64, &[u8]),
     ) -> Result<usize, ReadError> {
+        self.read_stamped(cursor, budget, |number, _, bytes| deliver(number, bytes))
+    }
+
+    /// As [`OutputReader::read`], with each message's entry.
+    pub(crate) fn read_stamped(
+        &mut self,
+        cursor: &mut Cursor,
+        budget: usize,
+        mut deliver: impl FnMut(u64, Stamp, &[u8]),
+    ) -> Result<usize, ReadError> {
         let (from, mut left) = (cursor.next, budget.max(1));
         for _ in 0..RUNS_PER_READ {
             match self.read_some(cursor, left, &mut deliver) {
@@ -259,7 +276,7 @@ impl OutputReader {
         &mut self,
         cursor: &mut Cursor,
         budget: usize,
-        deliver: &mut impl FnMut(u64, &[u8]),
+        deliver: &mut impl FnMut(u64, Stamp, &[u8]),
     ) -> Result<Option<usize>, ReadError> {
         let catalog = self.store.lock();
         let found = catalog.stream(cursor.stream).filter(|(_, stream)| cursor.next < stream.next);
@@ -267,7 +284,7 @@ impl OutputReader {
         if let Some(skipped) = cursor.next.checked_sub(stream.unwritten_first) {
             let earlier = messages(&stream.unwritten).take(skipped as usize);
             let start = cursor.offset.map_or_else(
-                || earlier.map(|message| LENGTH_BYTES + message.len()).sum(),
+                || earlier.map(|message| message.length).sum(),
                 |offset| (offset - stream.removed_bytes) as usize,
             );
             let (_, length) = leading_messages(&stream.unwritten[start..], budget);
@@ -278,7 +295,7 @@ impl OutputReader {
             cursor.last = None;
             drop(catalog);
             for message in messages(&self.buffer) {
-                deliver(cursor.next, message);
+                deliver(cursor.next, message.stamp, message.bytes);
                 cursor.next += 1;
             }
             return Ok(None);
@@ -303,9 +320,9 @@ impl OutputReader {
         cursor.next += u64::from(skips);
         let earlier = (cursor.next - located.run.first) as usize;
         for message in messages(&self.buffer[RUN_HEADER_BYTES..]).skip(earlier) {
-            deliver(cursor.next, message);
+            deliver(cursor.next, message.stamp, message.bytes);
             cursor.next += 1;
-            bytes += LENGTH_BYTES + message.len();
+            bytes += message.length;
             if bytes >= budget {
                 break;
             }
@@ -502,6 +519,106 @@ impl OutputReader {
         }
         self.files.push((segment, kind, file));
         read
+    }
+}
+
+/// What a resume is checked against.
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+impl OutputReader {
+    /// The lineage, and an entry that it covers and that is not before any readable message.
+    pub(crate) fn lineage(&self) -> (Arc<Lineage>, Sequence) {
+        let catalog = self.store.lock();
+        (Arc::clone(&catalog.lineage), catalog.stamp.sequence)
+    }
+
+    /// The stream's oldest message after the last gap that retention has left.
+    pub(crate) fn oldest_contiguous(&mut self, stream: StreamName) -> io::Result<u64> {
+        let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
+            return Ok(1);
+        };
+        let from = self.last_purged_gap(index)?;
+        self.oldest_from(index, from)
+    }
+
+    /// The first number of the last gap that the peers purged before this node could fill it, or 1.
+    fn last_purged_gap(&mut self, stream: u32) -> io::Result<u64> {
+        let catalog = self.store.lock();
+        let gaps = catalog.uncovered(0..catalog.holes.purged);
+        let preceding: Vec<_> = gaps
+            .iter()
+            .filter_map(|gap| catalog.all_segments().find(|of| of.totals.end == gap.totals.start))
+            .map(|segment| (segment.number, segment.spans.clone()))
+            .collect();
+        drop(catalog);
+        for (segment, spans) in preceding.into_iter().rev() {
+            let next = match spans {
+                Some(spans) => spans.get(stream as usize).map_or(1, |span| span.next),
+                None => self.span(segment, stream)?.0,
+            };
+            // The gap may have only messages of other streams.
+            if self.oldest_from(stream, next)? > next {
+                return Ok(next);
+            }
+        }
+        Ok(1)
+    }
+
+    /// Whether a hole before the stored message `number`, or in its segment, may still be filled.
+    pub(crate) fn is_restoring_before(
+        &mut self,
+        stream: StreamName,
+        number: u64,
+    ) -> io::Result<bool> {
+        let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
+            return Ok(false);
+        };
+        let found = self.locate(index, number)?;
+        let mut catalog = self.store.lock();
+        let end = match found {
+            Found::Run(at) => catalog.segment_mut(at.segment).map_or(0, |of| of.totals.end),
+            Found::Unwritten(_) => u64::MAX,
+        };
+        Ok(catalog.holes.is_filling_before(end))
+    }
+
+    /// Whether `number` is [`OutputReader::oldest_contiguous`], and no earlier one may yet be restored.
+    pub(crate) fn starts_at(&mut self, stream: StreamName, number: u64) -> io::Result<bool> {
+        let catalog = self.store.lock();
+        let (index, changes) = (catalog.stream(stream).map(|(index, _)| index), catalog.changes);
+        drop(catalog);
+        let Some(index) = index.filter(|_| number > 1) else { return Ok(true) };
+        let from = self.last_purged_gap(index)?;
+        let (first, segment) = match self.locate(index, from)? {
+            Found::Run(located) => (located.run.first, Some(located.segment)),
+            Found::Unwritten(first) => (first, None),
+        };
+        let mut catalog = self.store.lock();
+        let start = segment.and_then(|segment| Some(catalog.segment_mut(segment)?.totals.start));
+        let is_filling = catalog.holes.is_filling_before(start.unwrap_or(u64::MAX));
+        Ok(first == number && catalog.changes == changes && !is_filling)
+    }
+
+    /// Whether the last poll made everything readable that the core had queued before it.
+    pub(crate) fn has_drained(&self) -> bool {
+        self.version >= self.head
+    }
+
+    /// The number and stamp of the first stored message from `number` on.
+    pub(crate) fn stamp_from(
+        &mut self,
+        stream: StreamName,
+        mut number: u64,
+    ) -> io::Result<Option<(u64, Stamp)>> {
+        loop {
+            let (mut cursor, mut found) = (Cursor::new(stream, number), None);
+            match self
+                .read_stamped(&mut cursor, 1, |number, stamp, _| found = Some((number, stamp)))
+            {
+                Err(ReadError::TooOld { oldest }) if oldest > number => number = oldest,
+                Err(ReadError::Io(error)) => return Err(error),
+                Ok(_) | Err(ReadError::TooOld { .. }) => return Ok(found),
+            }
+        }
     }
 }
 

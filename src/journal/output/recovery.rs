@@ -22,6 +22,7 @@ use super::{
     UNINDEXED_SEGMENTS_MAX, fills_among, index_name, output_segment_name, remove_if_present,
     segments_among,
 };
+use crate::frame::lineage::Lineage;
 use crate::frame::output::StreamName;
 use crate::journal::files::{LogFiles, Standing, first_segment};
 use crate::journal::{Disk, DurableFile};
@@ -59,23 +60,31 @@ struct Confirmation<'a, D: Disk> {
     log: LogFiles<'a, D>,
     group: GroupId,
     limit: Position,
+    /// Of a state at or after `log_start`. It stands in for the log before that.
+    lineage: &'a Lineage,
+    log_start: Position,
     /// Whether a mark was rejected for a reason other than the limit.
     contradicted: bool,
 }
 
 impl<D: Disk> Confirmation<'_, D> {
-    /// Whether the log has the marked entry. `None` if that part of the log is gone.
+    /// Whether the log has the marked entry. `None` if that cannot be known.
     fn has(&mut self, mark: &Mark) -> Option<bool> {
         if mark.position == Position(0) {
             return Some(true);
         }
-        let has = match self.log.look_at(self.group, mark.position) {
+        let has = match self.log.look_at_entry(self.group, mark.position) {
             Ok(Standing::Entry(found)) => found.chain == mark.chain,
             Ok(Standing::Nothing) => false,
+            _ if mark.position <= self.log_start => self.lineage_has(mark)?,
             Ok(Standing::Unknown) | Err(_) => return None,
         };
         self.contradicted |= !has;
         Some(has)
+    }
+
+    fn lineage_has(&self, mark: &Mark) -> Option<bool> {
+        self.lineage.has_entry(mark.generation, mark.position, mark.time)
     }
 
     /// The number of leading blocks that the log does not contradict. Logs that agree at a
@@ -98,10 +107,12 @@ impl<D: Disk> Confirmation<'_, D> {
     /// Whether outputs that end before the log's first segment may belong to a history that was
     /// truncated. A store records each change of generation, so only a snapshot install skips one.
     fn skips_generation(&self, mark: &Mark) -> io::Result<bool> {
-        let Some(base) = first_segment(self.log.disk)? else { return Ok(false) };
-        let header = self.log.header(self.group, base)?;
-        Ok((Position(1)..=base).contains(&mark.position)
-            && header.is_some_and(|header| header.generation != mark.generation))
+        let is_before_log = (Position(1)..=self.log_start).contains(&mark.position);
+        if !is_before_log || self.lineage_has(mark).is_some() {
+            return Ok(false);
+        }
+        let header = self.log.header(self.group, self.log_start)?;
+        Ok(header.is_some_and(|header| header.generation != mark.generation))
     }
 }
 
@@ -117,6 +128,17 @@ impl<D: Disk + Clone> OutputStore<D> {
         wakers: QueueWakers,
         (segment_bytes, limit): (u64, Position),
     ) -> io::Result<(Self, Producer, Reopened)> {
+        Self::open_with(disk, settings, wakers, (segment_bytes, limit), &Lineage::default())
+    }
+
+    /// As [`OutputStore::open`]. The restored snapshot's `lineage` judges outputs that precede the log.
+    pub(crate) fn open_with(
+        disk: &D,
+        settings: OutputSettings,
+        wakers: QueueWakers,
+        (segment_bytes, limit): (u64, Position),
+        lineage: &Lineage,
+    ) -> io::Result<(Self, Producer, Reopened)> {
         let (sender, events) = bounded(EVENTS_MAX);
         let queue = Arc::new(Queue::new(&settings, wakers));
         let producer = Producer::new(Arc::clone(&queue));
@@ -125,7 +147,9 @@ impl<D: Disk + Clone> OutputStore<D> {
         let keeper = OutputKeeper::new(disk.clone(), Arc::clone(&store));
         let mut opened = Self { writer, keeper, events, disk: disk.clone(), store };
         let log = LogFiles::new(disk, segment_bytes);
-        let confirmation = Confirmation { log, group: settings.group, limit, contradicted: false };
+        let (group, log_start) = (settings.group, first_segment(disk)?.unwrap_or_default());
+        let confirmation =
+            Confirmation { log, group, limit, lineage, log_start, contradicted: false };
         let reopened = opened.load(confirmation)?;
         Ok((opened, producer, reopened))
     }
@@ -350,6 +374,13 @@ impl<D: Disk> OutputStore<D> {
         (catalog.generation, catalog.ends) = (generation, ends.collect());
     }
 
+    /// Sets the lineage, as of the entry `stamp`.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn set_lineage(&self, lineage: &Lineage, stamp: crate::frame::lineage::Stamp) {
+        let mut catalog = self.store.lock_and_drain();
+        (catalog.lineage, catalog.stamp) = (Arc::new(lineage.clone()), stamp);
+    }
+
     #[cfg(test)]
     pub(super) fn shared(&self) -> &Arc<Store> {
         &self.store
@@ -387,7 +418,7 @@ fn size(disk: &impl Disk, segments: &[u64]) -> io::Result<u64> {
 }
 
 /// The content of a segment's index file.
-fn read_index(disk: &impl Disk, segment: u64) -> io::Result<(Vec<Span>, Timestamp)> {
+pub(super) fn read_index(disk: &impl Disk, segment: u64) -> io::Result<(Vec<Span>, Timestamp)> {
     let file = disk.open(&index_name(segment))?;
     let mut bytes = vec![0; file.length()?.min(INDEX_BYTES_MAX) as usize];
     let read = file.read_at(&mut bytes, 0)?;

@@ -13,6 +13,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::holes::History;
 use super::output_segment_name;
+use super::salvage::{Salvage, intact_block};
 use crate::journal::files::{LogFiles, Standing};
 use crate::journal::{Disk, DurableFile};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
@@ -24,7 +25,7 @@ pub(super) type Anchor = (Position, Chain);
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct Request {
-    /// The hole, as totals.
+    /// The hole, as totals. An empty one reports that the block at `offset` is corrupt.
     pub(super) from: U64,
     pub(super) to: U64,
     /// The segment that is being copied. At offset 0 the source chooses one.
@@ -102,13 +103,31 @@ impl HistorySource {
         has
     }
 
+    /// If the block is indeed corrupt, has the rest of its segment salvaged for a later round.
+    fn check_block(&self, disk: &impl Disk, number: u64, offset: u64) -> io::Result<Vec<u8>> {
+        let (store, file) = (&self.history.0, disk.open(&output_segment_name(number))?);
+        if intact_block(&file, (store.settings.group, number, offset), &mut Vec::new()).is_some() {
+            return Ok(encode(ABSENT, 0, 0));
+        }
+        store.mark_damaged(number, offset);
+        if let Some(segment) = store.lock().segment_mut(number) {
+            segment.salvage = Salvage::Wanted;
+        }
+        Ok(encode(LATER, 0, 0))
+    }
+
     fn read(&self, disk: &impl Disk, request: &Request) -> io::Result<Vec<u8>> {
         let (hole, offset) = (request.from.get()..request.to.get(), request.offset.get());
+        if hole.is_empty() {
+            return self.check_block(disk, request.segment.get(), offset);
+        }
         let overlaps = |other: &Range<u64>| other.start.max(hole.start) < other.end.min(hole.end);
         let catalog = self.history.0.lock();
         let candidates = || catalog.all_segments().filter(|segment| overlaps(&segment.totals));
         let found = if offset == 0 {
-            candidates().max_by_key(|segment| (segment.totals.end.min(hole.end), !segment.damaged))
+            candidates()
+                .filter(|segment| segment.salvage != Salvage::Done)
+                .max_by_key(|segment| (segment.totals.end.min(hole.end), !segment.damaged))
         } else {
             candidates().find(|segment| segment.number == request.segment.get())
         };

@@ -430,3 +430,16 @@ fn every_changed_byte_of_a_block_is_noticed() {
         assert!(!is_valid(&changed) && !is_valid(&block[..at]), "{at}");
     }
 }
+
+#[test]
+fn messages_of_any_length_survive_the_wrap_of_the_queue() {
+    let (mut rig, stream) = (Rig::new(), StreamName::public("lengths"));
+    let sent: Vec<Vec<u8>> = (0..900_u32).map(|n| (n..2 * n).map(|b| b as u8).collect()).collect();
+    for portion in sent.chunks(30) {
+        for message in portion {
+            rig.publish(stream, message);
+        }
+        rig.settle();
+    }
+    assert!(rig.read(stream, 1).0 == sent);
+}

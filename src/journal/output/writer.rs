@@ -79,7 +79,7 @@ impl<D: Disk> OutputWriter<D> {
     }
 
     /// Empties the queue and writes a block if one is due. Returns whether it changed the files,
-    /// which gives the keeper work. `time` is the wall clock.
+    /// which gives the keeper work. Ages count up to `time`.
     pub fn step(&mut self, now: Nanos, time: Timestamp) -> bool {
         let (store, settings) = (Arc::clone(&self.store), self.store.settings);
         let mut catalog = store.lock_and_drain();

@@ -7,6 +7,7 @@
 use zerocopy::FromBytes;
 
 use super::LogBytes;
+use crate::frame::run::LENGTH_BYTES;
 use crate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor, check_frame};
 use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use crate::types::Position;
@@ -28,10 +29,10 @@ pub fn chained_pair(
     offset: usize,
 ) -> Option<(FrameHeader, Predecessor)> {
     let (header, _) = FrameHeader::read_from_prefix(bytes.get(offset..)?).ok()?;
-    // Each entry takes at least one aligned unit, which bounds the entries between the two positions.
-    let entries_max = at.since(before.position) / FRAME_ALIGNMENT as u64 + 1;
+    // Each entry takes at least a length in a run, which bounds the entries between the two positions.
+    let entries_max = at.since(before.position) / LENGTH_BYTES as u64 + header.entries();
     let plausible = header.version.get() == FRAME_VERSION
-        && header.flags == 0
+        && (!header.is_run() || header.kind() == Some(Kind::Command))
         && header.kind().is_some_and(|kind| kind != Kind::Padding)
         && (FRAME_HEADER_BYTES..=FRAME_BYTES_MAX).contains(&(header.length() as usize))
         && header.sequence() > before.sequence

@@ -27,7 +27,7 @@ use crate::journal::recovery_table::{Decision, Finding};
 use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::journal::snapshot::{snapshots, verify};
 use crate::journal::truncate::quarantine;
-use crate::types::{CutEpoch, Position, Sequence};
+use crate::types::{CutEpoch, Generation, Position, Sequence};
 
 /// The result of recovering a log and stopping its node cleanly.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -206,8 +206,8 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
         };
         let beyond = scan.beyond;
         drop(scan);
-        let suffix = Suffix::open(disk, hot, settings.segment_bytes, at, same_tier)?;
-        let last_byte = suffix.hot_end(at.position).max(beyond).unwrap_or(at.position);
+        let suffix = Suffix::open(disk, hot, settings.segment_bytes, at, beyond, same_tier)?;
+        let last_byte = suffix.hot_end.max(beyond).unwrap_or(at.position);
         let top = Position(u64::MAX);
         let read = follow_chain(&suffix, settings.segment_bytes, at, header.generation, top).tail;
         // The last entry may end in zeros, after the last non-zero byte.
@@ -238,6 +238,11 @@ struct Suffix<'a, D: Disk, M> {
     files: LogFiles<'a, D>,
     segment_bytes: u64,
     hot: BTreeMap<Position, M>,
+    /// The end of the valid frames in the files.
+    valid_end: Position,
+    /// The files hold only zeros and stale bytes from here on.
+    files_end: Position,
+    hot_end: Option<Position>,
 }
 
 impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
@@ -246,6 +251,7 @@ impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
         hot: &mut H,
         segment_bytes: u64,
         at: Predecessor,
+        beyond: Option<Position>,
         same_tier: bool,
     ) -> Result<Self, RecoveryError> {
         let first = at.position.segment_base(segment_bytes);
@@ -253,11 +259,17 @@ impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
         let above = listed.into_iter().filter(|&base| same_tier && base >= first);
         // Opening fails for a segment of another size, which is not part of this log.
         let hot = above.filter_map(|base| Some((base, hot.open(base).ok()?.0))).collect();
-        Ok(Self { files: LogFiles::new(disk, segment_bytes), segment_bytes, hot })
+        let files = LogFiles::new(disk, segment_bytes);
+        let valid =
+            follow_chain(&files, segment_bytes, at, Generation::default(), Position(u64::MAX));
+        let valid_end = valid.tail.position;
+        let files_end = beyond.unwrap_or_default().max(valid_end);
+        let suffix = Self { files, segment_bytes, hot, valid_end, files_end, hot_end: None };
+        Ok(Self { hot_end: suffix.find_hot_end(at.position), ..suffix })
     }
 
     /// The end of the last non-zero byte above `at` in the hot tier.
-    fn hot_end(&self, at: Position) -> Option<Position> {
+    fn find_hot_end(&self, at: Position) -> Option<Position> {
         self.hot.iter().rev().find_map(|(&base, memory)| {
             let bytes = memory.bytes(0, self.segment_bytes as usize);
             let end = base.plus(bytes.iter().rposition(|&byte| byte != 0)? as u64 + 1);
@@ -267,7 +279,7 @@ impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
 }
 
 impl<D: Disk, M: SegmentMemory> LogBytes for Suffix<'_, D, M> {
-    /// The files hold either the same bytes as the hot tier or zeros, so the hot tier fills the gaps.
+    /// Prefers valid frames in the files, then the hot tier, and then other data in the files.
     fn read(&self, position: Position, bytes: &mut [u8]) -> std::io::Result<usize> {
         let base = position.segment_base(self.segment_bytes);
         let left = base.plus(self.segment_bytes).since(position) as usize;
@@ -275,14 +287,12 @@ impl<D: Disk, M: SegmentMemory> LogBytes for Suffix<'_, D, M> {
         let bytes = &mut bytes[..length];
         // Unreadable bytes cannot be saved. They count as zeros, as in a truncation by recovery.
         let read = self.files.read(position, bytes).unwrap_or(0);
-        bytes[read..].fill(0);
-        if let Some(memory) = self.hot.get(&base) {
-            let hot = memory.bytes(position.since(base), length);
-            for (byte, &hot) in bytes.iter_mut().zip(hot) {
-                if *byte == 0 {
-                    *byte = hot;
-                }
-            }
+        let below = |end: Position| length.min(end.0.saturating_sub(position.0) as usize);
+        bytes[read.min(below(self.files_end))..].fill(0);
+        if let Some((memory, hot_end)) = self.hot.get(&base).zip(self.hot_end) {
+            let range = read.min(below(self.valid_end.min(hot_end)))..below(hot_end);
+            bytes[range.clone()]
+                .copy_from_slice(&memory.bytes(position.since(base), length)[range]);
         }
         Ok(length)
     }

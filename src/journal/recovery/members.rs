@@ -1,5 +1,4 @@
-//! Reads the member list from a log that is too damaged to recover, so that repair can ask the
-//! current members for the missing bytes.
+//! Reads the member list without replaying the log, which may be too damaged to recover.
 
 use std::io::Read;
 
@@ -8,7 +7,7 @@ use zerocopy::FromBytes;
 use super::damage::Search;
 use super::scan::find_files;
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
+use crate::frame::members::{LIST_IMAGE, ListImage, ListedMember, MemberList};
 use crate::frame::{Kind, Predecessor};
 use crate::journal::memory::Disk;
 use crate::journal::snapshot::{SnapshotReader, snapshots};
@@ -41,6 +40,17 @@ pub(crate) fn readable_members<D: Disk>(
         }
     }
     Ok(list)
+}
+
+/// Whether the log's member list makes this node a voter. That overrides `observer` in its file.
+pub(crate) fn is_logged_voter<D: Disk>(
+    disk: &D,
+    settings: &RecoverySettings,
+    end: Position,
+) -> Result<bool, RecoveryError> {
+    Ok(readable_members(disk, settings, end)?
+        .find(settings.node)
+        .is_some_and(ListedMember::is_voter))
 }
 
 /// The last entry that a snapshot covers, and the member list at that entry.

@@ -13,11 +13,14 @@ use std::collections::btree_map::Entry;
 use super::seals::Known;
 use super::{RecoveryError, RecoverySettings, Stop, io_error};
 use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, span};
+use crate::journal::end_marker::Remainder;
 use crate::journal::memory::{
     Disk, DurableFile, HotTier, SegmentMemory, parse_segment_name, segment_name,
 };
 use crate::journal::node_state::{NODE_STATE_NAME, NodeState};
+use crate::journal::reader::FileBytes;
 use crate::journal::recovery_table::{Decision, Finding, Zone, decide};
+use crate::journal::recycling::is_spare;
 use crate::journal::seal::Seal;
 use crate::journal::segment_file::file_offset;
 use crate::journal::segment_header::{
@@ -68,13 +71,15 @@ pub(super) struct Scan<M, V> {
     /// The lowest position that must be present.
     pub(super) log_start: Position,
     pub(super) files: BTreeMap<Position, Found>,
-    /// Temporary files left by an interrupted recovery.
+    /// Spares, and temporary files left by an interrupted recovery.
     pub(super) leftovers: Vec<String>,
     pub(super) marks: Marks,
     pub(super) first_generation: Generation,
     pub(super) terms: TermTable,
     /// The predecessor and generation at the base of each segment that the log has entered.
     pub(super) bases: BTreeMap<Position, (Predecessor, Generation)>,
+    /// Where the body of its padding frame starts, by the base of each segment that has one.
+    pub(super) padding: BTreeMap<Position, Position>,
     pub(super) unread_bytes: u64,
     /// The end of the valid frames on disk.
     pub(super) durable_end: Predecessor,
@@ -84,7 +89,7 @@ pub(super) struct Scan<M, V> {
     pub(super) stop: Stop,
     pub(super) zone: Zone,
     pub(super) decision: Decision,
-    /// The end of the last non-zero byte on disk, if it is above the tail.
+    /// The end of the last byte on disk that is neither zero nor stale, if it is above the tail.
     pub(super) beyond: Option<Position>,
     /// Non-blank segment files above the log that are separated from it by a missing file.
     pub(super) strays: Vec<Position>,
@@ -129,15 +134,23 @@ pub(super) fn examine<D: Disk, H: HotTier>(
         generation: first_generation,
         terms,
         bases: BTreeMap::new(),
+        padding: BTreeMap::new(),
         unread_bytes: 0,
         at: start,
     };
     let mut reader = Reader::new(disk, settings.segment_bytes);
     let mut durable_stop = walk.durable(&mut reader);
     let durable_end = walk.at;
+    let leftover = Leftover {
+        disk,
+        settings,
+        files: &files,
+        chain_end: durable_end.position,
+        claimed: marks.claimed.position,
+    };
     if matches!(durable_stop.finding, Finding::End | Finding::Missing) {
-        let beyond = last_byte(disk, settings, &files, durable_end.position)?.is_some()
-            || !strays(disk, settings, &files, durable_end.position)?.is_empty();
+        let beyond = leftover.last_byte(durable_end.position)?.is_some()
+            || !leftover.strays(durable_end.position)?.is_empty();
         durable_stop = name_nothing(durable_stop, beyond, &files, durable_end.position, settings);
     }
     let mut stop = durable_stop;
@@ -151,9 +164,9 @@ pub(super) fn examine<D: Disk, H: HotTier>(
             stop = hot_stop;
         }
     }
-    let Walk { terms, bases, unread_bytes, at: tail, .. } = walk;
-    let beyond = last_byte(disk, settings, &files, tail.position)?;
-    let strays = strays(disk, settings, &files, tail.position)?;
+    let Walk { terms, bases, padding, unread_bytes, at: tail, .. } = walk;
+    let beyond = leftover.last_byte(tail.position)?;
+    let strays = leftover.strays(tail.position)?;
     let zone = zone(&marks, tail.position);
     let known = Known { settings, files: &files, marks: &marks, previous };
     let lost_seals = known.lost_seals(stop, decide(stop.finding, zone), tail.position);
@@ -164,6 +177,7 @@ pub(super) fn examine<D: Disk, H: HotTier>(
         first_generation,
         terms,
         bases,
+        padding,
         unread_bytes,
         durable_end,
         durable_stop,
@@ -266,7 +280,9 @@ pub(super) fn find_files<D: Disk>(
     for name in disk.list().map_err(io_error("listing", "the data directory"))? {
         if let Some(base) = parse_segment_name(&name) {
             files.insert(base, look(disk, settings, &name, base)?);
-        } else if name.strip_suffix(NEW_SUFFIX).and_then(parse_segment_name).is_some() {
+        } else if is_spare(&name)
+            || name.strip_suffix(NEW_SUFFIX).and_then(parse_segment_name).is_some()
+        {
             leftovers.push(name);
         } else if !is_known(&name, settings) {
             return Err(RecoveryError::ForeignFile { name });
@@ -276,6 +292,8 @@ pub(super) fn find_files<D: Disk>(
 }
 
 fn is_known(name: &str, settings: &RecoverySettings) -> bool {
+    // A crash can leave the temporary file of a replacement.
+    let name = name.strip_suffix(NEW_SUFFIX).unwrap_or(name);
     name == NODE_STATE_NAME
         || name == "lock"
         || name.starts_with("quarantine/")
@@ -381,6 +399,7 @@ struct Walk<'a> {
     generation: Generation,
     terms: TermTable,
     bases: BTreeMap<Position, (Predecessor, Generation)>,
+    padding: BTreeMap<Position, Position>,
     at: Predecessor,
 }
 
@@ -487,6 +506,10 @@ impl Walk<'_> {
         if before.position == before.position.segment_base(self.segment_bytes) {
             self.bases.insert(before.position, (before, generation));
         }
+        if header.kind == Kind::Padding as u8 {
+            let base = before.position.segment_base(self.segment_bytes);
+            self.padding.insert(base, before.position.plus(FRAME_HEADER_BYTES as u64));
+        }
         note_term(&mut self.terms, self.generation, before, header, |length| &payload[..length]);
         self.at = after;
         None
@@ -579,88 +602,55 @@ impl<'a, D: Disk> Reader<'a, D> {
     }
 }
 
-/// The end of the last non-zero byte at or above `from`, in the contiguous files from there on.
-/// Unreadable bytes count as non-zero.
-fn last_byte<D: Disk>(
-    disk: &D,
-    settings: &RecoverySettings,
-    files: &BTreeMap<Position, Found>,
-    from: Position,
-) -> Result<Option<Position>, RecoveryError> {
-    let first = from.segment_base(settings.segment_bytes);
-    for (&base, found) in files.range(first..adjoining_end(settings, files, first)).rev() {
-        let payload = found.length.saturating_sub(SEGMENT_HEADER_BYTES as u64);
-        let end = base.plus(payload.min(settings.segment_bytes));
-        let start = base.max(from);
-        if start < end
-            && let Some(last) = last_byte_of(disk, base, start, end)?
-        {
-            return Ok(Some(last));
+/// Searches the files for data after the end of the chain.
+struct Leftover<'a, D> {
+    disk: &'a D,
+    settings: &'a RecoverySettings,
+    files: &'a BTreeMap<Position, Found>,
+    /// The end of the valid frames on disk.
+    chain_end: Position,
+    claimed: Position,
+}
+
+impl<D: Disk> Leftover<'_, D> {
+    /// The end of the data above `from`, in the contiguous files from there on.
+    fn last_byte(&self, from: Position) -> Result<Option<Position>, RecoveryError> {
+        let first = from.segment_base(self.settings.segment_bytes);
+        for (&base, found) in self.files.range(first..self.adjoining_end(first)).rev() {
+            let payload = found.length.saturating_sub(SEGMENT_HEADER_BYTES as u64);
+            if let Some(end) = self.data_end(base, payload.min(self.settings.segment_bytes))? {
+                return Ok((end > from).then_some(end));
+            }
         }
+        Ok(None)
     }
-    Ok(None)
-}
 
-/// The end of the contiguous run of files that begins at `first`.
-fn adjoining_end(
-    settings: &RecoverySettings,
-    files: &BTreeMap<Position, Found>,
-    first: Position,
-) -> Position {
-    let mut end = first;
-    while files.contains_key(&end) {
-        end = end.plus(settings.segment_bytes);
-    }
-    // The range covers at least the segment at `first`, even if its file is missing.
-    end.max(first.plus(settings.segment_bytes))
-}
-
-fn strays<D: Disk>(
-    disk: &D,
-    settings: &RecoverySettings,
-    files: &BTreeMap<Position, Found>,
-    tail: Position,
-) -> Result<Vec<Position>, RecoveryError> {
-    let end = adjoining_end(settings, files, tail.segment_base(settings.segment_bytes));
-    let mut strays = Vec::new();
-    for (&base, found) in files.range(end..) {
-        let bytes = found.length.saturating_sub(SEGMENT_HEADER_BYTES as u64);
-        if !found.blank || last_byte_of(disk, base, base, base.plus(bytes))?.is_some() {
-            strays.push(base);
+    /// The end of the contiguous run of files that begins at `first`.
+    fn adjoining_end(&self, first: Position) -> Position {
+        let mut end = first;
+        while self.files.contains_key(&end) {
+            end = end.plus(self.settings.segment_bytes);
         }
+        // The range covers at least the segment at `first`, even if its file is missing.
+        end.max(first.plus(self.settings.segment_bytes))
     }
-    Ok(strays)
-}
 
-fn last_byte_of<D: Disk>(
-    disk: &D,
-    base: Position,
-    start: Position,
-    end: Position,
-) -> Result<Option<Position>, RecoveryError> {
-    let name = segment_name(base);
-    let file = disk.open(&name).map_err(io_error("opening", &name))?;
-    let mut buffer = vec![0; READ_BYTES.min(end.since(start) as usize)];
-    let mut to = end;
-    while to > start {
-        let length = (to.since(start) as usize).min(buffer.len());
-        let from = Position(to.0 - length as u64);
-        let Ok(read) = file.read_at(&mut buffer[..length], file_offset(base, from)) else {
-            return Ok(Some(to));
-        };
-        if let Some(last) = last_not_zero(&buffer[..read]) {
-            return Ok(Some(from.plus(last as u64 + 1)));
+    fn strays(&self, tail: Position) -> Result<Vec<Position>, RecoveryError> {
+        let end = self.adjoining_end(tail.segment_base(self.settings.segment_bytes));
+        let mut strays = Vec::new();
+        for (&base, found) in self.files.range(end..) {
+            let payload = found.length.saturating_sub(SEGMENT_HEADER_BYTES as u64);
+            if !found.blank || self.data_end(base, payload)?.is_some() {
+                strays.push(base);
+            }
         }
-        to = from;
+        Ok(strays)
     }
-    Ok(None)
-}
 
-/// The index of the last non-zero byte. Compares whole blocks for speed, because every start
-/// searches all preallocated segments, which are nearly all zeros.
-fn last_not_zero(bytes: &[u8]) -> Option<usize> {
-    const ZEROS: [u8; 1024] = [0; 1024];
-    let mut blocks = bytes.chunks(ZEROS.len()).enumerate();
-    let (number, block) = blocks.rfind(|(_, block)| **block != ZEROS[..block.len()])?;
-    Some(number * ZEROS.len() + block.iter().rposition(|&byte| byte != 0)?)
+    fn data_end(&self, base: Position, payload: u64) -> Result<Option<Position>, RecoveryError> {
+        let name = segment_name(base);
+        let file = self.disk.open(&name).map_err(io_error("opening", &name))?;
+        let range = base.max(self.chain_end)..base.plus(payload);
+        Ok(Remainder::of(&FileBytes { base, file: &file }, range, self.claimed).data_end)
+    }
 }

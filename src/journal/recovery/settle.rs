@@ -5,13 +5,16 @@
 //! * Truncated bytes are saved to `quarantine/` before any segment is replaced or removed.
 //! * A replacement file is synced before it is renamed into place.
 //! * The certain position advances only after all replacements and the directory are synced.
+//! * No file of the recovered log holds stale bytes from recycling.
 
 use super::damage;
 use super::report::{CutReport, RecoveryReport};
 use super::scan::{NEW_SUFFIX, READ_BYTES, Scan};
 use super::{RecoveryError, RecoverySettings, io_error};
 use crate::frame::Predecessor;
+use crate::journal::end_marker::{MARKER_BYTES, Remainder};
 use crate::journal::memory::{Disk, DurableFile, SegmentMemory, segment_name};
+use crate::journal::reader::FileBytes;
 use crate::journal::recovery_table::{Decision, Finding};
 use crate::journal::seal::Seal;
 use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
@@ -27,13 +30,15 @@ pub(super) fn settle<D: Disk, M: SegmentMemory, V>(
     report: &mut RecoveryReport,
 ) -> Result<u64, RecoveryError> {
     let settling = Settling { disk, settings, scan };
-    report.cut = settling.keep_aside()?;
-    report.moved = settling.move_strays()?;
     for name in &scan.leftovers {
         disk.remove(name).map_err(io_error("removing", name))?;
     }
+    report.cut = settling.keep_aside()?;
+    report.moved = settling.move_strays()?;
     let mut seal_number = scan.marks.seal_number;
     if settling.is_settled() {
+        let last = segment_name(settling.last_base());
+        settling.erase_stale(&last).map_err(io_error("erasing the stale bytes of", &last))?;
         settling.remove_above()?;
     } else {
         report.rewritten = settling.rewrite()?;
@@ -99,6 +104,25 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         found.is_some_and(|found| {
             found.header.is_some() && !found.restored && !found.seals_lost && found.length == bytes
         })
+    }
+
+    /// Zeroes the rest of the last file if it is recycled. Frames of a torn batch may hide among its
+    /// stale bytes. This is done in place, so that it succeeds on a full disk.
+    fn erase_stale(&self, name: &str) -> std::io::Result<()> {
+        let (base, tail) = (self.last_base(), self.scan.tail.position);
+        let mut file = self.disk.open(name)?;
+        // A direct write can outlive its process. The kernel waits for it before it reserves space.
+        file.reserve(file_offset(base, base));
+        let end = base.plus(self.settings.segment_bytes);
+        let rest = Remainder::of(&FileBytes { base, file: &file }, tail..end, tail);
+        let Some(marker) = rest.marker else { return Ok(()) };
+        // The marker must stay for as long as any stale byte does.
+        let stale = marker.plus(MARKER_BYTES as u64);
+        for (from, to) in [(stale, end), (tail, stale)] {
+            write_zeroes(&mut file, file_offset(base, from), file_offset(base, to))?;
+            file.sync()?;
+        }
+        Ok(())
     }
 
     /// The end of the bytes to truncate, if there are any.
@@ -250,6 +274,8 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         sealed: bool,
     ) -> std::io::Result<()> {
         let end = base.plus(self.settings.segment_bytes).min(self.scan.tail.position);
+        // No checksum covers the body of a padding frame, so a torn write can leave it stale.
+        let end = self.scan.padding.get(&base).copied().unwrap_or(end);
         file.write_at(&header.encode(), 0)?;
         if sealed {
             // The certain position must not advance until all files are in place.

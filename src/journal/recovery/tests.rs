@@ -414,6 +414,15 @@ fn bytes_with_newer_seal(rig: &Rig, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+fn unfinished_replacement_of_an_own_file_does_not_prevent_a_start() {
+    let mut rig = written(3000);
+    rig.power_loss(1);
+    rig.settings.known_names.push("datagrams.from".to_owned());
+    rig.disk.put("datagrams.from.new", b"17");
+    rig.start().unwrap();
+}
+
+#[test]
 fn foreign_files_get_specific_errors() {
     let mut rig = written(3000);
     rig.power_loss(1);

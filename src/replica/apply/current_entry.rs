@@ -4,13 +4,18 @@ use core::cell::Cell;
 
 use crate::frame::FrameHeader;
 use crate::frame::entry_id::EntryId;
-use crate::types::{Chain, Position, Sequence};
+
+use crate::service::Service;
+use crate::session::{Answer, Outcome, State};
+use crate::types::{Chain, ClientSequence, Position, Sequence, SessionId};
 
 /// No entry has sequence 0.
 const NONE: EntryId = EntryId { sequence: Sequence(0), position: Position(0), checksum: Chain(0) };
 
 thread_local! {
     static CURRENT: Cell<EntryId> = const { Cell::new(NONE) };
+    /// Inside a run, the command that is being applied. `CURRENT` then has the run's first one.
+    static IN_RUN: Cell<Sequence> = const { Cell::new(Sequence(0)) };
 }
 
 /// Runs `apply` for the frame at `position`. A panic leaves the entry recorded.
@@ -26,6 +31,21 @@ pub(in crate::replica) fn during<T>(
     applied
 }
 
+/// [`State::apply_run`] for the frame at `position`. A panic leaves its command recorded.
+#[inline(always)]
+pub(in crate::replica) fn apply_run<S: Service>(
+    state: &mut State<S>,
+    (position, header, payload): (Position, &FrameHeader, &[u8]),
+    through: Sequence,
+    other: &mut Outcome,
+) -> Option<(SessionId, ClientSequence, Answer)> {
+    set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
+    let replied = state.apply_run(header, payload, through, other, |sequence| IN_RUN.set(sequence));
+    IN_RUN.set(Sequence(0));
+    set(NONE);
+    replied
+}
+
 #[inline]
 fn set(entry: EntryId) {
     CURRENT.with(|current| current.set(entry));
@@ -34,11 +54,15 @@ fn set(entry: EntryId) {
 /// The entry that this thread is applying, or was applying when it panicked.
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) fn get() -> Option<EntryId> {
-    Some(CURRENT.get()).filter(|entry| *entry != NONE)
+    let first = Some(CURRENT.get()).filter(|entry| *entry != NONE)?;
+    let sequence = IN_RUN.get().max(first.sequence);
+    let position = crate::frame::run::entry_position(first.position, sequence.0 - first.sequence.0);
+    Some(EntryId { sequence, position, ..first })
 }
 
 /// Forgets the entry of a panic that has been reported.
 #[cfg(feature = "io")]
 pub(crate) fn clear() {
+    IN_RUN.set(Sequence(0));
     set(NONE);
 }

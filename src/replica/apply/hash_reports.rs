@@ -3,21 +3,30 @@
 //! A hash is computed every `group.state_hash_interval` entries. Sending each one would wake the
 //! control threads thousands of times a second at full rate. So a node reports the first hash in
 //! each period of cluster time, and the last hash before a pause. Every node chooses the same ones.
+//!
+//! For a quiet cluster, the first entry of each second is hashed too, and an idle node repeats its
+//! hash every second.
 
 use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
 
 use crate::journal::SegmentMemory;
 use crate::link::CoreToControl;
-use crate::replica::core::Core;
+use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::stream::network::Network;
-use crate::types::{Sequence, Timestamp};
+use crate::types::{Nanos, Sequence, Timestamp};
 
 /// A period lasts 2^23 ns, about 8 ms.
 const PERIOD_SHIFT: u32 = 23;
 /// It also ends after 2^16 entries, because cluster time stands still after a clock step.
 const ENTRIES_SHIFT: u32 = 16;
+
+/// The last moment of the 2^30 ns, about a second, that include `time`.
+#[inline(always)]
+pub(super) fn end_of_second(time: Timestamp) -> Timestamp {
+    Timestamp(time.0 | ((1 << 30) - 1))
+}
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct HashReports {
@@ -29,6 +38,8 @@ pub(in crate::replica) struct HashReports {
     held: Option<(Sequence, u64)>,
     /// No hash was computed since the last [`Core::report_held_hash`].
     paused: bool,
+    /// The last applied entry, and when to report its hash if no other entry follows.
+    idle: (Sequence, Nanos),
 }
 
 impl HashReports {
@@ -41,16 +52,55 @@ impl HashReports {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Shows the newest hash in the status, and reports or holds it.
-    pub(super) fn share_hash(&mut self, sequence: Sequence, hash: u64) {
+    #[inline(always)]
+    pub(super) fn publish_hashes(
+        &mut self,
+        shown: Option<(Sequence, u64)>,
+        newest: Option<(Sequence, u64)>,
+    ) {
+        if let Some((sequence, hash)) = shown {
+            self.show_hash(sequence, hash);
+        }
+        if let Some((sequence, hash)) = newest {
+            self.share_hash(sequence, hash);
+        }
+    }
+
+    /// Shows a hash in the status. Only those at the interval are shown, so that nodes that have
+    /// applied the same entries show the same one.
+    fn show_hash(&self, sequence: Sequence, hash: u64) {
         let words = self.shared.words();
         words.state_hash.store(hash, Relaxed);
         words.hash_sequence.store(sequence.0, Relaxed);
+    }
+
+    /// Reports the newest hash, or holds it.
+    fn share_hash(&mut self, sequence: Sequence, hash: u64) {
         let reports = &mut self.applier.hash_reports;
         let first = mem::take(&mut reports.first);
         (reports.held, reports.paused) = ((!first).then_some((sequence, hash)), false);
         if first {
             self.notify_control(CoreToControl::StateHash { sequence, hash });
+        }
+    }
+
+    /// Reports the hash of a state to which nothing was applied for a second.
+    pub(in crate::replica) fn report_idle_hash(&mut self, now: Now) {
+        let (sequence, (seen, due)) = (self.state.sequence(), self.applier.hash_reports.idle);
+        if sequence == seen && now.at < due {
+            return;
+        }
+        self.applier.hash_reports.idle = (sequence, now.at.plus(Nanos::SECOND));
+        // After a forced recovery, any other node may hold another history with the same numbers.
+        let is_current = matches!(self.work, Work::Leader(_) | Work::Follower(_))
+            && self.log.last_leadership() == self.fence
+            && self.serving.locals.applied_term == self.fence.term
+            && !self.notifier.diverged;
+        if sequence == seen && is_current {
+            self.notify_control(CoreToControl::StateHash {
+                sequence,
+                hash: self.state.state_hash(),
+            });
         }
     }
 

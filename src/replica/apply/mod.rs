@@ -3,6 +3,8 @@
 //! # Invariants
 //!
 //! * Entries are applied in log order, once each, and only up to the commit position.
+//! * Applying may stop inside a run. The applied position then stays at the run's start, and the
+//!   state's sequence number says where to continue.
 //! * A leader's term opens only when its term start entry is applied.
 
 pub(crate) mod current_entry;
@@ -17,16 +19,18 @@ use self::pause::Pause;
 use self::versions::Checkpoints;
 use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
-use crate::frame::Kind;
+use crate::frame::{Kind, run};
 use crate::journal::SegmentMemory;
+use crate::limits::RUN_COMMANDS_MAX;
 use crate::link::Stage;
+use crate::mutants::Mutant;
 use crate::service::Service;
 use crate::session::Outcome;
 use crate::stream::network::Network;
 use crate::types::{Applied, Chain, Position, Sequence};
 
 /// Maximum entries applied in one duty cycle. This bounds the cycle's length, not the throughput.
-const APPLY_ENTRIES_MAX: usize = 256;
+const APPLY_ENTRIES_MAX: usize = RUN_COMMANDS_MAX;
 
 /// The consumers of applied entries, and the pause that holds applying back.
 #[derive(Debug, Default)]
@@ -59,8 +63,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn apply_up_to(&mut self, end: Position, now: Now) -> usize {
         let leads = matches!(self.work, Work::Leader(_));
         let (mut applied, mut commands) = (0, 0);
-        let mut at = self.applied.0;
-        let mut hash = None;
+        let (mut at, mut run_start) = (self.applied.0, self.applied.0);
+        let (mut hash, mut shown) = (None, None);
         let mut session_outcome = None;
         let (mut set, mut last) = (false, None);
         let mut term = self.serving.locals.applied_term;
@@ -68,31 +72,59 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut pause_at = self.state.next_checkpoint();
         let interval = self.settings.hash_interval;
         let mut hash_at = Sequence((self.state.sequence().0 + 1).next_multiple_of(interval));
+        let hash_after = hash_reports::end_of_second(self.state.time());
         let mut outcome = Outcome::None;
-        for (position, header, payload) in self.log.frames(at, end) {
-            at = position.plus(header.span());
-            applied += 1;
-            (term, chain) = (header.term(), header.chain());
+        let mut frames = self.log.frames(at, end);
+        while let Some((position, header, payload)) = frames.next() {
             let kind = header.kind().expect("only verified frames are applied");
-            let replied = current_entry::during(
-                position,
-                &header,
-                #[inline(always)]
-                || self.state.apply_entry(kind, &header, payload, &mut outcome),
-            );
+            let frame_end = position.plus(header.span());
+            let (replied, count) = if header.is_run() {
+                let before = self.state.sequence();
+                if applied + (header.sequence().0 - before.0) as usize > APPLY_ENTRIES_MAX {
+                    break;
+                }
+                let mut through =
+                    if header.timestamp() > hash_after { before.next() } else { hash_at };
+                if self.planted(Mutant::HashAfterRun) {
+                    through = header.sequence();
+                }
+                let replied = current_entry::apply_run(
+                    &mut self.state,
+                    (position, &header, payload),
+                    through,
+                    &mut outcome,
+                );
+                at = run::entry_end(position, &header, self.state.sequence()).position;
+                if at < frame_end {
+                    (frames, run_start) = (self.log.frames(position, end), position);
+                }
+                (replied, self.state.sequence().0 - before.0)
+            } else {
+                at = frame_end;
+                let replied = current_entry::during(
+                    position,
+                    &header,
+                    #[inline(always)]
+                    || self.state.apply_entry(kind, &header, payload, &mut outcome),
+                );
+                (replied, 1)
+            };
+            applied += count as usize;
+            (term, chain) = (header.term(), header.chain());
             let sequence = self.state.sequence();
-            if self.state.has_published() && !self.applier.output.append(&self.state, at, chain) {
+            let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };
+            if self.state.has_published() && !self.applier.output.append(&self.state, mark, chain) {
                 pause_at = at;
             }
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
-            if let Some((session, client_sequence, answer)) = replied {
-                commands += 1;
+            if let Some(replied) = replied {
+                commands += count;
                 if leads
-                    && let Some(lane) =
-                        self.clients.reply(&self.state, session, client_sequence, answer)
+                    && at == frame_end
+                    && let Some(lane) = self.clients.reply(&self.state, replied)
                     && chosen
                 {
-                    self.stages.replies_in(self.clients.lanes.end(lane));
+                    self.stages.replies_in(self.clients.lanes.sending_end(lane));
                 }
             } else {
                 match outcome {
@@ -106,8 +138,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 if matches!(kind, Kind::GroupSetting | Kind::TermStart)
                     && (!self.applier.output.note_generation(&self.state, at, chain)
-                        || self.state.service_version() != version
-                        || self.state.stopped().is_some())
+                        || self.state.service_version() != version)
+                    || self.state.stopped().is_some()
                 {
                     pause_at = at;
                 }
@@ -122,10 +154,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.clients.answer(&self.state, &outcome);
                 }
             }
-            if sequence == hash_at {
-                hash_at.0 += interval;
+            // A new second is also a new period, which ends this loop.
+            if sequence == hash_at || self.state.time() > hash_after {
                 self.state.sessions_mut().update_digests();
                 hash = Some((sequence, self.state.state_hash()));
+                if sequence == hash_at {
+                    shown = hash;
+                    hash_at.0 += interval;
+                }
                 if self.applier.hash_reports.starts_period(sequence, self.state.time()) {
                     break;
                 }
@@ -148,15 +184,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.announce_identities();
         }
         self.applier.output.commit();
-        self.applied = Applied(at);
+        self.applied = Applied(if run::is_inner(at) { run_start } else { at });
+        if leads && commands > 0 {
+            self.clients.lanes.reply_took(now.time.0.saturating_sub(self.state.time().0));
+        }
         self.serving.locals.applied_term = term;
         self.share_applied();
-        if let Some((sequence, hash)) = hash {
-            self.share_hash(sequence, hash);
-        }
+        self.publish_hashes(shown, hash);
         if set {
             self.controls_applied(at);
             self.follow_identities(now);
+            self.record_schema(now);
         }
         if let Some((sequence, term)) = last {
             self.last_entry_applied(at, sequence, term);
@@ -177,6 +215,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             (leading.opened, leading.opened_at) = (true, now.at);
             self.open_outgoing();
+            self.record_schema(now);
             self.state.sessions_mut().name_again();
             while let Some((from, hello)) = self.clients.early.take() {
                 self.on_hello(now, from, &hello);

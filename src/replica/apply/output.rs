@@ -1,9 +1,16 @@
 //! Copies the messages of applied entries into the output store's queue.
 
+use crate::frame::lineage::Stamp;
 use crate::journal::output::{Mark, Producer};
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Chain, Generation, Position};
+
+/// The stamp that is stored with the last entry's messages. Below feature level 4 there is none,
+/// because older releases must be able to read the files.
+pub(in crate::replica) fn stored_stamp<S: Service>(state: &State<S>) -> Stamp {
+    if state.output().lineage().term_id() == 0 { Stamp::default() } else { state.stamp() }
+}
 
 /// The core's connection to the output store. Without a store it discards the messages.
 #[derive(Debug, Default)]
@@ -11,6 +18,8 @@ pub(crate) struct OutputTap {
     producer: Option<Producer>,
     /// The last entry that was appended.
     mark: Mark,
+    /// The id of the newest term that the store knows.
+    term_id: u64,
     uncommitted: bool,
     /// The queue's consumers have not been woken since the last commit.
     unannounced: bool,
@@ -25,6 +34,12 @@ impl OutputTap {
         Self { producer: Some(producer), mark, ..Self::default() }
     }
 
+    /// Notes that the store has the lineage of `state` from elsewhere.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(in crate::replica) fn skip_terms<S: Service>(&mut self, state: &State<S>) {
+        self.term_id = state.output().lineage().term_id();
+    }
+
     /// Appends the messages of the entry that was applied last, which ends at `end`. Returns whether
     /// the next entry may be applied.
     #[inline(never)]
@@ -36,6 +51,9 @@ impl OutputTap {
     ) -> bool {
         self.note_generation(state, end, chain);
         let (Some(producer), output) = (&mut self.producer, state.output()) else { return true };
+        if self.term_id != 0 {
+            producer.stamp(state.stamp());
+        }
         for message in output.messages() {
             if message.number == 1 {
                 producer.new_stream(message.stream);
@@ -45,7 +63,7 @@ impl OutputTap {
         self.close_entry(state, end, chain, output.generation())
     }
 
-    /// Records a change of generation. Returns whether the next entry may be applied.
+    /// Records a change of term or generation. Returns whether the next entry may be applied.
     #[inline]
     pub(in crate::replica) fn note_generation<S: Service>(
         &mut self,
@@ -54,9 +72,27 @@ impl OutputTap {
         chain: Chain,
     ) -> bool {
         let output = state.output();
-        let changed = output.generation() != self.mark.generation;
-        let Some(producer) = self.producer.as_mut().filter(|_| changed) else { return true };
-        if let Some(cut) = output.cuts().last() {
+        let is_known = output.lineage().term_id() == self.term_id
+            && output.generation() == self.mark.generation;
+        is_known || self.note_change(state, end, chain)
+    }
+
+    #[cold]
+    fn note_change<S: Service>(&mut self, state: &State<S>, end: Position, chain: Chain) -> bool {
+        let output = state.output();
+        let lineage = output.lineage();
+        let known = core::mem::replace(&mut self.term_id, lineage.term_id());
+        let Some(producer) = &mut self.producer else {
+            self.mark.generation = output.generation();
+            return true;
+        };
+        if let Some(&term) = lineage.terms().last().filter(|term| term.id != known) {
+            let fork = lineage.forks().last().filter(|fork| fork.last_entry.next() == term.first);
+            producer.term_started(term, fork.copied());
+        }
+        if output.generation() != self.mark.generation
+            && let Some(cut) = output.cuts().last()
+        {
             producer.generation_ended(cut.generation, cut.last_entry);
         }
         self.close_entry(state, end, chain, output.generation())

@@ -17,7 +17,7 @@ const FRAMES_MAX: usize = 256;
 /// The search waits while control has more unread notifications than this, so that its own are not lost.
 const BACKLOG_MAX: usize = 8;
 
-/// Applying stops before an entry.
+/// Applying stops before an entry, or before the run that holds it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::replica) struct Pause {
     entry: EntryId,
@@ -44,7 +44,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if applied < pause.entry.position {
             let frames = self.log.frames(applied, end).take(FRAMES_MAX);
             let ends = frames.map(|(position, header, _)| position.plus(header.span()));
-            return ends.take_while(|end| *end <= pause.entry.position).last().unwrap_or(applied);
+            if let Some(end) = ends.take_while(|end| *end <= pause.entry.position).last() {
+                return end;
+            }
         }
         let from = pause.searched.unwrap_or(applied);
         if pause.resolved || from >= end || self.link.to_control.len() > BACKLOG_MAX {
@@ -53,7 +55,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some((position, header, _)) = self.log.frames(applied, end).next() else {
             return applied;
         };
-        if EntryId::of(position, &header) != pause.entry {
+        if !pause.entry.is_in(position, &header) {
             return applied;
         }
         let (mut searched, mut found) = (from, None);

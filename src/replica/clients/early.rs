@@ -1,9 +1,9 @@
 //! Holds the hellos that reach a new leader before its term is open, so that those clients need not
 //! retry.
 
-use core::net::SocketAddr;
 use std::collections::VecDeque;
 
+use super::gateway::Origin;
 use crate::replica::core::HelloBytes;
 
 /// Maximum hellos held; further clients must retry. All are answered in one duty cycle, hence the limit.
@@ -11,7 +11,7 @@ const EARLY_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(in crate::replica) struct EarlyHellos {
-    waiting: VecDeque<(SocketAddr, HelloBytes)>,
+    waiting: VecDeque<(Origin, HelloBytes)>,
 }
 
 impl EarlyHellos {
@@ -21,8 +21,8 @@ impl EarlyHellos {
 
     /// Keeps each client's latest hello. The address alone does not identify a client: all hellos that
     /// a follower forwards come from its address.
-    pub(in crate::replica) fn keep(&mut self, from: SocketAddr, hello: &HelloBytes) {
-        let same = |(known, other): &&mut (SocketAddr, HelloBytes)| {
+    pub(in crate::replica) fn keep(&mut self, from: Origin, hello: &HelloBytes) {
+        let same = |(known, other): &&mut (Origin, HelloBytes)| {
             *known == from && other.nonce() == hello.nonce()
         };
         if let Some((_, known)) = self.waiting.iter_mut().find(same) {
@@ -33,7 +33,7 @@ impl EarlyHellos {
     }
 
     /// Takes the next hello, in order of arrival.
-    pub(in crate::replica) fn take(&mut self) -> Option<(SocketAddr, HelloBytes)> {
+    pub(in crate::replica) fn take(&mut self) -> Option<(Origin, HelloBytes)> {
         self.waiting.pop_front()
     }
 
@@ -46,8 +46,8 @@ impl EarlyHellos {
 mod tests {
     use super::*;
 
-    fn from(port: u16) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], port))
+    fn from(port: u16) -> Origin {
+        Origin::Address(([127, 0, 0, 1], port).into())
     }
 
     fn hello(nonce: u64, last: u8) -> HelloBytes {

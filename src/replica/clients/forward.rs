@@ -14,6 +14,7 @@ use core::net::SocketAddr;
 
 use zerocopy::FromBytes;
 
+use super::gateway::Origin;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::Service;
@@ -88,6 +89,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) {
         let asks = header.flags & FLAG_FORWARD != 0;
         let passed_on = asks && self.forward_hello(now, from, header, hello);
+        let from = Origin::Address(from);
         if !passed_on && self.is_of_now(now, from, header, hello) {
             self.on_hello(now, from, hello);
         }

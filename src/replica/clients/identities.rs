@@ -1,13 +1,13 @@
 //! The core's part in client identities: verifying hellos, appending changes, ending the sessions of
 //! revoked credentials, and copying the registry for the control thread.
 
-use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender};
 use zerocopy::IntoBytes;
 
+use super::gateway::Origin;
 use crate::frame::Kind;
 use crate::frame::controls::Who;
 use crate::frame::identities::{Change, SessionCredential};
@@ -23,7 +23,7 @@ use crate::stream::datagram::{
     DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
     RefuseReason,
 };
-use crate::stream::network::{Destination, Network};
+use crate::stream::network::Network;
 use crate::stream::proof::{HelloProof, Issuers};
 use crate::types::{Leadership, Sequence, SessionId};
 
@@ -80,7 +80,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn authenticate(
         &mut self,
         now: Now,
-        from: SocketAddr,
+        from: Origin,
         hello: &HelloBytes,
         (body, rest): (&HelloBody, &[u8]),
     ) -> Option<Caller> {
@@ -107,7 +107,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let refusal = RefuseBody { nonce: body.nonce, reason: reason.into(), reserved: 0.into() };
         let header = self.header(DatagramKind::Refuse, now);
-        self.send(Destination::Address(from), &header, refusal.as_bytes());
+        self.answer_hello(from, &header, refusal.as_bytes(), &[]);
         None
     }
 

@@ -4,16 +4,15 @@
 //! has a MAC or a credential proof, the leader first answers with an *invitation*: a single-use
 //! challenge number that the next hello must carry.
 
-use core::net::SocketAddr;
-
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
 
+use super::gateway::Origin;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::Service;
 use crate::stream::datagram::{DatagramHeader, DatagramKind, HelloBody, RefuseBody, RefuseReason};
-use crate::stream::network::{Destination, Network};
+use crate::stream::network::Network;
 use crate::stream::proof::HelloProof;
 use crate::stream::replay::NodeWindow;
 
@@ -48,7 +47,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn is_of_now(
         &mut self,
         now: Now,
-        from: SocketAddr,
+        from: Origin,
         header: &DatagramHeader,
         hello: &HelloBytes,
     ) -> bool {
@@ -65,7 +64,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let body = RefuseBody { nonce: U64::new(hello.nonce()), reason, reserved: U32::new(0) };
         let mut header = self.header(DatagramKind::Refuse, now);
         header.stamp = self.clients.invitations.draw().into();
-        self.send(Destination::Address(from), &header, body.as_bytes());
+        self.answer_hello(from, &header, body.as_bytes(), &[]);
         false
     }
 }

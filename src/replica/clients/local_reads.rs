@@ -32,11 +32,11 @@ use crate::service::{Rejection, Reply, Service};
 use crate::stream::datagram::{DatagramKind, parse};
 use crate::stream::local::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome,
-    LocalQueryBody,
+    LocalQueryBody, MEMBERS_QUERY,
 };
 use crate::stream::network::{Destination, Network, Recipients};
 use crate::stream::path_mtu::DATAGRAM_BYTES_SAFE;
-use crate::types::{Generation, Leadership, Nanos, Position, Sequence, Term};
+use crate::types::{Generation, Leadership, Nanos, Position, Sequence, SessionId, Term};
 
 /// Longest time that a query waits on this node, ns, whatever its client asks for.
 const WAIT_NS_MAX: u64 = 10 * Nanos::SECOND;
@@ -129,6 +129,7 @@ enum Taken {
     Waits,
     Garbage,
     Refused(LocalQueryBody, LocalOutcome),
+    Members(LocalQueryBody),
 }
 
 impl Waiting {
@@ -179,6 +180,9 @@ impl Locals {
         };
         if question.len() > LOCAL_QUESTION_BYTES_MAX {
             return Taken::Refused(body, LocalOutcome::TooLong);
+        }
+        if body.at_least.get() == u64::MAX && question == MEMBERS_QUERY {
+            return Taken::Members(body);
         }
         let until = now.plus(body.wait.get().min(WAIT_NS_MAX));
         let (nonce, number) = (body.nonce, body.number);
@@ -260,7 +264,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Taken::Waits => {}
             Taken::Garbage => self.counters.dropped_garbage += 1,
             Taken::Refused(body, why) => self.refuse_local(now, from, &body, why),
+            Taken::Members(body) => self.answer_members(now, from, &body),
         }
+    }
+
+    fn answer_members(&mut self, now: Now, from: SocketAddr, body: &LocalQueryBody) {
+        let mut answer = self.local_answer(now, body.nonce, body.number, LocalOutcome::Answered);
+        let header = self.header(DatagramKind::LocalAnswer, now);
+        let list = self.state.members().1.payload();
+        (answer.lag, answer.length) = (U64::new(ANY_AGE_NS), U32::new(list.len() as u32));
+        let path = (Recipients::Destination(Destination::Address(from)), DATAGRAM_BYTES_SAFE);
+        self.network.send_on_path(path, &header, answer.as_bytes(), list);
     }
 
     /// Parses the body of datagram `index` of the current batch. Counts it as garbage if it is too short.
@@ -347,9 +361,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (mut outcome, mut code) = (outcome, 0);
         if outcome == LocalOutcome::Answered {
             self.counters.local_answers += 1;
-            if let Err(rejection) = self.state.query(question, &mut reply) {
+            if let Err(rejection) =
+                self.serving.queries.answer(&mut self.state, SessionId(0), question, &mut reply)
+            {
                 (outcome, code) = (LocalOutcome::Rejected, rejection.0);
-                reply.truncate(0);
+                reply.truncate(reply.rejection_bytes());
             }
         } else {
             self.counters.local_refusals += 1;

@@ -13,9 +13,12 @@
 
 mod early;
 pub(super) mod forward;
+mod gateway;
 pub(crate) mod identities;
 mod invitations;
 mod local_reads;
+mod queries;
+mod replies;
 mod text;
 
 use core::net::SocketAddr;
@@ -27,10 +30,12 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use self::early::EarlyHellos;
 use self::forward::Forwarding;
+use self::gateway::Origin;
 use self::identities::Caller;
 use self::identities::IdentityState;
 use self::invitations::Invitations;
 use self::local_reads::Locals;
+use self::queries::Queries;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
 use super::counters::Counters;
@@ -38,16 +43,17 @@ use super::leader::quorum;
 use super::leader::unapplied;
 use super::settings::CoreSettings;
 use crate::frame::Kind;
+use crate::frame::levels::LEVEL_4;
 use crate::frame::payload::SessionOpen;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
-use crate::limits::{LANE_WINDOW_BYTES_DEFAULT, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES};
+use crate::limits::{LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, REPLY_BYTES_MAX, RUN_BYTES_MAX};
 use crate::mutants::Mutant;
 use crate::service::{CloseReason, Reply, Service};
-use crate::session::{Answer, Outcome, SessionInfo, State, Verdict};
+use crate::session::{Outcome, SessionInfo};
 use crate::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, RefuseBody, RefuseReason,
-    WelcomeBody,
+    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader, RefuseBody,
+    RefuseReason, WelcomeBody,
 };
 use crate::stream::endpoint::{EndSettings, LaneError};
 use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
@@ -62,7 +68,7 @@ const HELLOS_MAX: usize = 1024;
 const MESSAGES_MAX: usize = 64;
 /// Maximum channels that send in one duty cycle.
 pub(super) const LANES_MAX: usize = 64;
-/// How long a channel delays its acknowledgement of a command, so that the reply can carry it, ns.
+/// The shortest delay of the acknowledgement of a command, so that the reply can carry it, ns.
 const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
 /// How often sessions are checked for expiry, ns.
 const EXPIRY_INTERVAL_NS: u64 = Nanos::MILLISECOND;
@@ -74,6 +80,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub(super) struct Serving {
     pub(super) forwarding: Forwarding,
     pub(super) locals: Locals,
+    pub(super) queries: Queries,
     identities: IdentityState,
 }
 
@@ -85,6 +92,7 @@ impl Serving {
     ) -> Self {
         Self {
             locals: Locals::new(settings, log, applied),
+            queries: Queries::default(),
             forwarding: Forwarding::new(),
             identities: IdentityState::default(),
         }
@@ -106,6 +114,9 @@ pub(super) struct Clients {
     /// Channels with replies that did not fit in the send buffer.
     owing: VecDeque<LaneIndex>,
     scratch: Box<[u8]>,
+    /// The run of commands that is being admitted. That can write replies, which have their own buffer.
+    pub(super) run: Box<[u8]>,
+    reply_run: Box<[u8; RUN_BYTES_MAX]>,
     expiry_at: Nanos,
     /// Below this position the log may hold commands that no channel accounts for: those of earlier
     /// terms and of closed channels.
@@ -114,6 +125,7 @@ pub(super) struct Clients {
 
 /// The leader's record of one channel's commands.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Ingress {
     pub(super) session: SessionId,
     /// The last command that is in the log.
@@ -128,13 +140,15 @@ pub(super) struct Ingress {
     owes: bool,
     /// The message at the front of the channel is a pending query.
     queries: bool,
+    /// The client has sent a run, so it understands runs of replies.
+    pub(super) packs: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct PendingHello {
     nonce: u64,
     epoch: u64,
-    from: SocketAddr,
+    from: Origin,
     caller: Caller,
 }
 
@@ -169,6 +183,8 @@ impl Clients {
             queries: VecDeque::with_capacity(settings.lanes_max),
             owing: VecDeque::with_capacity(settings.lanes_max),
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
+            run: vec![0; RUN_BYTES_MAX].into(),
+            reply_run: Box::new([0; RUN_BYTES_MAX]),
             expiry_at: Nanos(0),
             untracked_end: Position(0),
         }
@@ -195,7 +211,7 @@ impl Clients {
         self.lanes.deadline().unwrap_or(Nanos(u64::MAX))
     }
 
-    /// Handles a datagram of a client channel, and returns its session. The error has the channel's
+    /// Handles a datagram of a client channel, and returns the channel. The error has the channel's
     /// header if the session has no channel here.
     pub(super) fn on_channel_datagram(
         &mut self,
@@ -205,9 +221,9 @@ impl Clients {
         kind: DatagramKind,
         body: &[u8],
         counters: &mut Counters,
-    ) -> Result<SessionId, Option<LaneHeader>> {
+    ) -> Result<LaneIndex, Option<LaneHeader>> {
         match self.lanes.on_datagram(now, from, header, kind, body) {
-            Ok(lane) => Ok(self.ingress[lane.0 as usize].session),
+            Ok(lane) => Ok(lane),
             Err(LaneError::UnknownSession { .. }) => {
                 counters.dropped_stale += 1;
                 Err(LaneHeader::read_from_prefix(body).ok().map(|(lane, _)| lane))
@@ -231,105 +247,6 @@ impl Clients {
         }
     }
 
-    /// Answers the client of an applied entry that was not a new command.
-    pub(super) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
-        match *outcome {
-            Outcome::Repeated { session, .. } => {
-                if let Some(lane) = self.lanes.find(session) {
-                    self.settle(lane, state);
-                }
-            }
-            Outcome::Refused { session, client_sequence, why } => {
-                if let Some(lane) = self.lanes.find(session) {
-                    let kind = refusal(why);
-                    let header = AnswerHeader::new(kind, client_sequence, state.sequence());
-                    // If the channel is full, the client gets the refusal when it resends.
-                    let _ = self.lanes.answer(lane, header, &[]);
-                }
-            }
-            Outcome::SessionClosed { id, .. } => {
-                if let Some(lane) = self.lanes.find(id) {
-                    self.lanes.close_after_last_word(lane);
-                }
-            }
-            Outcome::None
-            | Outcome::Replied { .. }
-            | Outcome::SessionOpened { .. }
-            | Outcome::SessionsFull { .. }
-            | Outcome::TimerFired
-            | Outcome::Malformed => {}
-        }
-    }
-
-    /// Sends the reply of the command that was just applied, straight from the service's buffer.
-    /// Returns the channel if the reply is now its last message.
-    #[inline(always)]
-    pub(super) fn reply<S: Service>(
-        &mut self,
-        state: &State<S>,
-        session: SessionId,
-        command: ClientSequence,
-        answer: Answer,
-    ) -> Option<LaneIndex> {
-        let lane = self.lanes.find_again(session)?;
-        let answered = &mut self.ingress[lane.0 as usize].answered;
-        let header = answer_header(answer, command, state.sequence());
-        if *answered == Some(ClientSequence(command.0 - 1))
-            && self.lanes.answer(lane, header, &[state.last_reply()]).is_ok()
-        {
-            *answered = Some(command);
-            return Some(lane);
-        }
-        // Earlier replies are outstanding, or the channel is full. Send the stored replies in order.
-        self.settle(lane, state);
-        (self.ingress[lane.0 as usize].answered == Some(command)).then_some(lane)
-    }
-
-    /// Writes a channel's outstanding replies in order, as far as there is room.
-    #[inline(never)]
-    pub(super) fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
-        let ingress = self.ingress[lane.0 as usize];
-        let Some(info) = state.sessions().info(ingress.session) else { return };
-        let Some(mut answered) = ingress.answered else { return };
-        while answered < info.last {
-            let next = ClientSequence(answered.0 + 1);
-            if !self.write_stored(lane, state, next) {
-                break;
-            }
-            answered = next;
-        }
-        let slot = &mut self.ingress[lane.0 as usize];
-        slot.answered = Some(answered);
-        let owes = answered < info.last;
-        if owes && !core::mem::replace(&mut slot.owes, owes) {
-            self.owing.push_back(lane);
-        }
-        slot.owes = owes;
-    }
-
-    /// Writes the stored reply to a command. Returns whether there was room.
-    fn write_stored<S: Service>(
-        &mut self,
-        lane: LaneIndex,
-        state: &State<S>,
-        command: ClientSequence,
-    ) -> bool {
-        let session = self.ingress[lane.0 as usize].session;
-        let Some(mut reply) = state.sessions().reply(session, command) else {
-            let header = AnswerHeader::new(AnswerKind::Forgotten, command, Sequence(0));
-            return self.lanes.answer(lane, header, &[]).is_ok();
-        };
-        let header = answer_header(reply.answer, command, reply.sequence);
-        let bytes = if reply.length <= REPLY_CHUNK_BYTES {
-            reply.chunks.next().unwrap_or(&[])
-        } else {
-            let length =
-                reply.copy_to(&mut self.scratch).expect("no reply is longer than any may be");
-            &self.scratch[..length]
-        };
-        self.lanes.answer(lane, header, &[bytes]).is_ok()
-    }
-
     /// Opens a channel for a session whose commands through `appended` are in the log.
     fn begin(
         &mut self,
@@ -338,7 +255,10 @@ impl Clients {
         appended: ClientSequence,
         hello: PendingHello,
     ) -> Option<LaneIndex> {
-        let opened = self.lanes.open(now, session, hello.epoch, hello.from).ok()?;
+        let opened = match hello.from {
+            Origin::Address(from) => self.lanes.open(now, session, hello.epoch, from).ok()?,
+            Origin::Gateway(via) => self.lanes.open_carried(now, session, hello.epoch, via).ok()?,
+        };
         if let crate::stream::lanes::Opened::New(lane) = opened {
             if let Caller::Authenticated { mac, .. } = hello.caller {
                 self.lanes.protect(lane, mac);
@@ -348,25 +268,6 @@ impl Clients {
             self.ingress[lane.0 as usize] = Ingress { session, appended, ..Ingress::default() };
         }
         Some(opened.lane())
-    }
-}
-
-#[inline(always)]
-fn answer_header(answer: Answer, command: ClientSequence, sequence: Sequence) -> AnswerHeader {
-    let (kind, code) = match answer {
-        Answer::Applied => (AnswerKind::Applied, 0),
-        Answer::Rejected(rejection) => (AnswerKind::Rejected, rejection.0),
-    };
-    AnswerHeader { code: code.into(), ..AnswerHeader::new(kind, command, sequence) }
-}
-
-/// The answer to a command that consumed nothing.
-fn refusal(why: Verdict) -> AnswerKind {
-    match why {
-        Verdict::Gap { .. } => AnswerKind::Gap,
-        Verdict::Forgotten => AnswerKind::Forgotten,
-        Verdict::UnknownSession => AnswerKind::UnknownSession,
-        Verdict::Apply | Verdict::Stored => unreachable!("these are not refusals"),
     }
 }
 
@@ -385,7 +286,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Handles a client's hello: opens or resumes its session, redirects it, or refuses it.
-    pub(super) fn on_hello(&mut self, now: Now, from: SocketAddr, hello: &HelloBytes) {
+    pub(super) fn on_hello(&mut self, now: Now, from: Origin, hello: &HelloBytes) {
         let Ok((body, name)) = HelloBody::read_from_prefix(hello.bytes()) else {
             self.counters.dropped_garbage += 1;
             return;
@@ -396,6 +297,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Follower(following)
                 if following.hears(now.at, self.settings.leader_timeout_ns) =>
             {
+                let Origin::Address(from) = from else { return };
                 return self.redirect(now, from, None);
             }
             Work::Halted => return self.refuse(now, from, body.nonce, RefuseReason::Stopping),
@@ -491,7 +393,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
             unapplied::last_command(frames, session, last)
         };
-        let Some(appended) = appended else { return false };
+        let Some(mut appended) = appended else { return false };
+        if matches!(hello.from, Origin::Gateway(_)) && self.planted(Mutant::ForgetCarriedCommands) {
+            appended = last;
+        }
         let Some(lane) = self.clients.begin(now.at, session, appended, hello) else {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
@@ -503,23 +408,40 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             epoch: U64::new(hello.epoch),
             last_client_sequence: U64::new(last.0),
             command_bytes_max: U32::new(self.settings.command_bytes_max as u32),
-            in_flight_max: U32::new(self.settings.in_flight_max as u32),
+            in_flight_max: U32::new(self.pipeline_depth() as u32),
         };
         let mut header = self.header(DatagramKind::Welcome, now);
         header.position = U64::new(self.settings.leader_timeout_ns);
+        header.flags = self.level_flag();
         let proof = self.clients.lanes.end(lane).mac().map(|mac| WelcomeProof::new(mac, &body));
         let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
-        self.network.send(Destination::Address(hello.from), &header, body.as_bytes(), proof);
+        self.answer_hello(hello.from, &header, body.as_bytes(), proof);
         true
     }
 
-    fn refuse(&mut self, now: Now, to: SocketAddr, nonce: U64, reason: RefuseReason) {
+    /// The datagram flag that tells clients of feature level 4.
+    #[inline]
+    pub(super) fn level_flag(&self) -> u8 {
+        if self.state.feature_level() >= LEVEL_4 { FLAG_RUNS } else { 0 }
+    }
+
+    /// The most commands that a session may have in flight.
+    #[inline]
+    pub(super) fn pipeline_depth(&self) -> u64 {
+        if self.state.sessions().deep_replies() > 0 {
+            PIPELINE_MAX as u64
+        } else {
+            self.settings.in_flight_max
+        }
+    }
+
+    fn refuse(&mut self, now: Now, to: Origin, nonce: U64, reason: RefuseReason) {
         self.counters.refused(reason);
         let absent = self.shared.words().absent_voters.load(Ordering::Relaxed);
         let reserved = U32::new(if reason == RefuseReason::NoQuorum { absent as u32 } else { 0 });
         let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved };
         let header = self.header(DatagramKind::Refuse, now);
-        self.send(Destination::Address(to), &header, body.as_bytes());
+        self.answer_hello(to, &header, body.as_bytes(), &[]);
     }
 
     /// Sends a client the leader's address as text. The text is empty if the leader is unknown.
@@ -544,10 +466,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &mut self,
         now: Now,
         from: SocketAddr,
-        taken: Result<SessionId, Option<LaneHeader>>,
+        taken: Result<LaneIndex, Option<LaneHeader>>,
     ) {
         match taken {
-            Ok(session) => self.state.sessions_mut().hear(session, now.at),
+            Ok(lane) => {
+                self.state
+                    .sessions_mut()
+                    .hear(self.clients.ingress[lane.0 as usize].session, now.at);
+                if self.clients.lanes.is_gateway(lane) {
+                    self.serve_gateway(now, lane);
+                }
+            }
             Err(Some(lane)) => {
                 // The channel is of another leader or an earlier term. The client must send a new hello.
                 self.refuse_channel(now, from, lane, RefuseReason::UnknownSession);
@@ -704,7 +633,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.clients.queries.pop_front();
                 continue;
             }
-            if !self.answer_query(query.lane) {
+            if !self.answer_query(query.lane, query.session) {
                 return; // no room for the answer now
             }
             self.clients.queries.pop_front();
@@ -713,7 +642,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    fn answer_query(&mut self, lane: LaneIndex) -> bool {
+    fn answer_query(&mut self, lane: LaneIndex, session: SessionId) -> bool {
         let Clients { lanes, scratch, .. } = &mut self.clients;
         let Ok(Some(message)) = lanes.message(lane) else { return true };
         let number = message.request().client_sequence();
@@ -724,7 +653,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         message.payload.copy_to(question);
         let mut reply = Reply::new(space);
-        let answered = self.state.query(question, &mut reply);
+        let answered = self.serving.queries.answer(&mut self.state, session, question, &mut reply);
         let (kind, code) = match answered {
             Ok(()) => (AnswerKind::Applied, 0),
             Err(rejection) => (AnswerKind::Rejected, rejection.0),

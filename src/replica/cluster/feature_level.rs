@@ -14,8 +14,8 @@ use crate::types::Leadership;
 pub(in crate::replica) struct Levels {
     /// The level to record in the first entry of an empty log.
     pub(in crate::replica) founding: u64,
-    /// The leadership in which this node has appended the entry that raises the level.
-    appended_in: Option<Leadership>,
+    /// The leadership and level of the last switch that this node appended.
+    appended: Option<(Leadership, u64)>,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -27,10 +27,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             _ => false,
         };
         let needed = level > self.state.feature_level()
-            && self.cluster.levels.appended_in != Some(self.fence);
+            && self.cluster.levels.appended != Some((self.fence, level));
         let record = LevelRecord::new(level, self.fence.generation);
         if ready && needed && self.append_entry(now, Kind::GroupSetting, &[record.as_bytes()]) {
-            self.cluster.levels.appended_in = Some(self.fence);
+            self.cluster.levels.appended = Some((self.fence, level));
         }
     }
 }

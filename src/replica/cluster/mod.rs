@@ -5,11 +5,13 @@ pub mod designated_primary;
 mod feature_level;
 mod locations;
 pub mod members;
+mod schema;
 pub mod settings;
 
 use self::feature_level::Levels;
 use self::locations::Placed;
 use self::members::Listed;
+use self::schema::SchemaProgress;
 use self::settings::{Values, in_force};
 use super::settings::CoreSettings;
 use crate::frame::controls::GroupControl;
@@ -26,6 +28,7 @@ pub(super) struct ClusterConfig {
     pub(super) durability: Durability,
     listed: Listed,
     placed: Placed,
+    schema: SchemaProgress,
     pub(super) levels: Levels,
 }
 
@@ -36,6 +39,13 @@ impl ClusterConfig {
         let placed = Placed::new(state);
         let durability = controls[GroupControl::Durability.index()];
         let durability = Durability::of_value(durability).unwrap_or(settings.durability);
-        Self { controls, durability, listed, placed, levels: Levels::default() }
+        Self {
+            controls,
+            durability,
+            listed,
+            placed,
+            schema: SchemaProgress::default(),
+            levels: Levels::default(),
+        }
     }
 }

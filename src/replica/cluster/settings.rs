@@ -72,6 +72,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Control checks the operator's role against the applied policy. Only the core knows of a
+    /// stricter one that is still pending.
+    pub(in crate::replica) fn raise_durability(&mut self, to: Durability, by: Who, now: Now) {
+        if to.stricter(self.counted_durability()) == to {
+            self.set_control(GroupControl::Durability, to.value(), by, now);
+        }
+    }
+
     /// The value that `control` will have once this leader's pending changes are applied.
     fn pending_value(&self, control: GroupControl) -> u64 {
         let in_force = self.cluster.controls[control.index()];

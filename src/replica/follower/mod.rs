@@ -471,22 +471,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn verify(&mut self, now: Now) -> usize {
         let Work::Follower(following) = &mut self.work else { return 0 };
         let (term, whole_end) = (following.leadership.term, following.whole_end);
-        let (mut all, mut bad) = (0, None);
-        while all < VERIFY_FRAMES_MAX && bad.is_none() {
-            // End the batch at an entry whose latency is sampled.
-            let most = self.stages.until_next(self.log.tail().sequence);
-            let most = most.min(VERIFY_FRAMES_MAX - all);
-            let (receiver, log) = (&self.as_follower.receiver, &mut self.log);
-            let turn = following.entering.verify(receiver, log, most, term, whole_end);
-            bad = turn.bad;
-            all += turn.frames;
-            if turn.frames < most {
-                break;
-            }
-            self.stages.joined(self.log.tail(), now.at, &self.shared);
-        }
+        let before = self.log.tail();
+        let (receiver, log) = (&self.as_follower.receiver, &mut self.log);
+        let turn = following.entering.verify(receiver, log, VERIFY_FRAMES_MAX, term, whole_end);
+        let (all, bad) = (turn.frames, turn.bad);
         if all > 0 {
             following.bad_frames = 0;
+            self.frames_joined(before, now);
             self.share_positions();
         }
         if let Some(bad) = bad {

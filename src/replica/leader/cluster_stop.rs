@@ -14,7 +14,7 @@ use crate::link::CoreToControl;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::stream::network::Network;
-use crate::types::{Position, Sequence, Term};
+use crate::types::{NodeId, Position, Sequence, Term};
 
 /// The leader's state during a cluster stop.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +26,14 @@ pub(in crate::replica) struct Closing {
     reported: bool,
 }
 
+/// A stop that waits for the term to open.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EarlyStop {
+    by: Who,
+    /// By peer: it counts as done.
+    skipped: [bool; NODES_MAX],
+}
+
 /// Whether this `GroupSetting` payload is a stop entry.
 pub(in crate::replica) fn stops_group(payload: &[u8]) -> bool {
     let setting = GroupSetting::ref_from_prefix(payload);
@@ -33,11 +41,14 @@ pub(in crate::replica) fn stops_group(payload: &[u8]) -> bool {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Appends the stop entry. If that is not possible now, the request is dropped without an answer,
-    /// and control does not repeat it.
+    /// Appends the stop entry once the term is open. If that is not possible, control reports a timeout.
     pub(in crate::replica) fn stop_group(&mut self, by: Who, now: Now) {
-        let ready = match &self.work {
-            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
+        let ready = match &mut self.work {
+            Work::Leader(leading) if !leading.opened => {
+                leading.early_stop = Some(EarlyStop { by, skipped: [false; NODES_MAX] });
+                false
+            }
+            Work::Leader(leading) => !leading.pauses() && leading.accepts(now.at),
             _ => false,
         };
         let entry =
@@ -51,6 +62,30 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Counts `node` as done.
+    pub(in crate::replica) fn stop_without(&mut self, node: NodeId) {
+        if let Some(peer) = self.settings.index_of(node) {
+            let end = self.log.tail().position;
+            self.peer_settles(peer, end, end);
+            if let Work::Leader(leading) = &mut self.work
+                && let Some(early) = &mut leading.early_stop
+            {
+                early.skipped[peer] = true;
+            }
+        }
+    }
+
+    #[cold]
+    fn start_early_stop(&mut self, now: Now) {
+        let Work::Leader(leading) = &mut self.work else { return };
+        let Some(EarlyStop { by, skipped }) = leading.early_stop.take() else { return };
+        self.stop_group(by, now);
+        let end = self.log.tail().position;
+        for peer in (0..NODES_MAX).filter(|peer| skipped[*peer]) {
+            self.peer_settles(peer, end, end);
+        }
+    }
+
     /// Records the durable and commit positions from a peer's status.
     pub(super) fn peer_settles(&mut self, peer: usize, durable: Position, commit: Position) {
         if let Work::Leader(leading) = &mut self.work
@@ -61,8 +96,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Notifies control once every member has synced and committed the stop entry.
-    pub(super) fn check_cluster_stop(&mut self) {
+    pub(super) fn check_cluster_stop(&mut self, now: Now) {
         let Work::Leader(leading) = &mut self.work else { return };
+        if leading.early_stop.is_some() && leading.opened {
+            return self.start_early_stop(now);
+        }
         let Some(closing) = &mut leading.closing else { return };
         let own = self.settings.own_index();
         let here = self.durable.0.min(self.commit.0).min(self.applied.0);

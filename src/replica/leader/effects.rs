@@ -55,6 +55,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.as_leader.outgoing.outlet = outlet;
     }
 
+    pub(in crate::replica) fn outlet(&self) -> Option<&Outlet> {
+        self.as_leader.outgoing.outlet.as_ref()
+    }
+
     /// Resumes timers and event delivery from the replicated state when the term opens.
     pub(in crate::replica) fn open_outgoing(&mut self) {
         let delivered = self.state.effects().outbox.cursor();

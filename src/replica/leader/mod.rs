@@ -16,6 +16,7 @@ pub(super) mod cluster_stop;
 mod effects;
 mod event_pacer;
 mod intake;
+mod packed;
 mod paths;
 pub mod quorum;
 mod requests;
@@ -25,7 +26,7 @@ pub(super) mod unapplied;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64};
 
-use self::cluster_stop::Closing;
+use self::cluster_stop::{Closing, EarlyStop};
 use self::effects::Outgoing;
 use self::intake::Intake;
 use self::paths::Paths;
@@ -36,9 +37,10 @@ use super::follower::matching;
 use super::settings::{CoreSettings, PEERS_MAX};
 use crate::frame::Kind;
 use crate::frame::controls::GroupControl;
+use crate::frame::lineage::UncertainTail;
 use crate::frame::payload::{GroupSetting, TermStart};
 use crate::journal::SegmentMemory;
-use crate::link::{CoreEvent, CoreToControl, Durability, Stage};
+use crate::link::{CoreEvent, CoreToControl, Durability, Rung, Stage};
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::stream::datagram::{
@@ -61,6 +63,8 @@ pub(super) struct LeaderPart {
     pub(super) sender: Sender,
     paths: Paths,
     outgoing: Outgoing,
+    /// The next term start must say that committed entries may be lost.
+    pub(super) may_lack_committed: bool,
 }
 
 impl LeaderPart {
@@ -69,6 +73,7 @@ impl LeaderPart {
             sender: sender(settings, tail),
             paths: Paths::new(settings, network.path_options()),
             outgoing: Outgoing::default(),
+            may_lack_committed: false,
         }
     }
 }
@@ -103,6 +108,7 @@ pub(super) struct Leading {
     transfer_reported: bool,
     /// Set while the whole cluster is stopping. No commands are accepted meanwhile.
     closing: Option<Closing>,
+    early_stop: Option<EarlyStop>,
     /// By cluster setting: the end and value of a change that is appended but not yet applied.
     pub(super) pending_settings: [Option<(Position, u64)>; GroupControl::COUNT],
     /// The durability policy that the commit rule uses while a change of that policy is pending.
@@ -214,6 +220,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             transfer_target: None,
             transfer_reported: false,
             closing: None,
+            early_stop: None,
             pending_settings: [None; GroupControl::COUNT],
             strictest: self.cluster.durability,
             rejoins: [None; PEERS_MAX],
@@ -229,6 +236,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_role();
         self.restart_paths(now);
         self.open_term(now);
+    }
+
+    /// If committed entries may be lost: the end of this log, where they may have stood.
+    fn take_uncertain_tail(&mut self) -> Option<UncertainTail> {
+        let tail = self.log.tail();
+        // Only a later leader can have replaced entries, and one that syncs would have won again.
+        let may_be_replaced = self.fence.term.0 > tail.term.0.saturating_add(1)
+            && self.cluster.durability.leader == Rung::Memory;
+        let uncertain = if may_be_replaced {
+            UncertainTail::after((self.state.sequence(), self.applied.0), tail)
+        } else {
+            UncertainTail::default()
+        };
+        core::mem::take(&mut self.as_leader.may_lack_committed).then_some(uncertain)
     }
 
     /// Appends the term start and, in a new log, the durability setting. Returns false if no segment
@@ -249,7 +270,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return false;
         }
         let term = self.fence.term;
-        let opened = self.log.append(Kind::TermStart, term, now.time, &[opening.as_bytes()]);
+        let uncertain = self.take_uncertain_tail();
+        let parts = [opening.as_bytes(), uncertain.as_slice().as_bytes()];
+        let opened = self.log.append(Kind::TermStart, term, now.time, &parts);
         let mut end = opened.expect("room was checked").end;
         if first {
             let appended =
@@ -305,13 +328,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         let mut work = self.serve_clients(now);
+        if self.cluster.durability.leader == Rung::Disk {
+            // The commit waits longer for this disk than for the followers, so the disk starts first.
+            self.wake_sync();
+        }
         work += self.transmit(now);
         work += self.advance_commit(now);
         if matches!(&self.work, Work::Leader(leading) if leading.any_rejoined) {
             self.check_rejoins(now);
         }
         self.check_leadership_transfer();
-        self.check_cluster_stop();
+        self.check_cluster_stop(now);
         work
     }
 
@@ -618,7 +645,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Cancels a leadership transfer or a cluster stop, and accepts commands again.
     pub(super) fn resume_leading(&mut self) {
         if let Work::Leader(leading) = &mut self.work {
-            (leading.transfer_target, leading.closing) = (None, None);
+            (leading.transfer_target, leading.closing, leading.early_stop) = (None, None, None);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A channel's consecutive commands form a run. The session, the quorum and the space are checked once
 //! for the run, the log publishes it with one store, and the channel's window moves once. A single
-//! command is a run of one.
+//! command is a run of one. Each gets a frame, unless the client has packed them: see `packed.rs`.
 //!
 //! # Invariants
 //!
@@ -20,13 +20,15 @@ use crate::limits::COMMAND_PREFIX_BYTES;
 use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::{CloseReason, Service};
+use crate::stream::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
 use crate::stream::lanes::LaneIndex;
 use crate::stream::message::{AnswerKind, RequestHeader, RequestKind};
 use crate::stream::network::Network;
+use crate::stream::packed::REQUEST_RUN;
 use crate::types::ClientSequence;
 
 /// A duty cycle starts no further run after this many runs, requests or bytes of log.
-const RUNS_MAX: usize = 64;
+const RUNS_MAX: usize = 256;
 const REQUESTS_MAX: usize = 1024;
 const BYTES_MAX: u64 = 256 * 1024;
 
@@ -80,6 +82,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.clients.lanes.consume(now.at, lane);
                 true
             }
+            None if request.kind == REQUEST_RUN => return self.take_packed(now, lane, &request),
+            None if matches!(request.kind, REQUEST_ENVELOPE | REQUEST_HELLO)
+                && self.clients.lanes.make_gateway(lane) =>
+            {
+                self.serve_gateway(now, lane);
+                true
+            }
             None => self.close_session(now, lane, CloseReason::Protocol),
         };
         taken.then_some(1)
@@ -87,7 +96,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Whether the client has replies to commands that this leader lacks although its term is open.
     /// A forced recovery has discarded them, so the session cannot continue.
-    fn has_given_up(&self, lane: LaneIndex, received_through: u64) -> bool {
+    pub(super) fn has_given_up(&self, lane: LaneIndex, received_through: u64) -> bool {
         let ingress = &self.clients.ingress[lane.0 as usize];
         if received_through <= ingress.appended.0 {
             return false;
@@ -101,12 +110,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn take_commands(&mut self, now: Now, lane: LaneIndex, first: &RequestHeader) -> Option<usize> {
         let appended =
             self.admit(now, lane, first).and_then(|room| self.append_run(now, lane, first, room));
-        match appended {
-            Ok(commands) => return Some(commands),
-            Err(NotAppended::Duplicate) => self.counters.duplicates += 1,
-            Err(NotAppended::Closing) => {}
-            Err(NotAppended::Refused(why)) => {
-                self.notify_client(lane, why, first.client_sequence()).then_some(())?;
+        appended.map_or_else(|why| self.drop_request(now, lane, first, why), Some)
+    }
+
+    /// Consumes a request that is not appended. Returns `None` if there is no room for its refusal.
+    pub(super) fn drop_request(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        request: &RequestHeader,
+        why: NotAppended,
+    ) -> Option<usize> {
+        match why {
+            NotAppended::Duplicate => self.counters.duplicates += 1,
+            NotAppended::Closing => {}
+            NotAppended::Refused(why) => {
+                self.notify_client(lane, why, request.client_sequence()).then_some(())?;
             }
         }
         self.clients.lanes.consume(now.at, lane);
@@ -114,7 +133,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Decides whether a run may start with `first`. Returns how many commands it may have.
-    fn admit(
+    #[inline(always)]
+    pub(super) fn admit(
         &mut self,
         now: Now,
         lane: LaneIndex,
@@ -150,7 +170,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at)) {
             return Err(NotAppended::Refused(AnswerKind::NoQuorum));
         }
-        match self.settings.in_flight_max.saturating_sub(appended.0 - info.last.0) {
+        match self.pipeline_depth().saturating_sub(appended.0 - info.last.0) {
             0 => {
                 self.counters.back_pressure += 1;
                 Err(NotAppended::Refused(AnswerKind::BackPressure))
@@ -209,22 +229,29 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         });
         if appended.is_err() {
-            self.out_of_segments();
-            if self.lacks_space(true) {
-                return Err(NotAppended::Refused(AnswerKind::NoSpace));
-            }
-            self.counters.back_pressure += 1;
-            return Err(NotAppended::Refused(AnswerKind::BackPressure));
+            return Err(self.no_room());
         }
         self.joined(now);
         self.clients.ingress[lane.0 as usize].appended = ClientSequence(next - 1);
         self.clients.lanes.consume_run(now.at, lane, bytes);
         Ok((next - start) as usize)
     }
+
+    /// The refusal of a command for which the log has no room.
+    #[cold]
+    pub(super) fn no_room(&mut self) -> NotAppended {
+        self.out_of_segments();
+        if self.lacks_space(true) {
+            return NotAppended::Refused(AnswerKind::NoSpace);
+        }
+        self.counters.back_pressure += 1;
+        NotAppended::Refused(AnswerKind::BackPressure)
+    }
 }
 
 /// Why a command is not appended.
-enum NotAppended {
+#[derive(Clone, Copy)]
+pub(super) enum NotAppended {
     /// It is in the log already.
     Duplicate,
     /// Its session is about to close. A refusal would overtake the replies to earlier commands.

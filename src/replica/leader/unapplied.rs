@@ -30,9 +30,9 @@ pub(in crate::replica) fn last_command<'a>(
         if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
             && let Ok((prefix, _)) = CommandPrefix::ref_from_prefix(payload)
             && prefix.session.get() == session.0
-            && prefix.client_sequence.get() == last.0 + 1
+            && prefix.client_sequence.get() <= last.0 + 1
         {
-            last.0 += 1;
+            last.0 = last.0.max(prefix.client_sequence.get() + header.entries() - 1);
         }
     }
     frames.next().is_none().then_some(last)

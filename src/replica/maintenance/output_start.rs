@@ -10,6 +10,7 @@ use std::io;
 
 use super::replay::{Place, ReplayLog};
 use crate::frame::Predecessor;
+use crate::frame::lineage::Lineage;
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
 use crate::journal::files::gone_below;
@@ -17,7 +18,7 @@ use crate::journal::output::{
     GenerationEnd, Mark, OutputSettings, OutputStore, QueueWakers, Reopened,
 };
 use crate::mutants::Mutant;
-use crate::replica::apply::output::OutputTap;
+use crate::replica::apply::output::{OutputTap, stored_stamp};
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Nanos, Position, Sequence};
@@ -51,15 +52,21 @@ pub(crate) struct StartedOutput<D: Disk> {
 }
 
 impl<D: Disk + Clone> OutputStart<D> {
-    /// Opens the store for a replay that will reach at least `limit`.
+    /// Opens the store for a replay that will reach at least `limit`, from a state with `lineage`.
     pub(crate) fn open(
         log: &ReplayLog<'_, D>,
         settings: OutputSettings,
         wakers: QueueWakers,
         limit: Position,
+        lineage: &Lineage,
     ) -> io::Result<Self> {
-        let (store, producer, reopened) =
-            OutputStore::open(log.disk, settings, wakers, (log.segment_bytes, limit))?;
+        let (store, producer, reopened) = OutputStore::open_with(
+            log.disk,
+            settings,
+            wakers,
+            (log.segment_bytes, limit),
+            lineage,
+        )?;
         let mark = store.mark();
         let repeats = settings.mutants.has(Mutant::RepeatOutput);
         let (tap, report) = (OutputTap::new(producer, mark.generation), OutputReport::default());
@@ -136,6 +143,7 @@ impl<D: Disk + Clone> OutputStart<D> {
         state: &State<S>,
         at: Place,
     ) -> io::Result<StartedOutput<D>> {
+        self.tap.skip_terms(state);
         self.tap.note_generation(state, at.before.position, at.before.chain);
         self.absorb();
         let output = state.output();
@@ -148,6 +156,7 @@ impl<D: Disk + Clone> OutputStart<D> {
             last: cut.last.to_vec(),
         });
         self.store.set_history(output.generation(), ends);
+        self.store.set_lineage(output.lineage(), stored_stamp(state));
         Ok(StartedOutput { store: self.store, tap: self.tap, report: self.report })
     }
 

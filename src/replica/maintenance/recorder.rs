@@ -6,48 +6,24 @@
 use std::io::{self, ErrorKind};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use zerocopy::little_endian::{U32, U64};
-use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+use zerocopy::{FromZeros, IntoBytes};
 
-use crate::frame::crc::crc32c;
+pub(crate) use crate::journal::replay_hashes::HASHES_NAME;
+use crate::journal::replay_hashes::{RECORDS_MAX, Record, read_records};
 use crate::journal::{Disk, DurableFile};
 use crate::replica::ReplayLog;
 use crate::service::Service;
 use crate::session::{Checkpoint, State};
 use crate::types::{Chain, Position, Sequence};
 
-/// The file is in the snapshot folder because release 0.1.0 refuses unknown names elsewhere.
-pub(crate) const HASHES_NAME: &str = "snapshots/.replay-hashes";
-const MAGIC: [u8; 4] = *b"QRH1";
-const RECORDS_MAX: usize = 128;
 /// Records go back to the oldest of this many snapshots.
 const SNAPSHOTS_MAX: usize = 4;
 /// Checkpoints that may wait for the recorder.
 const QUEUE_DEPTH: usize = 64;
 
-#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct Record {
-    magic: [u8; 4],
-    chain: U32,
-    position: U64,
-    sequence: U64,
-    state_hash: U64,
-    origin: U64,
-    replies: U64,
-    /// 1 if a snapshot was taken here.
-    snapshot: u8,
-    reserved: [u8; 11],
-    /// CRC-32C of the bytes before it.
-    crc: U32,
-}
-
-const _: () = assert!(size_of::<Record>() == 64);
-
 impl Record {
     fn new(checkpoint: &Checkpoint, snapshot: bool) -> Self {
         let mut record = Self {
-            magic: MAGIC,
             chain: checkpoint.chain.0.into(),
             position: checkpoint.position.0.into(),
             sequence: checkpoint.sequence.0.into(),
@@ -57,12 +33,8 @@ impl Record {
             snapshot: snapshot.into(),
             ..Self::new_zeroed()
         };
-        record.crc = record.checksum().into();
+        record.seal();
         record
-    }
-
-    fn checksum(&self) -> u32 {
-        crc32c(0, &self.as_bytes()[..size_of::<Self>() - size_of::<U32>()])
     }
 
     fn checkpoint(&self) -> Checkpoint {
@@ -84,19 +56,7 @@ pub(crate) struct Records(Vec<Record>);
 impl Records {
     /// Reads the file. Also returns the number of corrupt records, which are left out.
     pub(crate) fn read(disk: &impl Disk) -> io::Result<(Self, usize)> {
-        let mut slots = vec![Record::new_zeroed(); RECORDS_MAX];
-        match disk.open(HASHES_NAME) {
-            Ok(file) => drop(file.read_at(slots.as_mut_bytes(), 0)?),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-        slots.retain(|slot| slot.as_bytes().iter().any(|byte| *byte != 0));
-        let used = slots.len();
-        slots.retain(|slot| slot.magic == MAGIC && slot.crc.get() == slot.checksum());
-        let corrupt = used - slots.len();
-        // A torn write leaves parts of two generations of the file.
-        slots.sort_by_key(|slot| slot.position.get());
-        slots.dedup_by_key(|slot| slot.position.get());
+        let (slots, corrupt) = read_records(disk)?;
         Ok((Self(slots), corrupt))
     }
 
@@ -156,8 +116,6 @@ pub(crate) struct Recorder<D: Disk> {
     disk: D,
     file: Option<D::File>,
     from_core: Receiver<Checkpoint>,
-    #[cfg_attr(not(feature = "io"), allow(dead_code))] // simulated nodes never finish
-    at_start: Records,
     records: Records,
     unwritten: bool,
 }
@@ -166,8 +124,7 @@ impl<D: Disk> Recorder<D> {
     /// Continues `records`. The sender is for the core.
     pub(crate) fn new(disk: D, records: Records) -> (Self, Sender<Checkpoint>) {
         let (sender, from_core) = bounded(QUEUE_DEPTH);
-        let at_start = records.clone();
-        (Self { disk, file: None, from_core, at_start, records, unwritten: false }, sender)
+        (Self { disk, file: None, from_core, records, unwritten: false }, sender)
     }
 
     pub(crate) fn checkpoints(&self) -> Vec<Checkpoint> {
@@ -193,16 +150,12 @@ impl<D: Disk> Recorder<D> {
         self.write().map(|_| true)
     }
 
-    /// Writes and syncs the last checkpoints. If the other nodes have contradicted this node's
-    /// state, the checkpoints of this run are dropped: they would refuse a correct replay.
+    /// Writes and syncs the last checkpoints.
     #[cfg(any(test, feature = "io"))]
-    pub(crate) fn finish(&mut self, diverged: bool) -> io::Result<()> {
+    pub(crate) fn finish(&mut self) -> io::Result<()> {
         self.poll()?;
         if self.file.is_none() {
             return Ok(());
-        }
-        if diverged {
-            self.records = self.at_start.clone();
         }
         self.write()?.sync()?;
         self.disk.sync_directory()
@@ -244,12 +197,12 @@ mod tests {
         Records::read(disk).unwrap().0.checkpoints()
     }
 
-    fn record(disk: &MemoryDisk, checkpoints: &[Checkpoint], diverged: bool) {
+    fn record(disk: &MemoryDisk, checkpoints: &[Checkpoint]) {
         let (mut recorder, core) = Recorder::new(disk.clone(), Records::read(disk).unwrap().0);
         for checkpoint in checkpoints {
             core.send(*checkpoint).unwrap();
         }
-        recorder.finish(diverged).unwrap();
+        recorder.finish().unwrap();
     }
 
     #[test]
@@ -273,7 +226,7 @@ mod tests {
     #[test]
     fn corrupt_record_is_counted_and_the_others_are_used() {
         let disk = MemoryDisk::default();
-        record(&disk, &[1, 2, 3].map(checkpoint), false);
+        record(&disk, &[1, 2, 3].map(checkpoint));
         disk.open(HASHES_NAME).unwrap().write_at(&[0x55], 64 + 24).unwrap();
         let (records, corrupt) = Records::read(&disk).unwrap();
         assert_eq!((records.checkpoints(), corrupt), ([1, 3].map(checkpoint).to_vec(), 1));
@@ -282,17 +235,9 @@ mod tests {
     #[test]
     fn first_result_stands_unless_the_log_was_replaced() {
         let disk = MemoryDisk::default();
-        record(&disk, &[1, 2].map(checkpoint), false);
+        record(&disk, &[1, 2].map(checkpoint));
         let other_log = Checkpoint { chain: Chain(99), ..checkpoint(2) };
-        record(&disk, &[Checkpoint { state_hash: 0, ..checkpoint(1) }, other_log], false);
+        record(&disk, &[Checkpoint { state_hash: 0, ..checkpoint(1) }, other_log]);
         assert_eq!(stored(&disk), [checkpoint(1), other_log]);
-    }
-
-    #[test]
-    fn diverged_run_leaves_no_records() {
-        let disk = MemoryDisk::default();
-        record(&disk, &[checkpoint(1)], false);
-        record(&disk, &[2, 3].map(checkpoint), true);
-        assert_eq!(stored(&disk), [checkpoint(1)]);
     }
 }

@@ -10,17 +10,17 @@
 
 use std::io;
 
-use crate::frame::Predecessor;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
+use crate::frame::{Predecessor, run};
 use crate::journal::Disk;
 use crate::journal::files::{LogFiles, Standing, gone_below};
-use crate::journal::reader::{Cause, Trouble, Walker};
+use crate::journal::reader::{Cause, Found, Trouble, Walker};
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
 use crate::replica::apply::current_entry;
 use crate::service::Service;
-use crate::session::State;
-use crate::types::{Commit, Generation, GroupId, Position};
+use crate::session::{Outcome, State};
+use crate::types::{Commit, Generation, GroupId, Position, Sequence};
 
 /// The result of a start-up replay.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl<D: Disk> ReplayLog<'_, D> {
     ///
     /// # Errors
     /// The log could not be read, or this build must not apply it. An unusable snapshot is not an
-    /// error, unless its service version is the reason: see [`Replayed::refused`].
+    /// error, unless its service version or schema is the reason: see [`Replayed::refused`].
     pub fn replay<S: Service>(
         &self,
         commit: Commit,
@@ -96,7 +96,7 @@ impl<D: Disk> ReplayLog<'_, D> {
     }
 
     /// Applies about `bytes` of entries, starting at `from` and ending at or below `limit`. Returns
-    /// where it stopped.
+    /// where it stopped. A replay cannot continue from a `limit` inside a run.
     ///
     /// # Errors
     /// The log could not be read, or the state has [stopped](State::stopped).
@@ -110,7 +110,8 @@ impl<D: Disk> ReplayLog<'_, D> {
         self.apply_with(from, limit, bytes, state, |_, _| {})
     }
 
-    /// As [`ReplayLog::apply`], and calls `applied` with the end of each entry.
+    /// As [`ReplayLog::apply`], and calls `applied` with the end of each frame, and of each
+    /// entry that publishes.
     pub(crate) fn apply_with<S: Service>(
         &self,
         from: Place,
@@ -134,9 +135,22 @@ impl<D: Disk> ReplayLog<'_, D> {
             }
             let found = match walker.next_frame(limit) {
                 Ok(Some(found)) => found,
-                Ok(None) => break,
+                Ok(None) => {
+                    let before = walker.before();
+                    let partial = walker.run_around(limit)?;
+                    let before = partial.map_or(before, |(found, last)| {
+                        apply_run(state, &found, last, &mut applied)
+                    });
+                    return state.stopped().map_or(Ok(Place { before, generation }), |why| {
+                        Err(stopped(position, why))
+                    });
+                }
                 Err(trouble) => return Err(self.gone(trouble)),
             };
+            if found.header.is_run() {
+                apply_run(state, &found, found.header.sequence(), &mut applied);
+                continue;
+            }
             generation =
                 found.leadership(generation).map_or(generation, |opened| opened.generation);
             let kind = found.header.kind().expect("the walk lets only known kinds pass");
@@ -166,20 +180,21 @@ impl<D: Disk> ReplayLog<'_, D> {
         Ok(())
     }
 
-    /// Where `entry` ends, if the log has it between `from` and `limit`.
+    /// The frame that holds `entry`, if the log has it between `from` and `limit`.
     #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn end_of(
+    pub(crate) fn frame_of(
         &self,
         from: Place,
         entry: crate::frame::entry_id::EntryId,
         limit: Position,
-    ) -> Option<Position> {
+    ) -> Option<core::ops::Range<Position>> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let mut walker = Walker::new(log, self.segment_bytes, from.before);
-        walker.seek(limit, |position, _| position >= entry.position).ok()?;
+        walker.seek(limit, |at, header| at.plus(header.span()) > entry.position).ok()?;
         let found = walker.next_frame(limit).ok()??;
-        let is_entry = (found.position, found.header.chain()) == (entry.position, entry.checksum);
-        is_entry.then(|| found.position.plus(found.header.span()))
+        entry
+            .is_in(found.position, &found.header)
+            .then(|| found.position..found.position.plus(found.header.span()))
     }
 
     /// Changes the cause to `Gone` if the entry is missing because retention has deleted it.
@@ -250,7 +265,14 @@ impl<D: Disk> ReplayLog<'_, D> {
         self.confirm(&stamp)?;
         let runnable = state.check_version(stamp.service_version, stamp.before.sequence);
         runnable.map_err(SnapshotError::ServiceVersion)?;
-        state.restore(&mut reader).map_err(unreadable)?;
+        if let Err(error) = state.restore(&mut reader) {
+            let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref().copied()) else {
+                return Err(unreadable(error));
+            };
+            // The build is at fault only if the file is intact.
+            SnapshotReader::open(self.disk, self.group, position)?.check()?;
+            return Err(SnapshotError::ServiceVersion(why));
+        }
         reader.finish().map_err(SnapshotError::State)?;
         let stamped = (stamp.before.sequence, stamp.state_hash);
         if (state.sequence(), state.state_hash()) != stamped {
@@ -277,6 +299,24 @@ impl<D: Disk> ReplayLog<'_, D> {
             Standing::Entry(found) => Err(SnapshotError::OtherLog { stamped, log: Some(found) }),
             Standing::Nothing => Err(SnapshotError::OtherLog { stamped, log: None }),
             Standing::Unknown => Err(SnapshotError::Unconfirmed { stamped }),
+        }
+    }
+}
+
+/// Applies a run through entry `last`, unless the state stops. Returns the end of the last applied entry.
+fn apply_run<S: Service>(
+    state: &mut State<S>,
+    found: &Found<'_>,
+    last: Sequence,
+    applied: &mut impl FnMut(&mut State<S>, Predecessor),
+) -> Predecessor {
+    let Found { position, header, payload } = found;
+    loop {
+        current_entry::apply_run(state, (*position, header, payload), last, &mut Outcome::None);
+        let end = run::entry_end(*position, header, state.sequence());
+        applied(state, end);
+        if end.sequence == last || state.stopped().is_some() {
+            return end;
         }
     }
 }

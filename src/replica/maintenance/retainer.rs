@@ -19,9 +19,11 @@ use std::io;
 use zerocopy::FromBytes;
 
 use crate::frame::FrameHeader;
+use crate::frame::levels::LEVEL_4;
 use crate::journal::files::LogFiles;
 use crate::journal::output::OutputFloor;
 use crate::journal::reader::LogBytes;
+use crate::journal::recycling::Spares;
 use crate::journal::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
 use crate::journal::snapshot::{SnapshotError, set_aside, snapshots, verify};
 use crate::journal::{Disk, parse_segment_name, segment_name};
@@ -104,6 +106,7 @@ pub struct Retainer<D> {
     /// Snapshots that have been read and verified, oldest first.
     verified: Vec<Position>,
     output: OutputFloor,
+    pub(crate) spares: Spares,
     check_at: Nanos,
     /// Segments deleted since the last `Left` event.
     left: u64,
@@ -126,6 +129,7 @@ impl<D: Disk> Retainer<D> {
             archive,
             verified: Vec::new(),
             output: OutputFloor::default(),
+            spares: Spares::default(),
             check_at: Nanos(0),
             left: 0,
             view: RetentionView::default(),
@@ -162,7 +166,7 @@ impl<D: Disk> Retainer<D> {
             return 0;
         }
         self.check_at = now.plus(CHECK_INTERVAL_NS);
-        match self.check(time, members, pace) {
+        match self.check(now, time, members, pace) {
             Ok(true) => {
                 self.check_at = now;
                 1
@@ -185,12 +189,15 @@ impl<D: Disk> Retainer<D> {
     /// Runs one check. Returns whether it made progress, so that another should follow at once.
     fn check(
         &mut self,
+        now: Nanos,
         time: Timestamp,
         members: &[(NodeId, Option<Position>)],
         pace: Paced<'_>,
     ) -> io::Result<bool> {
-        let mut bases: Vec<_> =
-            self.disk.list()?.iter().filter_map(|name| parse_segment_name(name)).collect();
+        let names = self.disk.list()?;
+        // A spare that cannot be deleted must not stop retention.
+        let reviewed = self.spares.review(&self.disk, &names, now);
+        let mut bases: Vec<_> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
         bases.sort_unstable();
         let kept = snapshots(&self.disk)?;
         self.view.snapshots.clone_from(&kept);
@@ -206,12 +213,14 @@ impl<D: Disk> Retainer<D> {
         let uncovered = mutants.has(Mutant::TrimUncovered)
             && matches!(self.view.pin, Some(Pin::Snapshots | Pin::Member(_)));
         if self.view.pin.is_some() && !uncovered {
-            return Ok(false);
+            return reviewed.map(|()| false);
         }
         if self.verified != kept {
             return self.verify(&kept, pace);
         }
-        self.purge(base, pace)
+        // Older releases know neither spares nor end markers. Expired entries must not linger.
+        let level = self.shared.words().feature_level.load(Ordering::Relaxed);
+        self.purge(base, level >= LEVEL_4 && !retention.is_expired(&segment), pace)
     }
 
     /// The timestamp of the first entry after the segment, or `now` if there is none yet.
@@ -241,7 +250,7 @@ impl<D: Disk> Retainer<D> {
         Ok(true)
     }
 
-    fn purge(&mut self, base: Position, pace: Paced<'_>) -> io::Result<bool> {
+    fn purge(&mut self, base: Position, recycle: bool, pace: Paced<'_>) -> io::Result<bool> {
         let name = segment_name(base);
         if let Some(archive) = &mut self.archive
             && let Err(error) = archive(&self.disk, &name, pace)
@@ -252,7 +261,9 @@ impl<D: Disk> Retainer<D> {
             }
             return Ok(false);
         }
-        self.disk.remove(&name)?;
+        if !(recycle && self.spares.offer(&self.disk, base)) {
+            self.disk.remove(&name)?;
+        }
         self.disk.sync_directory()?;
         self.left += 1;
         self.view.first = base.plus(self.settings.segment_bytes);

@@ -27,6 +27,8 @@ pub(crate) struct StartupReplay<'a, D, F> {
     from: Place,
     commit: Position,
     tail: Position,
+    /// The tail, or the start of the frame before which the node pauses.
+    limit: Position,
     pub(crate) pause: Option<StoredPause>,
 }
 
@@ -54,16 +56,17 @@ impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
         if pause.is_none() {
             files.0.remove(PAUSE_NAME).map_err(File)?;
         }
-        Ok(Self { log, files, from, commit, tail, pause })
+        let limit = pause.map_or(tail, |StoredPause { entry, .. }| {
+            // Without the entry's frame, an even position makes the replay stop between frames too.
+            log.frame_of(from, entry, tail)
+                .map_or(Position(entry.position.0 & !1), |frame| frame.start)
+        });
+        Ok(Self { log, files, from, commit, tail, limit, pause })
     }
 
     /// How far the log is known to be committed and may be applied.
     pub(crate) fn goal(&self) -> Position {
-        self.commit.min(self.limit())
-    }
-
-    fn limit(&self) -> Position {
-        self.pause.map_or(self.tail, |pause| pause.entry.position)
+        self.commit.min(self.limit)
     }
 
     /// Applies the entries, and calls `applied` after each. Returns the place reached.
@@ -75,18 +78,20 @@ impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
         use ReplayFailure::{File, Log};
         let mut apply =
             |from, to| self.log.apply_with(from, to, u64::MAX, state, &mut applied).map_err(Log);
-        let (mut at, limit) = (self.from, self.limit());
+        let (mut at, limit) = (self.from, self.limit);
         let proof = self.files.unapplied().map_err(File)?;
-        if let Some(entry) = proof.filter(|entry| self.pause.is_none() || entry.position < limit) {
+        if let Some(entry) = proof
+            .filter(|entry| self.pause.is_none_or(|pause| entry.position < pause.entry.position))
+        {
             // An entry that caused a panic is committed, even if no seal says so. Trying it now names
             // it again, and keeps short the time in which a kill would lose the proof.
-            let end = self.log.end_of(at, entry, self.tail);
-            if end.is_some() {
-                at = apply(at, entry.position)?;
+            let frame = self.log.frame_of(at, entry, self.tail);
+            if let Some(frame) = &frame {
+                at = apply(at, frame.start)?;
             }
             self.files.0.remove(UNAPPLIED_NAME).map_err(File)?;
-            if let Some(end) = end {
-                at = apply(at, end.min(limit))?;
+            if let Some(frame) = frame {
+                at = apply(at, frame.end.min(limit))?;
             }
         }
         apply(at, self.goal())

@@ -2,13 +2,13 @@
 //!
 //! As in Raft §7, each node takes its own snapshots. One is taken when the log has grown by the
 //! interval, or on request. The worker restores the newest snapshot, applies the log from there, and
-//! writes the state. Each snapshot is thus restored once before the next builds on it. Between
-//! snapshots the second instance is reset to its initial state. The core's service is never touched.
+//! writes the state. Between snapshots the second instance is reset to its initial state.
+//! The core's service is never touched.
 //!
 //! # Invariants
 //!
 //! * A snapshot covers only entries that are committed, and synced on this node.
-//! * A new snapshot is read back and verified before older ones are deleted.
+//! * A new snapshot is verified and restored before it is reported, and before older ones are deleted.
 //! * An old snapshot stays while it is needed to rebuild outputs that are not stored.
 
 mod first_state;
@@ -323,15 +323,19 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     }
 
     fn advance(&mut self, mut work: Work<S>, pace: Pace<'_>) -> io::Result<u64> {
-        let behind = work.at.before.position < work.goal;
-        let done = if behind { self.follow(&mut work) } else { self.write(&work, pace) };
-        if behind && done.is_ok() {
-            self.work = Some(work);
-        } else {
+        let done = if work.at.before.position < work.goal {
+            let done = self.follow(&mut work);
+            if done.is_ok() {
+                self.work = Some(work);
+                return done;
+            }
             self.service = Some(work.state.into_service());
-            // Reset now to release memory. A failure recurs, and is reported, at the next snapshot.
-            let _ = self.reset(pace);
-        }
+            done
+        } else {
+            self.finish(work, pace)
+        };
+        // Reset now to release memory. A failure recurs, and is reported, at the next snapshot.
+        let _ = self.reset(pace);
         done
     }
 
@@ -349,12 +353,41 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Ok(done.max(1))
     }
 
-    fn write(&mut self, work: &Work<S>, pace: Pace<'_>) -> io::Result<u64> {
+    /// Writes and checks the snapshot, and takes the service back.
+    fn finish(&mut self, work: Work<S>, pace: Pace<'_>) -> io::Result<u64> {
+        let (position, checkpoint) = (work.at.before.position, work.state.checkpoint());
+        let written = (position > self.newest).then(|| self.write(&work, pace));
+        self.service = Some(work.state.into_service());
+        let Some(stamp) = written.transpose()? else { return Ok(self.is_current()) };
+        if let Err(error) = self.check_restore(position, pace) {
+            self.disk.remove(&snapshot_name(position))?;
+            return Err(error);
+        }
+        (self.newest, self.lost, self.checkpoint) = (position, false, checkpoint);
+        self.events.push_back(SnapshotEvent::Taken { stamp, answers: self.answers });
+        self.remove_old()?;
+        Ok(1)
+    }
+
+    /// Restores a new snapshot into the initial state, as a start would.
+    fn check_restore(&mut self, position: Position, pace: Pace<'_>) -> io::Result<()> {
+        let opened = SnapshotReader::open(&self.disk, self.settings.group, position);
+        let mut reader = opened.map_err(io::Error::other)?;
+        let mut state = self.first_state(pace)?;
+        let restored = state.restore(&mut reader).and_then(|()| reader.finish());
+        self.service = Some(state.into_service());
+        let Err(error) = restored else { return Ok(()) };
+        if error.raw_os_error().is_some() {
+            return Err(error);
+        }
+        // The service is at fault only if the file is still intact.
+        verify(&self.disk, self.settings.group, position, pace).map_err(io::Error::other)?;
+        Err(io::Error::other(format!("the service cannot restore its snapshot: {error}")))
+    }
+
+    fn write(&self, work: &Work<S>, pace: Pace<'_>) -> io::Result<Stamp> {
         let Work { state, at, .. } = work;
         let position = at.before.position;
-        if position <= self.newest {
-            return Ok(self.is_current());
-        }
         let mut writer = SnapshotWriter::create(&self.disk, at.before, pace)?;
         state.snapshot(&mut writer)?;
         let stamp = writer.finish(Stamp {
@@ -370,17 +403,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         })?;
         // Verify it first, because it lets older snapshots and segments be deleted.
         match verify(&self.disk, self.settings.group, position, pace) {
-            Ok(_) => {}
-            Err(SnapshotError::Host(error)) => return Err(error), // the file may be intact
+            Ok(_) => Ok(stamp),
+            Err(SnapshotError::Host(error)) => Err(error), // the file may be intact
             Err(error) => {
                 let _ = set_aside(&self.disk, position);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, error));
+                Err(io::Error::new(io::ErrorKind::InvalidData, error))
             }
         }
-        (self.newest, self.lost, self.checkpoint) = (position, false, state.checkpoint());
-        self.events.push_back(SnapshotEvent::Taken { stamp, answers: self.answers });
-        self.remove_old()?;
-        Ok(1)
     }
 
     /// Rescans the directory after another component has added or removed snapshots.

@@ -161,7 +161,7 @@ fn a_client_whose_last_acknowledgement_is_lost_closes_all_the_same() {
 }
 
 /// A client's endpoint on the simulated network.
-fn network(world: &World) -> TestNetwork {
+pub(super) fn network(world: &World) -> TestNetwork {
     let members = (0..world.nodes.len() as u16).map(|n| (NodeId(n), address(n))).collect();
     TestNetwork { own: address(1000), members, wire: Rc::clone(&world.wire), batch: vec![] }
 }

@@ -3,10 +3,12 @@
 
 mod clients;
 mod forward;
+mod gateway;
 mod generations;
 mod local_reads;
 mod matching;
 mod roles;
+mod runs;
 mod stages;
 mod transfer;
 

@@ -4,8 +4,9 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::{Faults, GROUP, Node, World, address, leadership};
+use crate::frame::controls::Who;
 use crate::frame::{Kind, Predecessor};
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Recency};
+use crate::link::{ControlToCore, CoreEvent, CoreToControl, Durability, Recency, Rung};
 use crate::mutants::{Mutant, Mutants};
 use crate::replica::core::Work;
 use crate::stream::datagram::{DatagramHeader, DatagramKind, StatusBody};
@@ -458,4 +459,31 @@ fn halted_core_takes_no_role_again() {
         world.run(10, |_| false);
         assert!(matches!(world.nodes[halted].core.work, Work::Halted), "after {request:?}");
     }
+}
+
+#[test]
+fn raise_of_the_durability_never_lowers_a_pending_policy() {
+    let mut world = World::new(3, Faults::default(), 1);
+    world.elect(1, &[0, 1, 2]);
+    world.run(2000, |_| false);
+    for follower in [Rung::Disk, Rung::Memory] {
+        let to = Durability { leader: Rung::Disk, follower };
+        world.nodes[0].order(ControlToCore::RaiseDurability { to, by: Who::default() });
+    }
+    world.run(2000, |_| false);
+    assert_eq!(world.nodes[0].core.counted_durability().follower, Rung::Disk);
+}
+
+#[test]
+fn cluster_stop_right_after_an_election_waits_for_the_term_to_open() {
+    let mut world = World::new(3, Faults::default(), 29);
+    world.cut_off(&[1, 2]);
+    world.lead(1);
+    world.run(20, |_| false);
+    world.nodes[0].order(ControlToCore::StopGroup(Who::default()));
+    world.nodes[0].order(ControlToCore::StopWithout(NodeId(2)));
+    world.run(20, |_| false);
+    world.cut_off(&[2]);
+    let stops = |fact: &CoreToControl| matches!(fact, CoreToControl::GroupStops { .. });
+    assert!(world.run(20_000, |world| world.nodes[0].facts.iter().any(stops)));
 }

@@ -1,5 +1,6 @@
 //! Authorizes admin commands by the Unix user that the kernel reports for the connection.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::commands::{Role, refused};
@@ -13,6 +14,20 @@ const ROOT: u32 = 0;
 
 /// Least time between two reports of denied commands, ns.
 const REPORT_NS: u64 = Nanos::SECOND;
+
+/// The part of an authorization that depends on replicated state. A follower's state may be old, so
+/// the condition is forwarded with the command, and the leader checks it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Condition {
+    /// The caller lacks the role `unsafe`.
+    KeepsDurability,
+    /// The caller lacks the role, but matches these entries of locations' lists of admins.
+    Administers(Vec<String>),
+}
+
+/// The condition under which a caller may send a command, if any; or the role that the caller lacks.
+pub(crate) type Permission = Result<Option<Condition>, Role>;
 
 /// Who has which role: the node's own user and root have all.
 #[derive(Debug)]

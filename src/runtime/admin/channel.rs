@@ -22,10 +22,6 @@ pub(crate) trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
     /// The socket's path or the server's URL, for messages.
     fn address(&self) -> &Path;
 
-    /// Whether `error` shows that a node that answered before has stopped.
-    #[cfg(feature = "cli")]
-    fn shows_stop(&self, error: &io::Error) -> bool;
-
     /// As [`AdminChannel::ask`], and waits for the answer if it comes from other nodes. The node
     /// limits that wait.
     fn ask_and_wait(&self, line: &str) -> io::Result<Value> {
@@ -63,11 +59,6 @@ impl AdminChannel for PathBuf {
 
     fn address(&self) -> &Path {
         self
-    }
-
-    #[cfg(feature = "cli")]
-    fn shows_stop(&self, _: &io::Error) -> bool {
-        true
     }
 }
 

@@ -47,12 +47,26 @@ pub enum AdminError {
     Answer(String),
 }
 
+impl AdminError {
+    /// Whether nothing listens at the node's address. After any other error the node may still run.
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_not_running(&self) -> bool {
+        let Self::Unreachable { error, .. } = self else { return false };
+        matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
+    }
+}
+
 fn unreachable_text(socket: &Path, error: &io::Error) -> String {
     let socket = escape::path(socket);
     match error.kind() {
-        ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
+        // An error with its own text has more to say.
+        ErrorKind::NotFound | ErrorKind::ConnectionRefused if error.get_ref().is_none() => {
             format!("the node is not running: nothing listens at {socket}")
         }
+        ErrorKind::WouldBlock => format!(
+            "cannot query the node at {socket}: no answer within 5 s; `quorate health` shows \
+             whether it is starting or its disk hangs"
+        ),
         _ => format!("cannot query the node at {socket}: {error}"),
     }
 }
@@ -194,7 +208,16 @@ impl AdminClient<'_> {
         timeout: Duration,
     ) -> Result<(u16, Value), AdminError> {
         request.wait_ms = Some(timeout.as_millis().try_into().unwrap_or(u64::MAX));
-        let answer = self.accepted(self.ask_leader(&format!("member {}", json!(request)))?)?;
+        self.commit_change(&format!("member {}", json!(request)), timeout)
+    }
+
+    /// As [`AdminClient::change_member`], for any command that changes the member list.
+    pub(crate) fn commit_change(
+        self,
+        line: &str,
+        timeout: Duration,
+    ) -> Result<(u16, Value), AdminError> {
+        let answer = self.accepted(self.ask_leader(line)?)?;
         let ChangeAccepted { number, node, .. } = decode(&answer)?;
         let begin = Instant::now();
         loop {

@@ -1,7 +1,7 @@
 //! Tracks the admin commands that this node has sent to other nodes, and keeps their answers for the command `relayed`.
 //!
 //! Commands travel over the mutually authenticated catch-up connections. The node that receives a command from a user authorizes
-//! it, and the other node trusts that decision.
+//! it, and the other node checks only the `Condition` that comes with it.
 
 use std::collections::VecDeque;
 

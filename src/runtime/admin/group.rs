@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::members::Member;
+use super::sites::Site;
 use super::status::{Role, Standing, Status};
 use crate::runtime::security::certificates::EXPIRY_WARNING;
 
@@ -21,6 +22,7 @@ pub(crate) struct GroupStatus {
     /// False if the node cannot ask the others: it has no certificate, or runs an older release.
     pub(crate) members_asked: bool,
     pub(crate) members: Vec<MemberRow>,
+    pub(crate) sites: Vec<Site>,
 }
 
 /// One member. `None` stands for a value that is unknown.
@@ -40,6 +42,7 @@ pub(crate) struct MemberRow {
     pub(crate) lag_bytes: Option<u64>,
     pub(crate) transport: Option<String>,
     pub(crate) version: Option<String>,
+    pub(crate) subscribers: Option<u64>,
     /// The highest feature level that the member's release supports.
     pub(crate) feature_level: Option<u64>,
     pub(crate) problems: Vec<String>,
@@ -56,14 +59,19 @@ pub(crate) struct Observation<'a> {
 }
 
 impl GroupStatus {
-    /// `own` is the status of the collecting node.
+    /// `own` is the status of the collecting node. `listed` includes the removed members.
     pub(crate) fn new(
         own: &Status,
         members_asked: bool,
-        members: &[Observation<'_>],
+        listed: &[Observation<'_>],
         now: Timestamp,
     ) -> Self {
-        let statuses = || members.iter().filter_map(|seen| seen.status);
+        let members: Vec<_> = listed.iter().filter(|seen| !seen.member.is_removed()).collect();
+        let voters = members.iter().filter(|seen| seen.member.role.as_deref() == Some("voter"));
+        let statuses = || {
+            let all = members.iter().filter_map(|seen| seen.status);
+            all.filter(|status| !own.histories.other_generation.contains(&status.identity.node))
+        };
         let leaders = statuses().filter(|status| status.role == Role::Leader);
         let leader = leaders.max_by_key(|status| (status.quorum, status.term));
         let newest = leader.or_else(|| statuses().max_by_key(|status| status.positions.applied));
@@ -73,6 +81,7 @@ impl GroupStatus {
             view,
             newest: newest.unwrap_or(own),
             members_asked,
+            one_voter_left: listed.len() > 1 && voters.count() == 1,
             feature_level: members.iter().filter_map(|seen| seen.feature_level).max(),
             now,
         };
@@ -82,6 +91,7 @@ impl GroupStatus {
             node: own.identity.node,
             leader: view.leader,
             term: view.term,
+            sites: view.sites.clone(),
             quorum: view.quorum,
             members_asked,
             members: members.iter().map(|seen| context.row(seen)).collect(),
@@ -97,6 +107,8 @@ struct Context<'a> {
     /// The leader's status, or else that of the member that has applied the most.
     newest: &'a Status,
     members_asked: bool,
+    /// The group has one voter, and has or had other members.
+    one_voter_left: bool,
     /// The highest of any member.
     feature_level: Option<u64>,
     now: Timestamp,
@@ -114,9 +126,22 @@ impl Context<'_> {
             feature_level: seen.feature_level,
             ..MemberRow::default()
         };
+        let histories = &self.own.histories;
         match seen.status {
+            // Its positions cannot be compared with this history's.
+            _ if histories.other_generation.contains(&row.node) => {
+                (row.reachable, row.silent_ms) = (true, None);
+                row.problems.push("runs in another generation".to_owned());
+            }
             Some(status) => self.fill_from_status(&mut row, status),
             None => self.fill_from_others(&mut row),
+        }
+        if histories.diverged.contains(&row.node) && row.standing != Some(Standing::Diverged) {
+            (row.role, row.standing) = (Some(Role::None), Some(Standing::Diverged));
+            row.problems.push("diverged".to_owned());
+        }
+        if self.one_voter_left && row.voter {
+            row.problems.push("the only voter: commits have one copy".to_owned());
         }
         if seen.feature_level.is_some() && seen.feature_level < self.feature_level {
             row.problems.push("runs an older release".to_owned());
@@ -131,6 +156,7 @@ impl Context<'_> {
             Some(self.newest.positions.applied.saturating_sub(status.positions.applied));
         row.transport =
             self.transport(row.node).or_else(|| Some(status.identity.transport.clone()));
+        row.subscribers = status.subscribers.as_ref().map(|all| all.connected);
         row.version = Some(status.identity.version.clone());
         row.problems = problems(status, self.now);
     }
@@ -180,7 +206,9 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         let verb = if time <= now { "expired" } else { "expires" };
         (time <= now + EXPIRY_WARNING).then(|| format!("certificate {verb} at {until}"))
     });
+    let (missing, lost) = status.output_history.as_ref().map_or((0, 0), |it| (it.missing, it.lost));
     let all = [
+        status.histories.problem(),
         status.diverged.as_ref().map(|event| format!("diverged ({})", event.code)),
         when(status.health.as_ref().is_some_and(|health| !health.alive), "core thread is stuck"),
         when(!status.quorum, "no quorum"),
@@ -191,12 +219,19 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         (disk != "good").then(|| format!("disk {disk}")),
         when(status.disk.segments_blocked, "cannot allocate a log segment"),
         (flawed > 0).then(|| format!("corrupt files: {flawed}")),
+        (missing > 0).then(|| format!("missing output messages: {missing}")),
+        (lost > 0).then(|| format!("lost output messages: {lost}")),
         status.snapshot.failure.as_ref().map(|why| format!("snapshot failed: {why}")),
         status.clock.skew_ms.map(|ms| format!("clock is off by {ms:+} ms")),
         when(status.keys.encryption == "between_nodes", "client traffic is not encrypted yet"),
         expiry,
     ];
-    all.into_iter().flatten().collect()
+    let found: Vec<_> = all.into_iter().flatten().collect();
+    // A node that is not ready never looks healthy.
+    match &status.health {
+        Some(health) if found.is_empty() => health.problems.clone(),
+        _ => found,
+    }
 }
 
 #[cfg(test)]

@@ -49,6 +49,8 @@ pub struct Member {
     /// How long the designated primary waits before it continues alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub solo_wait_s: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
 }
 
 impl Member {
@@ -67,12 +69,19 @@ impl Member {
             control,
             catch_up,
             solo_wait_s: solo.then(|| member.solo_wait_s()),
+            site: None,
         }
     }
 
     /// Every entry of `list`, including removed members.
     pub(crate) fn all(list: &MemberList) -> impl Iterator<Item = Self> + '_ {
-        list.all().map(|member| Self::new(member, list.host(member.node())))
+        list.all().map(|member| {
+            let site = list.sites().and_then(|sites| sites.of(member.node()));
+            Self {
+                site: site.map(|site| site.to_string()),
+                ..Self::new(member, list.host(member.node()))
+            }
+        })
     }
 
     #[must_use]
@@ -105,7 +114,7 @@ pub enum ChangeState {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ChangeRequest {
-    /// `add`, `promote`, `demote`, `remove`, `priority`, `address` or `solo`.
+    /// `add`, `promote`, `demote`, `remove`, `priority`, `address`, `site` or `solo`.
     #[serde(rename = "do")]
     pub action: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -128,6 +137,8 @@ pub struct ChangeRequest {
     pub catch_up: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
 }
 
 fn number_or_name<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {

@@ -6,6 +6,7 @@ pub(crate) mod client;
 pub(crate) mod commands;
 pub(crate) mod forward;
 pub(crate) mod group;
+pub(crate) mod health_socket;
 #[doc(hidden)]
 pub mod members;
 #[cfg(feature = "cli")]
@@ -16,6 +17,10 @@ pub(crate) mod peers;
 pub(crate) mod recovery;
 #[cfg(feature = "cli")]
 pub(crate) mod remote;
+#[cfg(feature = "cli")]
+pub(crate) mod remote_list;
+pub(crate) mod sites;
 pub(crate) mod socket;
 #[doc(hidden)]
 pub mod status;
+pub(crate) mod vitals;

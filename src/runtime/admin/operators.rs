@@ -12,11 +12,14 @@ use ring::digest::{SHA256, digest};
 use super::commands::Role;
 use crate::frame::output::IdentityName;
 use crate::runtime::config::Settings;
-use crate::runtime::security::key_file::{KeyFileError, read_secret};
+use crate::runtime::security::key_file::{KeyFileError, read_protected};
 use crate::text::escape;
 
 /// Hexadecimal digits of a secret, and of its hash.
 pub(crate) const SECRET_DIGITS: usize = 64;
+
+/// Reading the hashes gives no access, but writing them does.
+const OTHERS_WRITE: u32 = 0o002;
 
 /// One line of the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +48,7 @@ impl OperatorList {
     /// All operators; none if the file does not exist.
     pub(crate) fn read(&self) -> Result<Vec<Operator>, String> {
         let Some(path) = self.path() else { return Ok(Vec::new()) };
-        match read_secret(path) {
+        match read_protected(path, OTHERS_WRITE) {
             Ok(text) => {
                 parse(&text).map_err(|why| format!("operator list {}, {why}", escape::path(path)))
             }

@@ -11,12 +11,15 @@ use crate::text::escape;
 use crate::types::Timestamp;
 
 /// The argument of `recover plan`.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct PlanRequest {
     /// The required number of nodes; 1 by default.
     pub(crate) required: Option<u16>,
     pub(crate) overwrite: bool,
+    /// Members that count as down even if that cannot be checked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) down: Vec<u16>,
 }
 
 /// What a forced recovery keeps and loses.
@@ -36,14 +39,14 @@ pub(crate) struct Plan {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PlannedMember {
-    node: u16,
-    name: String,
-    answers: bool,
+    pub(crate) node: u16,
+    pub(crate) name: String,
+    pub(crate) answers: bool,
     tail: Option<u64>,
     /// Its log is more recent than the survivor's.
     newer: bool,
     /// It becomes a voter again without an operator.
-    rejoins: bool,
+    pub(crate) rejoins: bool,
 }
 
 impl PlannedMember {
@@ -96,7 +99,7 @@ impl fmt::Display for Plan {
                     )?;
                 }
                 Some(tail) => write!(f, "answers; its log ends at position {tail}")?,
-                None => write!(f, "no answer")?,
+                None => write!(f, "no answer: down, or only cut off from this node")?,
             }
             f.write_str(if member.rejoins {
                 "; votes again once it has caught up\n"

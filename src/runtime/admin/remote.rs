@@ -1,6 +1,7 @@
 //! Sends admin commands to a node's HTTP server, over TLS.
 
 use core::fmt;
+use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +20,7 @@ use tokio::runtime::Runtime;
 use tokio_rustls::TlsConnector;
 
 use super::channel::AdminChannel;
-use super::commands::{HTTP_PATH, NODE_PROTOCOL, invalid};
+use super::commands::{self, HTTP_PATH, NODE_PROTOCOL, invalid};
 use super::operator_file::OperatorFile;
 use super::socket::REQUEST_BYTES_MAX;
 use crate::runtime::names::Endpoint;
@@ -47,14 +48,14 @@ pub(crate) struct RemoteNode {
 
 struct State {
     runtime: Runtime,
-    operator: OperatorFile,
+    operator: Arc<OperatorFile>,
     /// The open connection, and when it was opened.
     connection: Option<(Sender, Instant)>,
 }
 
 impl RemoteNode {
     /// `address` is `HOST:PORT` or `https://HOST:PORT`. The first command connects.
-    pub(crate) fn new(address: &str, operator: OperatorFile) -> Result<Self, String> {
+    pub(crate) fn new(address: &str, operator: Arc<OperatorFile>) -> Result<Self, String> {
         let (authority, name) =
             parse_address(address).map_err(|why| format!("{}: {why}", escape::quoted(address)))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -83,6 +84,7 @@ impl RemoteNode {
         operator: &OperatorFile,
         mut open: Option<Sender>,
         line: &str,
+        may_have_run: &Cell<bool>,
     ) -> io::Result<(Sender, StatusCode, Bytes)> {
         if let Some(sender) = &mut open
             && sender.ready().await.is_err()
@@ -98,15 +100,27 @@ impl RemoteNode {
             .header(AUTHORIZATION, format!("Bearer {}", operator.secret))
             .body(Full::new(Bytes::from(line.to_owned())))
             .map_err(io::Error::other)?;
+        may_have_run.set(true);
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
         let status = response.status();
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
         Ok((sender, status, body.map_err(io::Error::other)?.to_bytes()))
     }
-}
 
-impl AdminChannel for RemoteNode {
-    fn ask(&self, line: &str) -> io::Result<Value> {
+    /// Sends a command once. The error says so if a change may have been made.
+    pub(super) fn ask_within(&self, line: &str, timeout: Duration) -> io::Result<Value> {
+        let may_have_run = Cell::new(false);
+        self.attempt(line, timeout, &may_have_run).map_err(|error| {
+            if may_have_run.get() && is_change(line) { outcome_unknown(&error) } else { error }
+        })
+    }
+
+    fn attempt(
+        &self,
+        line: &str,
+        timeout: Duration,
+        may_have_run: &Cell<bool>,
+    ) -> io::Result<Value> {
         if line.len() > REQUEST_BYTES_MAX {
             let bytes = line.len();
             return Ok(invalid(format!(
@@ -117,22 +131,42 @@ impl AdminChannel for RemoteNode {
         let State { runtime, operator, connection } = &mut *state;
         let open = connection.take().filter(|(_, opened)| opened.elapsed() < CONNECTION_AGE_MAX);
         let opened = open.as_ref().map_or_else(Instant::now, |(_, opened)| *opened);
-        let exchange = self.exchange(operator, open.map(|(sender, _)| sender), line);
-        let result = runtime.block_on(async { tokio::time::timeout(TIMEOUT, exchange).await });
+        let exchange = self.exchange(operator, open.map(|(sender, _)| sender), line, may_have_run);
+        let result = runtime.block_on(async { tokio::time::timeout(timeout, exchange).await });
         let (sender, status, body) = result.map_err(|_| {
-            io::Error::new(ErrorKind::TimedOut, format!("no answer within {} s", TIMEOUT.as_secs()))
+            io::Error::new(ErrorKind::TimedOut, format!("no answer within {} s", timeout.as_secs()))
         })??;
         *connection = Some((sender, opened));
-        decode(status, &body)
+        decode(status, &body).inspect_err(|_| {
+            let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+            may_have_run.set(answer["not_run"] != true);
+        })
+    }
+}
+
+/// Whether a command line can change something.
+pub(super) fn is_change(line: &str) -> bool {
+    let request = commands::Request::parse(line.strip_prefix("lead ").unwrap_or(line));
+    request.is_ok_and(|request| request.role != commands::Role::View)
+}
+
+pub(super) fn outcome_unknown(error: &io::Error) -> io::Error {
+    io::Error::new(
+        error.kind(),
+        format!(
+            "{error}. The outcome is unknown: the command may have run, and was sent to no other \
+         address. Check before you repeat it"
+        ),
+    )
+}
+
+impl AdminChannel for RemoteNode {
+    fn ask(&self, line: &str) -> io::Result<Value> {
+        self.ask_within(line, TIMEOUT)
     }
 
     fn address(&self) -> &Path {
         &self.url
-    }
-
-    /// Any other error may be the network's.
-    fn shows_stop(&self, error: &io::Error) -> bool {
-        error.kind() == ErrorKind::ConnectionRefused
     }
 }
 

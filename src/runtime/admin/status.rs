@@ -7,6 +7,8 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
+pub use super::sites::Site;
+
 /// Counts by reason, in a fixed order.
 pub type Counts = Map<String, Value>;
 
@@ -42,6 +44,7 @@ pub struct Status {
     pub positions: Positions,
     pub state_hash: String,
     pub present: Vec<u16>,
+    pub sites: Vec<Site>,
     /// The page of counters, which describes its own layout: see `counters::describe`.
     #[serde(flatten)]
     pub counters: Map<String, Value>,
@@ -52,6 +55,7 @@ pub struct Status {
     pub since_ms: u64,
     pub last_transfer: Option<String>,
     pub diverged: Option<Divergence>,
+    pub histories: Histories,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_before: Option<String>,
     pub snapshot: Snapshots,
@@ -159,6 +163,14 @@ objects! {
         text: String,
     }
 
+    /// The running members that do not share this node's history.
+    struct Histories {
+        diverged: Vec<u16>,
+        other_generation: Vec<u16>,
+        /// A node of another generation that also has a leader.
+        split_brain: Option<u16>,
+    }
+
     struct Snapshots {
         newest: Option<Snapshot>,
         answered: u64,
@@ -215,6 +227,10 @@ objects! {
         state: String,
         free_bytes: Option<u64>,
         segments_blocked: bool,
+        recycled_segments: u64,
+        write_mode: String,
+        write_mode_reason: Option<String>,
+        io_uring_batches: u64,
     }
 
     /// The output server. All but `connected` and `stalled` are totals since the node started.
@@ -282,6 +298,14 @@ objects! {
     struct GroupStop {
         under_way: bool,
         failure: Option<String>,
+        end: Option<GroupEnd>,
+        left_out: Vec<u16>,
+    }
+
+    /// The last entry of a group that has stopped.
+    struct GroupEnd {
+        position: u64,
+        entry: u64,
     }
 
     struct Scrub {
@@ -368,6 +392,14 @@ pub enum PinnedBy {
     Unknown,
 }
 
+impl Histories {
+    /// Describes a split brain.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let node = self.split_brain?;
+        Some(format!("split brain: the generation of node {node} has its own leader (Q-1420)"))
+    }
+}
+
 impl Status {
     /// One of the node's counters, or 0 if the node does not have it.
     #[must_use]
@@ -394,8 +426,8 @@ impl Status {
             };
         }
         read! {
-            role generation term handing_to standing durability sequence positions state_hash
-            present control_dropped leader quorum since since_ms last_transfer diverged
+            role generation term handing_to standing durability sequence positions state_hash sites
+            present control_dropped leader quorum since since_ms last_transfer diverged histories
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop scrub keys subscribers output_history
             member_transports send_error elections latency health

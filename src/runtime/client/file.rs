@@ -1,23 +1,33 @@
 //! The client file: all that a client needs to know about a group.
 
 use std::fs::File;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::background::nanoseconds;
+use super::member_watch::MemberWatch;
+use super::reader::HostReader;
 use super::session::{ConnectError, ConnectOptions, HostClient};
-use crate::client::{FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};
+use crate::client::{
+    ClientSettings, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
+};
 use crate::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::runtime::config::{Settings, paths};
 use crate::runtime::idle::IdleKind;
-use crate::runtime::names::{Endpoint, Family, MemberAddresses};
+use crate::runtime::names::{Endpoint, LiveMembers, MemberAddresses};
 use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::credential::Credential;
+use crate::service::ServiceKind;
 use crate::text::escape;
 use crate::types::{GroupId, NodeId};
 
 const FILE_BYTES_MAX: usize = 64 * 1024;
+/// Starts the line with the built-in service. It is a comment, because released clients reject unknown keys.
+const SERVICE_LINE: &str = "# service:";
 /// How long a new session waits for the members' DNS names.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
@@ -46,12 +56,25 @@ pub struct ClientConfig {
     /// The file with the client's [`Credential`], which is read for each new session. Without one
     /// the client is anonymous. The file's optional key is `credential_file`.
     pub credential_file: Option<PathBuf>,
-    group: GroupId,
-    members: Vec<(NodeId, Endpoint)>,
+    /// The most requests of a session that are in flight. Their replies must fit into
+    /// `group.session_reply_bytes`. The file's optional key is `in_flight_max`, and the default is 256.
+    pub in_flight_max: usize,
+    /// The silence after which the group closes the session: at least 2 seconds, and 10 by default.
+    pub session_timeout: Duration,
+    /// Continues an earlier client's session. First resend, in their order, all commands after the
+    /// last one that had a reply or a rejection when the ticket was taken, except those that were
+    /// not sent. None is applied twice.
+    pub resume: Option<SessionTicket>,
+    path: Option<PathBuf>,
+    watch: MemberWatch,
+    pub(super) group: GroupId,
+    pub(crate) members: Vec<(NodeId, Endpoint)>,
     pub(crate) key_file: Option<PathBuf>,
     /// Where subscribers connect, in the order in which they try.
     pub(crate) outputs: Vec<(NodeId, Endpoint)>,
     trust: Option<TrustSource>,
+    /// The text form that `send` and `query` use, unless the program has its own service.
+    pub(crate) service: ServiceKind,
     datagram_bytes: Option<usize>,
 }
 
@@ -82,6 +105,7 @@ struct Fields {
     credential_file: Option<String>,
     name: Option<String>,
     shared_memory: Option<bool>,
+    in_flight_max: Option<usize>,
     datagram_bytes: Option<usize>,
 }
 
@@ -117,13 +141,26 @@ impl ClientConfig {
             timeout: Duration::from_secs(10),
             credential_file: None,
             shared_memory: settings.transport.shared_memory,
+            in_flight_max: SESSION_IN_FLIGHT_MAX,
+            path: None,
+            session_timeout: Duration::from_nanos(SESSION_TIMEOUT_NS_DEFAULT),
+            resume: None,
+            watch: MemberWatch::default(),
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
             key_file: settings.keys.file.clone(),
             outputs: subscription.addresses,
+            service: settings.group.service,
             trust: certificate.map(TrustSource::NodeCertificate),
             datagram_bytes: Some(settings.transport.datagram_bytes),
         }
+    }
+
+    /// As [`ClientConfig::of`], with these members instead of the configured ones.
+    #[cfg(feature = "cli")]
+    pub(crate) fn with_members(settings: &Settings, members: Vec<(NodeId, Endpoint)>) -> Self {
+        let outputs = crate::runtime::config::inherit::output_addresses(settings, &members);
+        Self { members, outputs, ..Self::of(settings) }
     }
 
     /// Returns the text of a client file that names `key_file` as its key.
@@ -138,11 +175,16 @@ impl ClientConfig {
             outputs: self.outputs.iter().map(|(id, at)| format!("{id}={at}")).collect(),
             trust_file: self.trust.as_ref().map(|_| "trust.pem".to_owned()),
             name: None,
+            in_flight_max: None,
             // Clients of 0.1.0 reject keys that they do not know.
             shared_memory: (!self.shared_memory).then_some(false),
             datagram_bytes: self.datagram_bytes,
         };
-        toml::to_string(&fields).expect("all fields are text or numbers")
+        let text = toml::to_string(&fields).expect("all fields are text or numbers");
+        match self.service {
+            ServiceKind::Echo => text,
+            service => format!("{SERVICE_LINE} {}\n{text}", service.name()),
+        }
     }
 
     fn parse(text: &str, path: &Path) -> Result<Self, String> {
@@ -171,13 +213,11 @@ impl ClientConfig {
             return Err(format!("outputs: expected at most {NODES_MAX} entries, found {found}"));
         }
         let address = |key: &str, text: &String| {
-            let wrong = |why: String| format!("{key}: {}: {why}", escape::quoted(text));
-            let parts =
-                text.split_once('=').and_then(|(id, at)| Some((id.trim().parse().ok()?, at)));
-            let (id, at) = parts.ok_or_else(|| wrong("expected ID=HOST:PORT".to_owned()))?;
-            let endpoint = at.trim().parse::<Endpoint>().map_err(|why| wrong(why.to_string()))?;
-            Ok::<_, String>((NodeId(id), endpoint))
+            parse_member(text).map_err(|why| format!("{key}: {}: {why}", escape::quoted(text)))
         };
+        let in_flight_max = fields.in_flight_max.unwrap_or(SESSION_IN_FLIGHT_MAX);
+        let limits = ClientSettings { in_flight_max, ..any_settings() };
+        limits.check().map_err(|error| error.to_string())?;
         let key_file = fields.key_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
@@ -191,13 +231,22 @@ impl ClientConfig {
         let credential_file = fields.credential_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
+        let service = text
+            .lines()
+            .find_map(|line| line.trim().strip_prefix(SERVICE_LINE)?.trim().parse().ok());
         Ok(Self {
+            service: service.unwrap_or(ServiceKind::Echo),
             credential_file: credential_file
                 .transpose()
                 .map_err(|why| format!("credential_file: {why}"))?,
             name: fields.name.unwrap_or_else(|| "client".to_owned()),
             timeout: Duration::from_secs(10),
             shared_memory: fields.shared_memory.unwrap_or(true),
+            in_flight_max,
+            path: Some(path.to_owned()),
+            session_timeout: Duration::from_nanos(SESSION_TIMEOUT_NS_DEFAULT),
+            resume: None,
+            watch: MemberWatch::default(),
             group: GroupId(group),
             members: addresses("members", &fields.members)?,
             outputs: addresses("outputs", &fields.outputs)?,
@@ -205,6 +254,27 @@ impl ClientConfig {
             key_file: key_file.transpose().map_err(|why| format!("key_file: {why}"))?,
             datagram_bytes: fields.datagram_bytes,
         })
+    }
+
+    /// The file's current content, if it is usable and describes the same group.
+    pub(crate) fn reread(&self) -> Option<Self> {
+        // Opening a pipe again could block.
+        let path = self.path.as_ref().filter(|path| path.is_file())?;
+        Self::load(path).ok().filter(|file| file.group == self.group)
+    }
+
+    /// Checks the settings, the key file and the credential, without using the network.
+    ///
+    /// # Errors
+    /// What [`ClientConfig::polled_client`] would report about them.
+    pub fn check(&self) -> Result<(), ConnectError> {
+        let options = self.options(Vec::new());
+        options.guard()?;
+        let ConnectOptions { name, in_flight_max, session_timeout_ns, .. } = options;
+        let settings = ClientSettings { name, session_timeout_ns, in_flight_max, ..any_settings() };
+        settings.check().map_err(ConnectError::Settings)?;
+        let prover = self.credential()?.map(|credential| credential.prover(self.group));
+        prover.transpose().map(drop).map_err(ConnectError::Credential)
     }
 
     /// Reads [`ClientConfig::credential_file`], if it is set.
@@ -233,32 +303,21 @@ impl ClientConfig {
         self.trust.as_ref().map(read).transpose()
     }
 
-    /// Creates a polled client. Call [`HostClient::connect`] next.
+    /// Creates a polled client. Call [`HostClient::connect`] next. A thread follows the member list.
     ///
     /// # Errors
     /// If no member's name resolves, the key or credential file cannot be read, or the socket cannot be opened.
     pub fn polled_client(&self) -> Result<HostClient, ConnectError> {
-        let literal = self.members.iter().find(|(_, at)| at.host().is_none());
-        let family = literal.map_or(Family::Any, |(_, at)| Family::of(at.address().ip()));
-        let mut addresses = MemberAddresses::new(self.members.clone(), family);
-        addresses.wait_at_most(RESOLVE_MAX);
-        let members = addresses.located();
-        if members.is_empty() {
-            let why = addresses.failures().unwrap_or_else(|| "DNS lookup timed out".to_owned());
-            return Err(ConnectError::Host(std::io::Error::other(why)));
-        }
-        let mut client = HostClient::new(ConnectOptions {
-            group: self.group,
-            members,
-            keys: self.key_file.clone(),
-            name: self.name.clone(),
-            in_flight_max: SESSION_IN_FLIGHT_MAX,
-            resume: None,
-            session_timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
-            forward_after_ns: FORWARD_AFTER_NS_DEFAULT,
-            faults: None,
-            idle: IdleKind::Adaptive,
-        })?;
+        self.polled_client_with(|_| {})
+    }
+
+    pub(crate) fn polled_client_with(
+        &self,
+        adjust: impl FnOnce(&mut ConnectOptions),
+    ) -> Result<HostClient, ConnectError> {
+        let (mut options, addresses) = self.resolve(self.live_addresses()?)?;
+        adjust(&mut options);
+        let mut client = HostClient::new(options)?;
         client.set_shared_memory(self.shared_memory);
         client.set_path(self.datagram_bytes, addresses);
         if let Some(credential) = self.credential()? {
@@ -266,6 +325,80 @@ impl ClientConfig {
         }
         Ok(client)
     }
+
+    /// A reader, and the members that it can ask: at least one.
+    pub(crate) fn reader(&self) -> Result<(HostReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
+        self.reader_at(self.live_addresses()?, IdleKind::Adaptive)
+    }
+
+    /// A reader of these members that does not spin.
+    pub(super) fn sleeping_reader(
+        &self,
+        members: Vec<(NodeId, Endpoint)>,
+    ) -> Result<(HostReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
+        self.reader_at(MemberAddresses::of(members), IdleKind::Park)
+    }
+
+    fn reader_at(
+        &self,
+        addresses: MemberAddresses,
+        idle: IdleKind,
+    ) -> Result<(HostReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
+        let (options, addresses) = self.resolve(addresses)?;
+        let options = ConnectOptions { idle, ..options };
+        let mut reader = HostReader::new(&options)?;
+        reader.set_path(self.datagram_bytes, addresses);
+        Ok((reader, options.members))
+    }
+
+    /// The member list, which stays current while it is held.
+    pub(super) fn live_members(&self) -> std::io::Result<Arc<LiveMembers>> {
+        self.watch.join(self)
+    }
+
+    fn live_addresses(&self) -> Result<MemberAddresses, ConnectError> {
+        self.live_members().map(MemberAddresses::following).map_err(ConnectError::Host)
+    }
+
+    fn resolve(
+        &self,
+        mut addresses: MemberAddresses,
+    ) -> Result<(ConnectOptions, MemberAddresses), ConnectError> {
+        addresses.wait_at_most(RESOLVE_MAX);
+        let members = addresses.located();
+        if members.is_empty() {
+            let why = addresses.failures().unwrap_or_else(|| "DNS lookup timed out".to_owned());
+            return Err(ConnectError::Host(std::io::Error::other(why)));
+        }
+        Ok((self.options(members), addresses))
+    }
+
+    fn options(&self, members: Vec<(NodeId, SocketAddr)>) -> ConnectOptions {
+        ConnectOptions {
+            group: self.group,
+            members,
+            keys: self.key_file.clone(),
+            name: self.name.clone(),
+            in_flight_max: self.in_flight_max,
+            resume: self.resume,
+            session_timeout_ns: nanoseconds(self.session_timeout),
+            forward_after_ns: FORWARD_AFTER_NS_DEFAULT,
+            faults: None,
+            idle: IdleKind::Adaptive,
+        }
+    }
+}
+
+/// Valid settings, in which to check single values.
+fn any_settings() -> ClientSettings {
+    ClientSettings::new(GroupId(1), vec![([0; 4], 0).into()], 0)
+}
+
+/// Parses `ID=HOST:PORT`.
+pub(crate) fn parse_member(text: &str) -> Result<(NodeId, Endpoint), String> {
+    let parts = text.split_once('=').and_then(|(id, at)| Some((id.trim().parse().ok()?, at)));
+    let (id, at) = parts.ok_or("expected ID=HOST:PORT")?;
+    Ok((NodeId(id), at.trim().parse::<Endpoint>().map_err(|why| why.to_string())?))
 }
 
 #[cfg(test)]
@@ -296,6 +429,7 @@ mod tests {
             ("group = '1'\nmembers = []", "members: expected 1 to"),
             ("group = '1'\nmembers = ['h:1']", "expected ID=HOST:PORT"),
             ("group = '1'\nmembers = ['0=h:1']\nkeyfile = 'k'", "line 3: unknown field `keyfile`"),
+            ("group = '1'\nmembers = ['0=h:1']\nin_flight_max = 0", "in_flight_max is 0"),
             ("[node]\nid = 0", "quorate config client"),
         ] {
             let error = parse(text).unwrap_err();

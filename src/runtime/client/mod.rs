@@ -1,6 +1,11 @@
 //! Clients of a group over real UDP sockets.
 
+pub(crate) mod background;
+pub(crate) mod exit;
 pub(crate) mod file;
+pub(crate) mod gateway;
+mod member_watch;
+pub(crate) mod polled;
 pub(crate) mod reader;
 pub(crate) mod session;
 pub(crate) mod shared;

@@ -87,15 +87,21 @@ impl<N: LiveNetwork> HostReader<N> {
     /// Applies `transport.datagram_bytes` and the members' DNS names, which are resolved again
     /// after a node has been silent.
     pub fn configure(&mut self, settings: &Settings) {
-        self.reader.network_mut().set_datagram_bytes(settings.transport.datagram_bytes);
-        self.named = Some(settings.data_addresses()).filter(MemberAddresses::has_names);
+        self.set_path(Some(settings.transport.datagram_bytes), settings.data_addresses());
+    }
+
+    pub(super) fn set_path(&mut self, datagram_bytes: Option<usize>, members: MemberAddresses) {
+        if let Some(bytes) = datagram_bytes {
+            self.reader.network_mut().set_datagram_bytes(bytes);
+        }
+        self.named = Some(members).filter(MemberAddresses::has_names);
     }
 
     /// Describes why a node did not answer, if the cause is known.
     #[must_use]
     pub fn diagnosis(&self) -> Option<String> {
-        let obstacle = key_obstacle(self.reader.network()).map(|obstacle| obstacle.to_string());
-        obstacle.or_else(|| self.named.as_ref()?.failures())
+        let obstacle = self.reader.obstacle().or_else(|| key_obstacle(self.reader.network()));
+        obstacle.map(|obstacle| obstacle.to_string()).or_else(|| self.named.as_ref()?.failures())
     }
 
     fn resolve_again(&mut self) {

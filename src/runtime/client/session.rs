@@ -37,7 +37,8 @@ pub struct ConnectOptions {
     pub keys: Option<PathBuf>,
     /// A name shown by tools, up to 64 bytes of UTF-8.
     pub name: String,
-    /// The maximum number of requests in flight.
+    /// The maximum number of requests in flight, up to [`PIPELINE_MAX`](crate::limits::PIPELINE_MAX).
+    /// Their replies must fit in `group.session_reply_bytes`.
     pub in_flight_max: usize,
     /// Resumes an earlier client's session. First resend its unanswered commands in their original
     /// order: they get the same numbers and their original results.
@@ -141,7 +142,8 @@ pub(crate) fn key_obstacle(network: &impl LiveNetwork) -> Option<Obstacle> {
     if network.encrypts() && refused[KeyRefusal::Untagged as usize] > 0 {
         return Some(Obstacle::NotEncrypted);
     }
-    refused.iter().any(|count| *count > 0).then_some(Obstacle::WrongKey)
+    (network.is_key_refused() || refused.iter().any(|count| *count > 0))
+        .then_some(Obstacle::WrongKey)
 }
 
 /// Describes [`ConnectError::NoLeader`].
@@ -165,10 +167,11 @@ fn no_leader(state: ClientState, waited_ns: u64) -> String {
 pub struct HostClient<N = UdpNetwork> {
     /// The underlying client, with `send`, `query` and `close`.
     pub client: Client<N>,
-    group: GroupId,
+    pub(super) group: GroupId,
     /// The members, if some have DNS names.
-    named: Option<MemberAddresses>,
-    idler: Idler,
+    pub(super) named: Option<MemberAddresses>,
+    pub(super) idler: Idler,
+    pub(super) wake: Arc<dyn Wake>,
     clock: HostClock,
 }
 
@@ -192,7 +195,8 @@ impl<N: LiveNetwork> HostClient<N> {
         options: ConnectOptions,
     ) -> Result<Self, ConnectError> {
         let (parker, waker) = parking().map_err(ConnectError::Host)?;
-        let mut network = options.network(transport, Arc::new(waker))?;
+        let wake: Arc<dyn Wake> = Arc::new(waker);
+        let mut network = options.network(transport, Arc::clone(&wake))?;
         network.set_shared_memory(true);
         let members: Vec<SocketAddr> = options.members.iter().map(|(_, at)| *at).collect();
         let seed = crate::io::random::random_u64();
@@ -207,7 +211,7 @@ impl<N: LiveNetwork> HostClient<N> {
         let client = Client::new(settings, network).map_err(ConnectError::Settings)?;
         // A client's thread has nothing to say about its CPU: it shares it until told otherwise.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
-        Ok(Self { client, group: options.group, named: None, idler, clock: HostClock })
+        Ok(Self { client, group: options.group, named: None, idler, wake, clock: HostClock })
     }
 
     /// Makes the client prove an identity, which the service sees as
@@ -228,12 +232,7 @@ impl<N: LiveNetwork> HostClient<N> {
 
     /// An error if the leader has refused the credential, which no retry will change.
     pub(super) fn check_credential(&self) -> Result<(), ConnectError> {
-        match self.client.obstacle() {
-            Some(refusal @ Obstacle::BadCredential) => {
-                Err(ConnectError::Credential(CredentialError(refusal.to_string())))
-            }
-            _ => Ok(()),
-        }
+        check_credential(&self.client)
     }
 
     /// Applies the settings that [`ConnectOptions`] does not carry: `transport.datagram_bytes`,
@@ -269,27 +268,12 @@ impl<N: LiveNetwork> HostClient<N> {
     /// [`Client::obstacle`] has the nodes' reason as a value.
     #[must_use]
     pub fn diagnosis(&self) -> Option<String> {
-        let network = self.client.network();
-        let send_error = || {
-            let error = io::Error::from_raw_os_error(network.last_send_errno()?);
-            Some(format!("cannot send to the nodes: {error}"))
-        };
-        let obstacle = self.client.obstacle().or_else(|| key_obstacle(network));
-        let unresolved = || self.named.as_ref()?.failures();
-        obstacle.map(|obstacle| obstacle.to_string()).or_else(unresolved).or_else(send_error)
+        diagnose(&self.client, self.named.as_ref())
     }
 
     /// Resolves the members' names again while the client is looking for a leader.
     fn follow_names(&mut self, now: Nanos) {
-        if let Some(named) = &mut self.named
-            && self.client.node().is_none()
-            && named.refresh(now)
-        {
-            let located = named.located();
-            if !located.is_empty() {
-                self.client.set_members(located.into_iter().map(|(_, address)| address));
-            }
-        }
+        follow_names(&mut self.client, self.named.as_mut(), now);
     }
 
     /// Polls until the leader has opened the session.
@@ -350,6 +334,45 @@ impl<N: LiveNetwork> HostClient<N> {
         while !matches!(self.client.state(), ClientState::Closed(_)) && self.clock.now() < deadline
         {
             self.turn_within(Nanos::MILLISECOND, |_| {});
+        }
+    }
+}
+
+pub(super) fn check_credential(client: &Client<impl LiveNetwork>) -> Result<(), ConnectError> {
+    match client.obstacle() {
+        Some(refusal @ Obstacle::BadCredential) => {
+            Err(ConnectError::Credential(CredentialError(refusal.to_string())))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn diagnose(
+    client: &Client<impl LiveNetwork>,
+    named: Option<&MemberAddresses>,
+) -> Option<String> {
+    let network = client.network();
+    let send_error = || {
+        let error = io::Error::from_raw_os_error(network.last_send_errno()?);
+        Some(format!("cannot send to the nodes: {error}"))
+    };
+    let obstacle = client.obstacle().or_else(|| key_obstacle(network));
+    let unresolved = || named?.failures();
+    obstacle.map(|obstacle| obstacle.to_string()).or_else(unresolved).or_else(send_error)
+}
+
+pub(super) fn follow_names(
+    client: &mut Client<impl LiveNetwork>,
+    named: Option<&mut MemberAddresses>,
+    now: Nanos,
+) {
+    if let Some(named) = named
+        && client.node().is_none()
+        && named.refresh(now)
+    {
+        let located = named.located();
+        if !located.is_empty() {
+            client.set_members(located.into_iter().map(|(_, address)| address));
         }
     }
 }

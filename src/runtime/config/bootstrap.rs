@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::enums::TransportKind;
 use super::error::ConfigErrors;
+use super::inherit::{Sibling, data_addresses};
 use super::layers::Layers;
 use super::settings::Settings;
 use super::show::chosen_toml;
@@ -105,24 +106,27 @@ impl Founding {
 }
 
 /// The configuration file of a node that joins a running group. `like` is the configuration of an
-/// existing node, and `list` is the JSON of `quorate members`. The file and the data directory
-/// belong in `folder`, an absolute path.
+/// existing node, and `list` is the JSON of `quorate members`. The file belongs in `folder`, an
+/// absolute path. Paths and listening addresses follow those of `like`.
 ///
 /// # Errors
 /// The resulting configuration is invalid.
+#[allow(clippy::needless_pass_by_value)] // a released signature
 pub fn joining_file(
     like: Layers,
     folder: &Path,
     node: NodeId,
     list: &Value,
 ) -> Result<String, ConfigErrors> {
-    let data_dir = folder.join(format!("node-{node}"));
-    let outputs =
-        like.clone().check().map(|like| like.subscription().addresses).unwrap_or_default();
-    let mut layers = like
-        .without_node()
-        .set("node.id", &node.to_string())
-        .set("node.data_dir", &data_dir.to_string_lossy());
+    let (model, current) = (like.clone().check().ok(), data_addresses(list));
+    let sibling = |node| Sibling::new(model.as_ref()?, node, &current);
+    let outputs: Vec<_> =
+        current.iter().filter_map(|(id, _)| Some((*id, sibling(*id)?.output()?))).collect();
+    let mut layers = like.clone().without_node().set("node.id", &node.to_string());
+    layers = match sibling(node) {
+        Some(added) => added.inherit(&like, layers, folder),
+        None => layers.set("node.data_dir", &folder.join(format!("node-{node}")).to_string_lossy()),
+    };
     if layers.get("keys.certificate").is_some() {
         let certificate = folder.join(certificate_name(node));
         layers = layers.set("keys.certificate", &certificate.to_string_lossy());
@@ -135,7 +139,10 @@ pub fn joining_file(
         if let Some((_, at)) = outputs.iter().find(|(id, _)| member["node"] == id.0) {
             layers = layers.set(&format!("members.{place}.output"), &at.to_string());
         }
-        // Roles are omitted: the node learns them from the log.
+        // The log overrides the roles. The file keeps them as the intended ones.
+        if member["role"] == "observer" && member["node"] != node.0 {
+            layers = layers.set(&format!("members.{place}.observer"), "true");
+        }
         let keys = [("id", "node"), ("name", "name"), ("priority", "priority")];
         let addresses = ["data", "control", "catch_up"].map(|key| (key, key));
         for (key, told) in keys.into_iter().chain(addresses) {

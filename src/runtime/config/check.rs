@@ -188,6 +188,7 @@ fn member_rules(values: &Values) -> Vec<(String, Rule)> {
             wrong.push((key("name"), Rule::MemberName { other }));
         }
     }
+    wrong.extend(super::sites::read(members).err());
     if members.iter().all(|member| member.observer) {
         wrong.push(("members.0.observer".to_owned(), Rule::NobodyVotes));
     } else if members.iter().all(|member| member.observer || member.priority == 0) {
@@ -263,6 +264,7 @@ impl Reader<'_> {
             sync: SyncSettings {
                 group_delay_ns: self.number("sync.group_delay_us") * Nanos::MICROSECOND,
                 batch_bytes_max: self.number("sync.batch_bytes_max"),
+                io_uring: self.flag("sync.io_uring"),
             },
             catch_up: CatchUpSettings {
                 bytes_per_second: self.number("catch_up.bytes_per_second"),
@@ -359,6 +361,10 @@ impl Reader<'_> {
             catch_up: catch_up.unwrap_or(control),
             priority: self.number(&key("priority")) as u8,
             observer: self.flag(&key("observer")),
+            site: match self.value(&key("site")) {
+                Some(Value::Text(site)) => Some(site),
+                _ => None,
+            },
         }
     }
 

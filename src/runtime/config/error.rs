@@ -111,6 +111,11 @@ pub enum Rule {
     NobodyLeads,
     /// At least one member must be a voter.
     NobodyVotes,
+    /// The members' sites must be valid.
+    Site {
+        /// The rule that is broken.
+        why: &'static str,
+    },
     /// Member names are unique.
     MemberName {
         /// The index of the member with the same name.
@@ -258,6 +263,7 @@ impl fmt::Display for Rule {
                 write!(f, "no member can become leader; give a voter a priority above 0")
             }
             Self::NobodyVotes => write!(f, "all members are observers; at least one must vote"),
+            Self::Site { why } => f.write_str(why),
             Self::MemberName { other } => write!(f, "members.{other} has the same name"),
             Self::MemberAddress { other } => write!(f, "{other} has the same address"),
             Self::Family { other, address } => {

@@ -6,9 +6,9 @@ use crate::limits::{
     CATCH_UP_BYTES_PER_SECOND_DEFAULT, COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT,
     DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DISK_FULL_BYTES_DEFAULT, DISK_LOW_BYTES_DEFAULT,
     MEMBER_NAME_BYTES_MAX, NODES_MAX, REPLY_BYTES_MAX, REPLY_SPACE_BYTES_DEFAULT,
-    RETENTION_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
-    SESSION_IN_FLIGHT_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT, SESSIONS_MAX,
-    SOCKET_BUFFER_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT,
+    REPLY_SPACE_BYTES_MAX, RETENTION_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
+    SEGMENT_BYTES_MIN, SESSION_IN_FLIGHT_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT,
+    SESSIONS_MAX, SOCKET_BUFFER_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT,
 };
 use crate::service::ServiceKind;
 use crate::text::spelling::distance;
@@ -170,7 +170,7 @@ pub const KEYS: &[Key] = &[
         "group.state_hash_interval",
         number(1, 1 << 32, "entries"),
         Default::Number(256),
-        "Hash the state every N entries. Nodes compare one hash per 8 ms, and the last before a pause. A node that disagrees with the majority stops.",
+        "Hash the state every N entries and every second. Nodes compare one hash per 8 ms. A node that disagrees with the majority stops.",
     ),
     key(
         "group.sessions_max",
@@ -182,11 +182,11 @@ pub const KEYS: &[Key] = &[
         "group.session_in_flight_max",
         number(1, SESSION_IN_FLIGHT_MAX as u64, "commands"),
         Default::Number(SESSION_IN_FLIGHT_MAX as u64),
-        "Maximum number of unanswered commands per session.",
+        "Limit on a session's unanswered commands; 256 allows 8,192.",
     ),
     key(
         "group.reply_bytes_total",
-        bytes(REPLY_BYTES_MAX as u64, 1 << 34),
+        bytes(REPLY_BYTES_MAX as u64, REPLY_SPACE_BYTES_MAX as u64),
         Default::Number(REPLY_SPACE_BYTES_DEFAULT as u64),
         "Memory for replies that clients have not acknowledged yet, across all sessions.",
     ),
@@ -243,6 +243,12 @@ pub const KEYS: &[Key] = &[
         Takes::Flag,
         Default::Flag(false),
         "Make the member an observer (learner): it receives and applies the log, but does not vote, count towards commit or lead.",
+    ),
+    key(
+        "members.*.site",
+        Takes::Text(crate::limits::SITE_NAME_BYTES_MAX),
+        Default::Absent("no site"),
+        "Site of the member in a new group. The first member's site is active; the others follow without voting.",
     ),
     key(
         "node.id",
@@ -449,6 +455,12 @@ pub const KEYS: &[Key] = &[
         "Maximum amount of log written by one sync.",
     ),
     key(
+        "sync.io_uring",
+        Takes::Flag,
+        Default::Flag(true),
+        "Write small batches with io_uring and O_DIRECT where the host allows it. Turn this off if a system call filter kills the process instead of returning an error.",
+    ),
+    key(
         "catch_up.bytes_per_second",
         bytes(1 << 20, 1 << 40),
         Default::Number(CATCH_UP_BYTES_PER_SECOND_DEFAULT),
@@ -535,7 +547,7 @@ pub const KEYS: &[Key] = &[
     key(
         "http.hosts",
         Takes::Text(1024),
-        Default::Absent("only IP addresses and localhost"),
+        Default::Absent("IP addresses, localhost and the node's own names"),
         "Further DNS names under which browsers may open the console, separated by commas.",
     ),
     key(

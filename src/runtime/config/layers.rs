@@ -90,8 +90,8 @@ impl Layers {
     /// Adds environment variables, usually `std::env::vars_os()`. `QUORATE_NODE_DATA_DIR` sets
     /// `node.data_dir`, and `QUORATE_MEMBERS_0_DATA` the first member's `data`.
     ///
-    /// Empty variables are ignored. An unknown variable is an error only if it starts with a
-    /// section's name, such as `QUORATE_NODE_`.
+    /// Empty variables are ignored, as are those that Kubernetes sets for a Service. An unknown
+    /// variable is an error only if it starts with a section's name, such as `QUORATE_NODE_`.
     #[must_use]
     pub fn environment(
         mut self,
@@ -101,6 +101,7 @@ impl Layers {
             .into_iter()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
             .filter(|(name, value)| name.starts_with(VARIABLE_PREFIX) && !value.is_empty())
+            .filter(|(name, value)| !is_service_link(name, &value.to_string_lossy()))
             .collect();
         variables.sort();
         for (name, value) in variables {
@@ -138,7 +139,9 @@ impl Layers {
     #[must_use]
     pub(super) fn without_node(mut self) -> Self {
         let own = ["node.", "members.", "output.listen", "output.mold."];
-        self.values.retain(|name, _| !own.iter().any(|prefix| name.starts_with(prefix)));
+        self.values.retain(|name, _| {
+            name == "node.stages_every" || !own.iter().any(|prefix| name.starts_with(prefix))
+        });
         self.members.clear();
         self
     }
@@ -368,6 +371,19 @@ fn key_of_variable(name: &str) -> Option<String> {
         return find(&key).map(|_| key);
     }
     KEYS.iter().find(|key| key.variable() == name).map(|key| key.name.to_owned())
+}
+
+/// Whether a variable has a form that Kubernetes uses for each Service, such as one named `quorate-http`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let is_port = |text: &str| text.parse::<u16>().is_ok();
+    match name.split('_').collect::<Vec<_>>()[..] {
+        [.., "SERVICE", "HOST" | "PORT"] => true,
+        _ if name.contains("_SERVICE_PORT_") && is_port(value) => true,
+        [.., "PORT", port, "TCP" | "UDP" | "SCTP"]
+        | [.., "PORT", port, "TCP" | "UDP" | "SCTP", "PROTO" | "PORT" | "ADDR"] => is_port(port),
+        [.., "PORT"] => matches!(value.split_once("://"), Some(("tcp" | "udp" | "sctp", _))),
+        _ => false,
+    }
 }
 
 fn names_a_section(variable: &str) -> bool {

@@ -23,6 +23,7 @@ mod cpu_list;
 mod enums;
 mod error;
 pub(crate) mod http;
+pub(crate) mod inherit;
 mod keys;
 mod layers;
 mod members;
@@ -30,6 +31,7 @@ pub(crate) mod paths;
 pub(crate) mod priority;
 mod settings;
 mod show;
+mod sites;
 pub(crate) mod subscription;
 #[doc(hidden)]
 pub mod units;

@@ -125,6 +125,8 @@ pub struct MemberSettings {
     pub priority: u8,
     /// Whether the member receives the log without voting or leading.
     pub observer: bool,
+    /// Its site. Only the first member's site votes in a new group.
+    pub site: Option<String>,
 }
 
 /// The `[node]` section.
@@ -227,6 +229,8 @@ pub struct SyncSettings {
     pub group_delay_ns: u64,
     /// The maximum amount of log per sync.
     pub batch_bytes_max: u64,
+    /// Whether small batches may be written with `io_uring`.
+    pub(crate) io_uring: bool,
 }
 
 /// The `[catch_up]` section.

@@ -1,6 +1,7 @@
 //! Checks that need no peer: this node's addresses, files and kernel limits.
 
 use core::net::SocketAddr;
+use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::time::SystemTime;
 
@@ -8,6 +9,7 @@ use super::host::{Facts, check_host};
 use super::report::{Check, Verdict};
 use crate::io::port::{self, Protocol};
 use crate::runtime::admin::peers::Peer;
+use crate::runtime::admin::socket::ask;
 use crate::runtime::config::Settings;
 use crate::runtime::security::certificates::{Credentials, EXPIRY_WARNING, date};
 use crate::runtime::security::key_file::read_keys;
@@ -81,9 +83,11 @@ pub(super) fn certificate(settings: &Settings, members: &[Peer]) -> (Check, Opti
     let (now, until) = (SystemTime::now(), credentials.until());
     let check = match credentials.check(now) {
         Err(why) => Check::finding(NAME, format!("{}: {why}", path.display()), FIX),
-        Ok(()) if until <= now + EXPIRY_WARNING => {
-            Check::note(NAME, format!("expires at {}", date(until)), FIX)
-        }
+        Ok(()) if until <= now + EXPIRY_WARNING => Check::note(
+            NAME,
+            format!("{} expires at {}", credentials.expiry.subject, date(until)),
+            FIX,
+        ),
         Ok(()) => Check::good(NAME, format!("valid until {}", date(until))),
     };
     (check, Some(credentials))
@@ -121,7 +125,16 @@ pub(super) fn stopped_node(settings: &Settings, own: &Peer) -> Check {
     let taken = sockets(settings, own)
         .into_iter()
         .find_map(|(protocol, address)| Some((address, port::holder(protocol, address)?)));
-    let Some((address, holder)) = taken else { return Check::good("node", "not running") };
+    let Some((address, holder)) = taken else {
+        return match ask(&settings.node.admin_socket, "status").map_err(|error| error.kind()) {
+            Err(ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+                Check::good("node", "not running")
+            }
+            _ => {
+                Check::unknown("node", "may be running: its admin socket gives this user no answer")
+            }
+        };
+    };
     let detail = format!("does not answer, and {holder} has {address}");
     Check::finding("node", detail, "stop that process, or give the node other ports")
 }

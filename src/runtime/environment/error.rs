@@ -8,6 +8,7 @@ use crate::io::files::DiskError;
 use crate::io::hot_tier::HotTierError;
 use crate::io::network_error::NetworkError;
 use crate::io::port::{self, Holder, Protocol};
+use crate::journal::description::OtherSettings;
 use crate::journal::node_state::NodeStateError;
 use crate::journal::reader::Trouble;
 use crate::journal::recovery::RecoveryError;
@@ -50,6 +51,16 @@ pub enum NodeError {
     /// The service panicked while its state was rebuilt. The text names the entry.
     #[error("{0}; fix the service, or see `quorate skip --help`")]
     Panicked(String),
+    /// The node has halted because its state differed from that of other nodes.
+    #[error(
+        "{}: this node halted because its state diverged (Q-1105 or Q-1106). Fix the cause, then \
+         run `quorate recover --rebuild-state`",
+        directory.display()
+    )]
+    StateDiverged {
+        /// The node's data directory.
+        directory: PathBuf,
+    },
     /// A file has a format version that this program does not read.
     #[error("{}: {what}", path.display())]
     Version {
@@ -67,6 +78,12 @@ pub enum NodeError {
         #[source]
         error: OtherService,
     },
+    /// The data was restored from a backup whose settings differ from the node's.
+    #[error(transparent)]
+    OtherSettings(OtherSettings),
+    /// The service has types that the encoding can write but not read. The text names them.
+    #[error("{0}")]
+    Types(String),
     /// The key file is unusable.
     #[error(transparent)]
     Keys(KeyFileError),

@@ -70,14 +70,14 @@ impl Transport for Host {
         Ok(HostControl { socket: socket.into(), senders })
     }
 
-    /// TCP, with TLS around it where the node has a certificate; nothing for a group of one, which has nobody to take anything
-    /// from.
+    /// TCP, with TLS around it where the node has a certificate.
     fn catch_up(&self, settings: &Settings) -> Result<Option<Box<dyn LaneNet>>, NodeError> {
-        if settings.members.len() < 2 {
-            return Ok(None);
-        }
         let address = settings.bound(settings.own().catch_up);
         let lane = TcpLane::open(address);
+        // A group of one needs the port only once it grows, so it also starts without it.
+        if lane.is_err() && settings.members.len() < 2 {
+            return Ok(None);
+        }
         let lane =
             lane.map_err(|error| NodeError::Control(SourceError::catch_up(address, error)))?;
         let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
@@ -132,6 +132,9 @@ impl LiveNetwork for UdpNetwork {
     }
     fn can_encrypt(&self) -> bool {
         true
+    }
+    fn is_key_refused(&self) -> bool {
+        Self::is_key_refused(self)
     }
     fn encrypts(&self) -> bool {
         Self::encrypts(self)

@@ -147,6 +147,10 @@ pub trait LiveNetwork: Network + Send + 'static {
     fn can_encrypt(&self) -> bool {
         false
     }
+    /// Returns whether the last answer to a client was that the node cannot decrypt its request.
+    fn is_key_refused(&self) -> bool {
+        false
+    }
     /// Returns whether the datagrams to any peer are encrypted now.
     fn encrypts(&self) -> bool {
         false

@@ -2,25 +2,32 @@
 //!
 //! The control thread takes one job per duty cycle, after its elections, and never waits for the HTTP thread.
 
+use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use rustls::ServerConfig;
 use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::frame::locations::Assigned;
+use crate::frame::output::StreamName;
 use crate::link::Wake;
 use crate::runtime::admin::commands::Role;
 use crate::runtime::admin::members::Members;
 use crate::runtime::admin::status::Status;
+use crate::runtime::admin::vitals::{Phase, Vitals};
+use crate::runtime::security::certificates::Credentials;
+use crate::runtime::subscription::roster::Roster;
+use crate::runtime::telemetry::event_sink::EventCode;
 
 /// Jobs that wait for the control thread.
 const JOBS_MAX: usize = 64;
+/// Events about `http.certificate` that wait for the control thread.
+const CERTIFICATE_EVENTS_MAX: usize = 8;
 /// The longest admin command line, as on the admin socket.
 const LINE_BYTES_MAX: usize = 4096;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,7 +45,7 @@ pub(crate) struct Caller {
 }
 
 /// The node's state at one moment.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Sample {
     pub(crate) status: Status,
     pub(crate) members: Members,
@@ -46,14 +53,18 @@ pub(crate) struct Sample {
     pub(crate) locations: Vec<Assigned>,
 }
 
+/// Each stream with the number of its next message, and the subscribers.
+pub(crate) type Streams = (Vec<(StreamName, u64)>, Roster);
+
 /// Work for the control thread. The sender may have stopped waiting for the reply.
 pub(crate) enum Job {
     Command { caller: Caller, line: String, reply: oneshot::Sender<Value> },
     Sample { reply: oneshot::Sender<Sample> },
+    Streams { reply: oneshot::Sender<Streams> },
 }
 
 /// Why there is no answer from the control thread.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum BridgeError {
     #[error("an admin command must be one line of at most {LINE_BYTES_MAX} bytes")]
     InvalidLine,
@@ -63,6 +74,9 @@ pub(crate) enum BridgeError {
     Timeout,
     #[error("the node is stopping")]
     Stopped,
+    /// The job was not queued, for this reason.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 /// Why the server refused a request or closed a connection.
@@ -90,8 +104,10 @@ impl Refusal {
 /// What both threads use.
 #[derive(Default)]
 pub(crate) struct SharedState {
-    /// The TLS configuration with the node's certificate. The control thread only ever tries this lock.
-    pub(crate) node_tls: Mutex<Option<Arc<ServerConfig>>>,
+    /// The node's certificate. The control thread only ever tries this lock.
+    pub(crate) credentials: Mutex<Option<Arc<Credentials>>>,
+    /// Wakes the control thread of the latest start.
+    waker: Mutex<Option<Arc<dyn Wake>>>,
     refusals: [AtomicU64; Refusal::ALL.len()],
 }
 
@@ -103,15 +119,25 @@ impl SharedState {
 }
 
 /// The control thread's end.
+#[derive(Clone)]
 pub(crate) struct ControlEnd {
     pub(crate) jobs: Receiver<Job>,
-    /// Why a changed `http.certificate` is not in use.
-    pub(crate) certificate_errors: Receiver<String>,
+    /// Problems of `http.certificate`.
+    pub(crate) certificate_events: Receiver<(EventCode, String)>,
     /// The address and the cause of a failed login.
     pub(crate) login_failures: Receiver<(IpAddr, String)>,
     pub(crate) state: Arc<SharedState>,
-    /// Wakes the control thread.
-    pub(crate) waker: Arc<dyn Wake>,
+}
+
+impl ControlEnd {
+    /// Connects a new control thread. Jobs and counts of an earlier one are dropped.
+    pub(crate) fn attach(&self, waker: Arc<dyn Wake>) {
+        self.jobs.try_iter().for_each(drop);
+        for count in &self.state.refusals {
+            count.store(0, Ordering::Relaxed);
+        }
+        *self.state.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(waker);
+    }
 }
 
 type Cached = Option<(Instant, Result<Arc<Sample>, BridgeError>)>;
@@ -119,28 +145,38 @@ type Cached = Option<(Instant, Result<Arc<Sample>, BridgeError>)>;
 /// The HTTP thread's end.
 pub(crate) struct Bridge {
     jobs: Sender<Job>,
-    certificate_errors: Sender<String>,
+    certificate_events: Sender<(EventCode, String)>,
     login_failures: Sender<(IpAddr, String)>,
     pub(super) state: Arc<SharedState>,
-    waker: Arc<dyn Wake>,
+    pub(super) vitals: Arc<Vitals>,
     sample: tokio::sync::Mutex<Cached>,
+    last_sample: RefCell<Option<Arc<Sample>>>,
 }
 
-/// `waker` wakes the control thread.
-pub(crate) fn bridge(waker: Arc<dyn Wake>) -> (Bridge, ControlEnd) {
-    let (jobs, errors, state) = (bounded(JOBS_MAX), bounded(1), Arc::<SharedState>::default());
-    let (failures, login_failures) = bounded(1);
+pub(super) fn bridge(
+    vitals: Arc<Vitals>,
+    credentials: Option<Credentials>,
+) -> (Bridge, ControlEnd) {
+    let (jobs, events, failures) = (bounded(JOBS_MAX), bounded(CERTIFICATE_EVENTS_MAX), bounded(1));
+    let credentials = Mutex::new(credentials.map(Arc::new));
+    let state = Arc::new(SharedState { credentials, ..SharedState::default() });
     let bridge = Bridge {
-        login_failures: failures,
         jobs: jobs.0,
-        certificate_errors: errors.0,
+        certificate_events: events.0,
+        login_failures: failures.0,
         state: Arc::clone(&state),
-        waker: Arc::clone(&waker),
+        vitals,
         sample: tokio::sync::Mutex::default(),
+        last_sample: RefCell::default(),
     };
     (
         bridge,
-        ControlEnd { jobs: jobs.1, certificate_errors: errors.1, login_failures, state, waker },
+        ControlEnd {
+            jobs: jobs.1,
+            certificate_events: events.1,
+            login_failures: failures.1,
+            state,
+        },
     )
 }
 
@@ -181,23 +217,43 @@ impl Bridge {
             return sample.clone();
         }
         let sample = self.run(|reply| Job::Sample { reply }).await.map(Arc::new);
-        *cached = Some((Instant::now(), sample.clone()));
+        if sample.is_ok() || self.vitals.read().phase != Phase::Running {
+            self.last_sample.replace(sample.clone().ok());
+        }
+        // That refusal costs nothing, and must not outlast its cause.
+        if !matches!(sample, Err(BridgeError::Unavailable(_))) {
+            *cached = Some((Instant::now(), sample.clone()));
+        }
         sample
     }
 
+    /// The newest sample of the running node, of any age.
+    pub(super) fn last_sample(&self) -> Option<Arc<Sample>> {
+        self.last_sample.borrow().clone()
+    }
+
+    pub(super) async fn streams(&self) -> Result<Streams, BridgeError> {
+        self.run(|reply| Job::Streams { reply }).await
+    }
+
     async fn run<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Result<T, BridgeError> {
+        if let Some(health) = self.vitals.read().outage() {
+            return Err(BridgeError::Unavailable(health.problems.join("; ")));
+        }
         let (reply, answer) = oneshot::channel();
         self.jobs.try_send(job(reply)).map_err(|error| match error {
             TrySendError::Full(_) => BridgeError::Busy,
             TrySendError::Disconnected(_) => BridgeError::Stopped,
         })?;
-        self.waker.wake();
+        if let Some(waker) = &*self.state.waker.lock().unwrap_or_else(PoisonError::into_inner) {
+            waker.wake();
+        }
         let answer = timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| BridgeError::Timeout)?;
         answer.map_err(|_| BridgeError::Stopped)
     }
 
-    pub(super) fn node_tls(&self) -> Option<Arc<ServerConfig>> {
-        self.state.node_tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn credentials(&self) -> Option<Arc<Credentials>> {
+        self.state.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn count(&self, refusal: Refusal) {
@@ -210,8 +266,8 @@ impl Bridge {
         let _ = self.login_failures.try_send((address, why));
     }
 
-    pub(super) fn report_certificate(&self, error: String) {
+    pub(super) fn report_certificate(&self, code: EventCode, text: String) {
         // A full queue already holds a report about the same file.
-        let _ = self.certificate_errors.try_send(error);
+        let _ = self.certificate_events.try_send((code, text));
     }
 }

@@ -59,6 +59,7 @@ pub(super) async fn serve(context: &Context, stream: TcpStream, peer: SocketAddr
 
 async fn handshake(context: &Context, stream: TcpStream) -> Option<Box<TlsStream<TcpStream>>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
+    context.certificates.refresh(&context.bridge).await;
     let config = context.certificates.choose(&start.client_hello(), &context.bridge)?;
     start.into_stream(config).await.ok().map(Box::new)
 }

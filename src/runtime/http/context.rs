@@ -5,7 +5,7 @@ use super::console::ConsoleState;
 use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
-use crate::link::Shared;
+use crate::runtime::admin::status::Identity;
 use crate::runtime::config::Settings;
 use crate::runtime::config::http::HttpSettings;
 
@@ -13,7 +13,7 @@ use crate::runtime::config::http::HttpSettings;
 pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) http: HttpSettings,
-    pub(crate) shared: Shared,
+    pub(crate) identity: Identity,
     pub(crate) bridge: Bridge,
     pub(crate) console: ConsoleState,
     pub(super) certificates: Certificates,

@@ -7,8 +7,8 @@ use crate::runtime::admin::status::Histogram;
 
 /// A page of metrics. Names are given without the prefix `quorate_`.
 #[derive(Default)]
-pub(super) struct Page {
-    pub(super) text: String,
+pub(crate) struct Page {
+    pub(crate) text: String,
     /// The name of the current metric.
     name: &'static str,
 }
@@ -19,7 +19,7 @@ pub(super) fn seconds(ns: u64) -> f64 {
 
 impl Page {
     /// Starts a metric, which is a counter if its name ends in `_total`, and otherwise a gauge.
-    pub(super) fn metric(&mut self, name: &'static str, help: &str) -> &mut Self {
+    pub(crate) fn metric(&mut self, name: &'static str, help: &str) -> &mut Self {
         self.start(name, if name.ends_with("_total") { "counter" } else { "gauge" }, help)
     }
 
@@ -31,7 +31,7 @@ impl Page {
     }
 
     /// Adds the current metric's only series.
-    pub(super) fn value(&mut self, value: impl Display) {
+    pub(crate) fn value(&mut self, value: impl Display) {
         self.line("", &[], value);
     }
 
@@ -51,7 +51,7 @@ impl Page {
     }
 
     /// Adds a series for each value of one label.
-    pub(super) fn by<'a, T: Display>(
+    pub(crate) fn by<'a, T: Display>(
         &mut self,
         label: &str,
         series: impl IntoIterator<Item = (&'a str, T)>,

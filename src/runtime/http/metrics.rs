@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
-use crate::runtime::admin::status::{Role, Standing, Status};
+use crate::runtime::admin::sites::Site;
+use crate::runtime::admin::status::{Identity, Role, Standing, Status};
 use crate::runtime::edge::api::views::ownership;
 
 /// The label of each reason for refusing a client, and its counter.
@@ -34,12 +35,25 @@ pub(super) fn render(
     security(&mut page, status, http_until);
     consensus(&mut page, status);
     members(&mut page, sample);
+    sites(&mut page, &status.sites);
     clients(&mut page, status);
+    service(&mut page, status);
     network(&mut page, status);
     storage(&mut page, status);
     locations(&mut page, sample);
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
+    page.text
+}
+
+/// What is known of a node before its control thread has answered.
+pub(super) fn render_unsampled(identity: &Identity, disk_stalled: bool) -> String {
+    let mut page = Page::default();
+    info(&mut page, identity, false);
+    role(&mut page, Role::None, false);
+    if disk_stalled {
+        disk_state(&mut page, "stalled");
+    }
     page.text
 }
 
@@ -56,8 +70,7 @@ fn seconds_of_ms(ms: u64) -> f64 {
     ms as f64 / 1e3
 }
 
-fn node(page: &mut Page, status: &Status) {
-    let (identity, health) = (&status.identity, status.health.clone().unwrap_or_default());
+fn info(page: &mut Page, identity: &Identity, ready: bool) {
     let node = identity.node.to_string();
     let labels = [
         ("group", identity.group.as_str()),
@@ -68,11 +81,16 @@ fn node(page: &mut Page, status: &Status) {
         ("version", identity.version.as_str()),
     ];
     page.metric("info", "The node's identity and version.").series(&labels, 1);
+    page.metric("ready", "1 if /readyz succeeds.").flag(ready);
+}
+
+fn node(page: &mut Page, status: &Status) {
+    let health = status.health.clone().unwrap_or_default();
+    info(page, &status.identity, health.ready);
     page.metric("start_timestamp_seconds", "When the node started.")
         .value(seconds(status.counter("started")));
     page.metric("resident_memory_bytes", "Resident memory of the process.")
         .optional(status.memory_bytes);
-    page.metric("ready", "1 if /readyz succeeds.").flag(health.ready);
     page.metric("core_cycle_age_seconds", "Time since the core thread's last duty cycle.")
         .optional(health.core_cycle_age_ms.map(seconds_of_ms));
     page.metric("apply_lag_seconds", "Time since the applied state was last known to be current.")
@@ -86,7 +104,10 @@ fn security(page: &mut Page, status: &Status, http_until: Option<SystemTime>) {
     let node = status.keys.certificate_until.as_deref();
     let node = node.and_then(|text| text.parse::<Timestamp>().ok());
     let http = http_until.and_then(|until| Timestamp::try_from(until).ok());
-    page.metric("certificate_expiry_timestamp_seconds", "When a certificate expires.");
+    page.metric(
+        "certificate_expiry_timestamp_seconds",
+        "When the first certificate of a chain expires.",
+    );
     for (certificate, until) in [("node", node), ("http", http)] {
         page.by("certificate", until.map(|until| (certificate, until.as_second())));
     }
@@ -94,14 +115,19 @@ fn security(page: &mut Page, status: &Status, http_until: Option<SystemTime>) {
         .series(&[("mode", status.keys.encryption.as_str())], 1);
 }
 
-fn consensus(page: &mut Page, status: &Status) {
+fn role(page: &mut Page, current: Role, quorum: bool) {
     let roles = [("leader", Role::Leader), ("follower", Role::Follower), ("none", Role::None)];
     page.metric("role", "1 for the node's current role.")
-        .by("role", roles.map(|(name, role)| (name, u8::from(status.role == role))));
-    page.metric("has_quorum", "1 if the node leads a quorum or hears a leader.")
-        .flag(status.quorum);
+        .by("role", roles.map(|(name, role)| (name, u8::from(current == role))));
+    page.metric("has_quorum", "1 if the node leads a quorum or hears a leader.").flag(quorum);
+}
+
+fn consensus(page: &mut Page, status: &Status) {
+    role(page, status.role, status.quorum);
     page.metric("diverged", "1 if the node's log contradicts the group's.")
         .flag(status.standing == Standing::Diverged);
+    page.metric("split_brain", "1 if two generations have a leader.")
+        .flag(status.histories.split_brain.is_some());
     page.metric("term", "The current term.").value(status.term);
     page.metric("elections_total", "New terms that the node has taken part in.")
         .value(status.elections.terms);
@@ -121,6 +147,17 @@ fn consensus(page: &mut Page, status: &Status) {
     page.metric("applied_sequence", "The number of the last applied entry.").value(status.sequence);
     let help = "Time from receiving a sampled entry to committing it, on the leader.";
     page.histogram("commit_duration_seconds", help, &status.latency.commit);
+}
+
+fn service(page: &mut Page, status: &Status) {
+    page.metric("query_panics_total", "Queries on which the service panicked.")
+        .value(status.counter("query_panics"));
+    page.metric("timers_pending", "Pending timers.").value(status.counter("timers_pending"));
+    page.metric("timer_failures_total", "Timers that were rolled back.")
+        .value(status.counter("timer_failures"));
+    let emitted = status.counter("events_emitted");
+    page.metric("service_events_waiting", "Unacknowledged service events.")
+        .value(emitted.saturating_sub(status.counter("events_acknowledged")));
 }
 
 fn members(page: &mut Page, sample: &Sample) {
@@ -146,6 +183,25 @@ fn members(page: &mut Page, sample: &Sample) {
     });
     by_member("member_silence_seconds", "Time since the leader last heard the member.", &|node| {
         follower(node, "silent_ms").map(seconds_of_ms)
+    });
+}
+
+fn sites(page: &mut Page, sites: &[Site]) {
+    let mut by_site = |name: &'static str, help: &str, value: fn(&Site) -> Option<f64>| {
+        let series = sites.iter().filter_map(|site| Some((site.name.as_str(), value(site)?)));
+        page.metric(name, help).by("site", series);
+    };
+    by_site("site_active", "1 if only this site votes.", |site| {
+        Some((site.state == Site::ACTIVE).into())
+    });
+    by_site("site_ready", "1 if a majority of the site is current.", |site| {
+        Some(site.ready.into())
+    });
+    by_site("site_lag_entries", "Entries that the site's most advanced member lacks.", |site| {
+        site.lag_entries.map(|entries| entries as f64)
+    });
+    by_site("site_lag_seconds", "The age of the oldest entry that the site lacks.", |site| {
+        site.lag_seconds
     });
 }
 
@@ -179,14 +235,18 @@ fn network(page: &mut Page, status: &Status) {
         .by("port", ports.map(|(port, counts)| (port, counts.values().map(number).sum::<u64>())));
 }
 
+fn disk_state(page: &mut Page, current: &str) {
+    let levels = ["good", "low", "full", "stalled"];
+    page.metric("disk_state", "1 for the disk's current state.")
+        .by("state", levels.map(|state| (state, u8::from(current == state))));
+}
+
 fn storage(page: &mut Page, status: &Status) {
     let help = "Time to write and sync one batch of the log.";
     page.histogram("sync_duration_seconds", help, &status.latency.sync);
     page.metric("disk_free_bytes", "Free space of the data directory's file system.")
         .optional(status.disk.free_bytes);
-    let levels = ["good", "low", "full", "stalled"];
-    page.metric("disk_state", "1 for the disk's current state.")
-        .by("state", levels.map(|state| (state, u8::from(status.disk.state == state))));
+    disk_state(page, &status.disk.state);
     let snapshot = &status.snapshot;
     page.metric("snapshots", "Snapshots on disk.").value(status.retention.snapshots.len());
     page.metric("snapshot_position_bytes", "The log position of the newest snapshot.")

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use hyper::body::Bytes;
 use hyper::header::{ALLOW, HeaderValue};
@@ -10,24 +11,40 @@ use hyper::{Method, StatusCode};
 use super::bridge::Sample;
 use super::context::Context;
 use super::message::{Request, Response, respond, text};
-use super::metrics;
-use crate::io::clock::HostClock;
-use crate::runtime::telemetry::liveness::core_problem;
+use super::{metrics, outage};
 
-/// The last page of metrics, with the sample that it shows.
+/// A page without a sample is reused for this long.
+const PAGE_AGE_MAX: Duration = Duration::from_millis(100);
+
+/// The last page of metrics.
 #[derive(Default)]
-pub(super) struct MetricsCache(RefCell<Option<(Arc<Sample>, Bytes)>>);
+pub(super) struct MetricsCache(RefCell<Option<Rendered>>);
 
-fn metrics_page(context: &Context, sample: Arc<Sample>) -> Bytes {
+struct Rendered {
+    sample: Option<Arc<Sample>>,
+    at: Instant,
+    page: Bytes,
+}
+
+/// `sample` is `None` if the control thread does not answer.
+fn metrics_page(context: &Context, sample: Option<Arc<Sample>>) -> Bytes {
     let mut cached = context.metrics.0.borrow_mut();
-    if let Some((shown, page)) = &*cached
-        && Arc::ptr_eq(shown, &sample)
+    if let Some(last) = &*cached
+        && last.sample.as_ref().map(Arc::as_ptr) == sample.as_ref().map(Arc::as_ptr)
+        && last.at.elapsed() < PAGE_AGE_MAX
     {
-        return page.clone();
+        return last.page.clone();
     }
-    let until = context.certificates.expiry(&context.bridge);
-    let page = Bytes::from(metrics::render(&sample, &context.bridge.state.refusals(), until));
-    *cached = Some((sample, page.clone()));
+    let (bridge, vitals) = (&context.bridge, context.bridge.vitals.read());
+    let until = context.certificates.current().map(|certificate| certificate.expiry.at);
+    let shown =
+        sample.clone().or_else(|| outage::updated(&*bridge.last_sample()?, &vitals).map(Arc::new));
+    let text = match shown {
+        Some(shown) => metrics::render(&shown, &bridge.state.refusals(), until),
+        None => metrics::render_unsampled(&context.identity, vitals.disk_stalled),
+    };
+    let page = Bytes::from(text + &outage::render(&vitals));
+    *cached = Some(Rendered { sample, at: Instant::now(), page: page.clone() });
     page
 }
 
@@ -39,19 +56,22 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
         return response;
     }
     if request.path() == "/healthz" {
-        return match core_problem(context.shared.words(), HostClock.now()) {
-            None => text(StatusCode::OK, "alive"),
-            Some(problem) => text(unavailable, format_args!("not alive: {problem}")),
-        };
+        let health = context.bridge.vitals.read().health;
+        if health.alive {
+            return text(StatusCode::OK, "alive");
+        }
+        return text(unavailable, format_args!("not alive: {}", health.problems.join("; ")));
     }
-    let sample = match context.bridge.sample().await {
-        Ok(sample) => sample,
-        Err(error) => return text(unavailable, error),
-    };
+    let sample = context.bridge.sample().await;
     if request.path() == "/metrics" {
-        let page = metrics_page(context, sample);
+        context.certificates.refresh(&context.bridge).await;
+        let page = metrics_page(context, sample.ok());
         return respond(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page);
     }
+    let sample = match sample {
+        Ok(sample) => sample,
+        Err(error) => return text(unavailable, format_args!("not ready: {error}")),
+    };
     let health = sample.status.health.clone().unwrap_or_default();
     if health.ready {
         text(StatusCode::OK, "ready")

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
@@ -12,7 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use super::bridge::{Bridge, Refusal};
+use super::bridge::{ControlEnd, Refusal, bridge};
 use super::connection;
 use super::console::ConsoleState;
 use super::context::Context;
@@ -20,9 +21,11 @@ use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
 use crate::io::background;
-use crate::link::Shared;
+use crate::runtime::admin::status::Identity;
+use crate::runtime::admin::vitals::Vitals;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
+use crate::runtime::security::certificates::Credentials;
 
 /// One more connection evicts another, so idle clients cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 64;
@@ -31,15 +34,14 @@ const BACKLOG: u32 = 256;
 const TICK: Duration = Duration::from_millis(50);
 /// Bounds the rate of connections, and so of TLS handshakes.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
+/// How often the node's state and `http.certificate` are read without a request.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Serves until it is dropped.
 pub(crate) struct HttpServer {
-    listener: TcpListener,
-    runtime: ParkedRuntime,
-    certificates: Certificates,
-    settings: Settings,
-    shared: Shared,
-    bridge: Bridge,
+    pub(crate) end: ControlEnd,
     ended: Arc<AtomicBool>,
+    thread: Option<thread::JoinHandle<()>>,
 }
 
 /// A runtime before its thread starts. Dropping a bare one panics if an embedding program starts the node from async code.
@@ -54,45 +56,65 @@ impl Drop for ParkedRuntime {
 }
 
 impl HttpServer {
-    /// Binds `address`, and reads the certificate.
-    pub(crate) fn open(
+    /// Reads the certificates, binds `address`, and starts the thread.
+    pub(crate) fn start(
         settings: &Settings,
         address: SocketAddr,
-        bridge: Bridge,
-        (shared, ended): (Shared, Arc<AtomicBool>),
+        identity: Identity,
+        vitals: Arc<Vitals>,
     ) -> Result<Self, NodeError> {
+        let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
         let certificates = Certificates::open(settings.http().certificate.as_deref());
         let certificates = certificates.map_err(NodeError::Certificates)?;
         let (listener, runtime) = listen(address).map_err(|error| NodeError::Host {
             action: "listening on http.listen",
             error: io::Error::new(error.kind(), format!("{address}: {error}")),
         })?;
-        let settings = settings.clone();
-        Ok(Self { listener, runtime, certificates, settings, shared, bridge, ended })
+        let (bridge, end) = bridge(vitals, credentials);
+        let (settings, ended) = (settings.clone(), Arc::<AtomicBool>::default());
+        let has_ended = Arc::clone(&ended);
+        let thread = thread::Builder::new().name("quorate-http".to_owned()).spawn(move || {
+            // The snapshot thread asks for the same scheduling, and reports a refusal.
+            let _ = background::stand_back(background::Work::Paced);
+            let context = Rc::new(Context {
+                http: settings.http(),
+                event_reader: DiskReader::default(),
+                operator_reader: DiskReader::default(),
+                settings,
+                identity,
+                bridge,
+                console: ConsoleState::default(),
+                certificates,
+                metrics: MetricsCache::default(),
+                turn: tokio::sync::Mutex::default(),
+            });
+            if let Some(runtime) = &runtime.0 {
+                let tasks = LocalSet::new();
+                tasks.spawn_local(refresh(Rc::clone(&context)));
+                tasks.block_on(runtime, accept(listener, context, &has_ended));
+            }
+        });
+        let thread =
+            thread.map_err(|error| NodeError::Host { action: "starting a thread", error })?;
+        Ok(Self { end, ended, thread: Some(thread) })
     }
+}
 
-    /// Runs until the node ends.
-    pub(crate) fn run(self) {
-        // The snapshot thread asks for the same scheduling, and reports a refusal.
-        let _ = background::stand_back(background::Work::Paced);
-        let Self { listener, runtime, certificates, settings, shared, bridge, ended } = self;
-        let console = ConsoleState::default();
-        let turn = tokio::sync::Mutex::default();
-        let context = Context {
-            http: settings.http(),
-            event_reader: DiskReader::default(),
-            operator_reader: DiskReader::default(),
-            settings,
-            shared,
-            bridge,
-            console,
-            certificates,
-            metrics: MetricsCache::default(),
-            turn,
-        };
-        if let Some(runtime) = &runtime.0 {
-            LocalSet::new().block_on(runtime, accept(listener, Rc::new(context), &ended));
+impl Drop for HttpServer {
+    fn drop(&mut self) {
+        self.ended.store(true, Ordering::Release);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
         }
+    }
+}
+
+/// Keeps a recent sample for the time when the control thread is stuck, and finds certificate problems without a client.
+async fn refresh(context: Rc<Context>) {
+    loop {
+        let _ = context.bridge.sample().await;
+        context.certificates.refresh(&context.bridge).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }
 

@@ -1,44 +1,51 @@
 //! Chooses the certificate for a TLS connection, and reloads `http.certificate` when the file changes.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ClientHello;
-use rustls::version::TLS13;
+use tokio::sync::Mutex;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, timeout_at};
 
 use super::bridge::Bridge;
 use crate::runtime::admin::commands::NODE_PROTOCOL;
-use crate::runtime::security::certificates::{CertificateFileError, expiry, provider};
-use crate::runtime::security::key_file::read_secret;
+use crate::runtime::security::certificates::{CertificateFileError, WebCertificate};
+use crate::runtime::telemetry::event_sink::EventCode;
+
+/// How long after the start of a read requests wait for it. Then they use the previous certificate.
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The inode and the time of its last change.
 type Version = Option<(u64, i64, i64)>;
 
-#[derive(Clone)]
-struct Content {
-    config: Arc<ServerConfig>,
-    until: SystemTime,
-}
+/// The file's content, unless it is the one in use.
+type Change = Option<(Version, Result<WebCertificate, String>)>;
 
-/// The version that was read last, and the last usable content.
-type Loaded = (Version, Content);
+pub(super) struct Certificates(Option<(RefCell<WebCertificate>, Mutex<Watch>)>);
 
-pub(super) struct Certificates {
-    /// The file `http.certificate`.
-    own: Option<(PathBuf, RefCell<Loaded>)>,
+/// Follows the file `http.certificate`.
+struct Watch {
+    path: PathBuf,
+    in_use: Version,
+    /// The version that was last reported as unusable. It is read again, because it may become valid.
+    refused: Version,
+    /// The read under way, and its deadline.
+    reading: Option<(JoinHandle<Change>, Instant)>,
+    remind_at: Instant,
 }
 
 impl Certificates {
     pub(super) fn open(path: Option<&Path>) -> Result<Self, CertificateFileError> {
-        let Some(path) = path else { return Ok(Self { own: None }) };
-        let loaded = (version(path), read(path)?);
-        Ok(Self { own: Some((path.to_owned(), RefCell::new(loaded))) })
+        let Some(path) = path else { return Ok(Self(None)) };
+        let (in_use, remind_at) = (version(path), Instant::now());
+        let watch = Watch { path: path.into(), in_use, refused: in_use, reading: None, remind_at };
+        Ok(Self(Some((RefCell::new(WebCertificate::read(path)?), Mutex::new(watch)))))
     }
 
     /// `None` if the node has no certificate.
@@ -48,46 +55,60 @@ impl Certificates {
         bridge: &Bridge,
     ) -> Option<Arc<ServerConfig>> {
         let wants_node = hello.alpn().is_some_and(|mut all| all.any(|one| one == NODE_PROTOCOL));
-        let own = if wants_node { None } else { self.current(bridge) };
-        own.map(|content| content.config).or_else(|| bridge.node_tls())
+        let own = self.current().filter(|_| !wants_node).map(|own| Arc::clone(&own.config));
+        own.or_else(|| Some(Arc::clone(&bridge.credentials()?.edges)))
     }
 
-    /// When `http.certificate` expires, if it is set.
-    pub(super) fn expiry(&self, bridge: &Bridge) -> Option<SystemTime> {
-        self.current(bridge).map(|content| content.until)
+    /// The `http.certificate` in use, if the key is set.
+    pub(super) fn current(&self) -> Option<Ref<'_, WebCertificate>> {
+        self.0.as_ref().map(|(current, _)| current.borrow())
     }
 
-    fn current(&self, bridge: &Bridge) -> Option<Content> {
-        let (path, loaded) = self.own.as_ref()?;
-        let (mut loaded, current) = (loaded.borrow_mut(), version(path));
-        if loaded.0 != current {
-            loaded.0 = current;
-            match read(path) {
-                Ok(content) => loaded.1 = content,
-                Err(error) => bridge.report_certificate(error.to_string()),
+    /// Adopts a changed file if it is valid, and reports problems.
+    pub(super) async fn refresh(&self, bridge: &Bridge) {
+        let Some((current, watch)) = &self.0 else { return };
+        let mut watch = watch.lock().await;
+        match watch.change().await {
+            Some((version, Ok(certificate))) => {
+                current.replace(certificate);
+                (watch.in_use, watch.refused, watch.remind_at) = (version, version, Instant::now());
+            }
+            Some((version, Err(why))) if version != watch.refused => {
+                watch.refused = version;
+                let text =
+                    format!("cannot reload http.certificate, so the old one stays in use: {why}");
+                bridge.report_certificate(EventCode::HTTP_CERTIFICATE_UNUSABLE, text);
+            }
+            _ => {}
+        }
+        if Instant::now() >= watch.remind_at {
+            watch.remind_at = Instant::now() + REMINDER_INTERVAL;
+            let (current, now) = (current.borrow(), SystemTime::now());
+            if let Some(why) = current.check(now).err().or_else(|| current.expiry.warning(now)) {
+                let text = format!("http.certificate: {why}");
+                bridge.report_certificate(EventCode::CERTIFICATE_PROBLEM, text);
             }
         }
-        Some(loaded.1.clone())
+    }
+}
+
+impl Watch {
+    /// Reads on another thread, one read at a time, so a hung disk does not stall the server.
+    async fn change(&mut self) -> Change {
+        let (task, deadline) = self.reading.get_or_insert_with(|| {
+            let (path, in_use) = (self.path.clone(), self.in_use);
+            let read = move || {
+                let found = version(&path);
+                (found != in_use).then(|| (found, WebCertificate::read_valid(&path)))
+            };
+            (spawn_blocking(read), Instant::now() + READ_TIMEOUT)
+        });
+        let finished = timeout_at(*deadline, task).await.ok()?;
+        self.reading = None;
+        finished.ok()?
     }
 }
 
 fn version(path: &Path) -> Version {
     std::fs::metadata(path).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
-}
-
-fn read(path: &Path) -> Result<Content, CertificateFileError> {
-    let text = read_secret(path).map_err(CertificateFileError::File)?;
-    let invalid = |what: String| CertificateFileError::Content { path: path.to_owned(), what };
-    // The parser's errors would quote the file, which holds the private key.
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.ok().filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or_else(|| invalid("the file has no valid PEM certificate".into()))?;
-    let until = expiry(&chain[0]);
-    let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|_| invalid("the file has no unencrypted private key".into()))?;
-    let config = ServerConfig::builder_with_provider(Arc::new(provider()))
-        .with_protocol_versions(&[&TLS13])
-        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
-    let mismatch = |error| invalid(format!("the key does not fit the first certificate: {error}"));
-    Ok(Content { config: Arc::new(config.map_err(mismatch)?), until })
 }

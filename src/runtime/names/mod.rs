@@ -5,21 +5,23 @@
 //! always identified by its authenticated node id.
 
 mod endpoint;
+mod known;
 mod members;
 
 use core::net::{IpAddr, SocketAddr};
 use std::io;
 use std::net::ToSocketAddrs;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 pub use self::endpoint::{BadEndpoint, Endpoint};
+pub(crate) use self::known::{KnownMembers, LiveMembers, data_endpoints};
 pub(crate) use self::members::MemberAddresses;
 use crate::io::clock::HostClock;
 use crate::io::cpu;
+use crate::io::host_process::spawn_without_signals;
 use crate::limits::NODES_MAX;
 use crate::link::Wake;
 use crate::types::{Nanos, NodeId};
@@ -31,10 +33,6 @@ const REFRESH_NS: u64 = Nanos::SECOND;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// How much longer [`Names::wait`] blocks once one name has resolved.
 const WAIT_FOR_OTHERS: Duration = Duration::from_millis(300);
-
-/// What glibc and musl say if DNS answers that a name has no address. The standard library exposes
-/// only the text of the error.
-const NO_SUCH_NAME: [&str; 3] = ["not known", "No address", "does not resolve"];
 
 /// The address family that a group uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -181,7 +179,7 @@ impl Names {
             let (node, host, lookup) = (entry.node, entry.host.clone(), self.lookup);
             let (answers, wake, cpus) =
                 (self.answers.0.clone(), self.wake.clone(), self.cpus.clone());
-            let thread = thread::Builder::new().name("quorate-dns".to_owned()).spawn(move || {
+            let thread = spawn_without_signals("quorate-dns", move || {
                 let _ = cpu::confine_thread(&cpus); // otherwise it runs on the caller's CPUs
                 let result = lookup(&host);
                 // The channel has a slot for each lookup, so this fails only if the owner is gone.
@@ -200,14 +198,16 @@ impl Names {
         self.wait_at_most(WAIT_MAX);
     }
 
-    /// As [`Names::wait`], but for every lookup. Returns a name for which DNS gave no definite
-    /// answer, with the reason: its member may be running.
-    pub(crate) fn wait_for_all(&mut self) -> Option<(&str, &str)> {
+    /// As [`Names::wait`], but for every lookup.
+    pub(crate) fn wait_for_all(&mut self) {
         self.collect(WAIT_MAX, WAIT_MAX);
-        let unresolved = self.entries.iter().filter(|entry| entry.ip.is_none());
-        let mut all =
-            unresolved.map(|entry| (&*entry.host, entry.failure.as_deref().unwrap_or("no answer")));
-        all.find(|(_, why)| !NO_SUCH_NAME.iter().any(|text| why.contains(text)))
+    }
+
+    /// The name of `node` and the resolver's message, if its last lookup failed. No message shows
+    /// that the host is gone: with a source after `dns` in nsswitch.conf, an outage reads as "not known".
+    pub(crate) fn unresolved(&self, node: NodeId) -> Option<(&str, &str)> {
+        let entry = self.entries.iter().find(|entry| entry.node == node)?;
+        Some((&entry.host, entry.failure.as_deref().or(entry.ip.is_none().then_some("no answer"))?))
     }
 
     fn wait_at_most(&mut self, limit: Duration) {
@@ -265,7 +265,7 @@ mod tests {
         let mut names = Names::new(Family::V4, None);
         names.lookup = |host| match host {
             "hangs" => loop {
-                thread::park();
+                std::thread::park();
             },
             _ => Ok(vec![ip(1)]),
         };
@@ -322,17 +322,6 @@ mod tests {
         {
             assert_eq!(answer(&mut names, Ok(&records)), Some(Ok(ip(expected))));
         }
-    }
-
-    #[test]
-    fn only_a_definite_answer_shows_that_a_name_is_gone() {
-        let mut names = names(&["a", "gone", "later"]);
-        names.lookup = |host| match host {
-            "gone" => Err(io::Error::other("Name or service not known")),
-            "later" => Err(io::Error::other("Temporary failure in name resolution")),
-            _ => Ok(vec![ip(1)]),
-        };
-        assert_eq!(names.wait_for_all().map(|(host, _)| host), Some("later"));
     }
 
     #[test]

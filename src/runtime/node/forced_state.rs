@@ -18,6 +18,8 @@ pub(crate) struct ForcedState {
     /// The first start has evaluated the environment variables.
     pub(crate) started: bool,
     pub(crate) order: Option<Order>,
+    /// The members that the last plan assumes to be down.
+    pub(crate) assumed_down: Vec<u16>,
     pub(crate) progress: Progress,
 }
 

@@ -1,21 +1,29 @@
 //! A node: opens its data directory, recovers its log, and starts and stops its threads.
 
 pub(crate) mod catch_up;
+mod checked_time;
 pub(crate) mod control;
 pub(crate) mod cycle_timer;
+mod disk_activity;
+pub(crate) mod divergence;
 pub(crate) mod forced_state;
 pub(crate) mod maintenance;
+pub(crate) mod monitoring;
 mod open;
 mod output;
 mod own_address;
 pub(crate) mod panic_guard;
 pub(crate) mod placement;
+mod query_shield;
 mod readdress;
 pub(crate) mod recovery;
 pub(crate) mod restart_loop;
 pub(crate) mod run_queue;
+mod schema;
 mod settings;
 pub(crate) mod skip_files;
+#[cfg(feature = "cli")]
+pub(crate) mod stored_members;
 #[cfg(test)]
 mod tests;
 pub(crate) mod threads;
@@ -43,11 +51,13 @@ use self::panic_guard::{Activity, PanicGuard};
 use self::placement::Placement;
 pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
+pub(crate) use self::settings::description;
 use self::settings::snapshot_settings;
 pub use self::settings::state_limits;
 use self::skip_files::{DataDirectory, skip_files};
 pub use self::skip_files::{PauseError, pause_before};
 use self::wiring::{Ready, Wakers, wire};
+use super::admin::vitals::Phase;
 use super::config::Settings;
 pub use super::environment::error::NodeError;
 use super::environment::{Environment, Host, Storage};
@@ -103,6 +113,11 @@ fn host(action: &'static str) -> impl FnOnce(io::Error) -> NodeError {
     move |error| NodeError::Host { action, error }
 }
 
+/// A data directory that cannot be searched gets a better error when it is opened.
+pub(crate) fn has_diverged(settings: &Settings) -> bool {
+    settings.node.data_dir.join(divergence::DIVERGED_MARKER).exists()
+}
+
 impl Node {
     /// Starts a node. `service` must be in its initial state; clones of it take the snapshots.
     ///
@@ -136,16 +151,26 @@ impl Node {
         options: NodeOptions,
         handles: &Handles,
     ) -> Result<Self, NodeError> {
+        if has_diverged(settings) {
+            return Err(NodeError::StateDiverged { directory: settings.node.data_dir.clone() });
+        }
         let placement = Placement::enter(&settings.threads);
+        let (name, monitoring) = (service.name(), &handles.monitoring);
+        monitoring.begin(settings, name);
         let settings = &own_address::resolve(settings, &options)?;
-        let name = service.name();
+        monitoring.vitals.enter(Phase::Recovering);
         let by = Opener { service: name, options: &options, handles, dry_run: false };
         let opened = Opened::open(environment, settings, by)?;
+        #[cfg(feature = "http")]
+        monitoring.open_http(settings, name)?;
         Parting::forget(&opened.disk).map_err(host("removing the recorded divergence point"))?;
         let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         if let Some(refused) = &placement.refused {
             front.events.host_refused(refused.to_string());
+        }
+        if let Err(error) = monitoring.open_socket(settings) {
+            front.events.host_refused(format!("cannot open the health socket: {error}"));
         }
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
@@ -153,6 +178,7 @@ impl Node {
         let mut output = OutputReplay::new(settings, (&bells.output, bells.core_waker()), &fresh);
         let BroughtUp { replayed, records, pause, guard } =
             bring_up(settings, &opened, &mut state, &mut front.events, Some(&mut output))?;
+        schema::report(&state, settings, opened.recovered.tail.sequence.0 == 0, &mut front.events)?;
         let output = output.finish(&state, replayed.at, &mut front.events);
         let output = output.map_err(host("opening the output files"))?;
         let (skipped, pause) =
@@ -167,6 +193,9 @@ impl Node {
         let skips = skips.map_err(host("recording the pause"))?;
         if let Err(error) = service_name::record(&opened.disk, name) {
             front.events.host_refused(format!("cannot record the service's name: {error}"));
+        }
+        if let Err(error) = description(settings, name).record(&opened.disk) {
+            front.events.host_refused(format!("cannot record the settings for backups: {error}"));
         }
         let (shared, events) = (Arc::clone(&opened.shared), handles.events.clone());
         let applied = Applied(replayed.at.before.position);
@@ -257,10 +286,13 @@ fn bring_up<E: Storage, S: Service>(
     output: Option<&mut OutputReplay<'_, E::Disk, S>>,
 ) -> Result<BroughtUp, NodeError> {
     let records = read_records(&opened.disk, events);
-    state.expect(&records.checkpoints());
+    // `recover` opens a diverged node, whose recorded hashes are wrong.
+    if !has_diverged(settings) {
+        state.expect(&records.checkpoints());
+    }
     let mut files = skip_files(&settings.node.data_dir);
     files.0.dry_run = opened.outputs.dry_run;
-    let (rolled_back, is_observer) = (opened.rollback.is_some(), settings.own().observer);
+    let (rolled_back, is_observer) = (opened.rollback.is_some(), opened.is_observer);
     let unapplied = Unapplied::after_recovery(files, &opened.recovered, rolled_back, is_observer);
     let unapplied = unapplied.map_err(host("reading the record of an earlier panic"))?;
     let guard = PanicGuard::new(events, &opened.shared, unapplied);
@@ -298,16 +330,20 @@ fn replay<E: Storage, S: Service>(
         let directory = settings.node.data_dir.clone();
         NodeError::Replay { directory, trouble, refused: refused.collect() }
     };
+    let vitals = &opened.monitoring.vitals;
+    vitals.enter(Phase::Restoring);
     // Only the snapshot at first: which entries are applied depends on the log after it.
     let restored = log.replay(Commit::default(), tail, state);
     let restored = restored.map_err(|trouble| explain(ReplayFailure::Log(trouble), state))?;
     let replay = StartupReplay::prepare(&log, files, (restored.at, commit, tail), state);
     let replay = replay.map_err(|failure| explain(failure, state))?;
+    vitals.start_replay(restored.at.before.position, replay.goal());
     if let Some(output) = &mut output {
         let opened = output.open(&log, state, restored.at, replay.goal());
         opened.map_err(host("opening the output files"))?;
     }
     let at = replay.run(state, |state, end| {
+        vitals.replayed(end.position);
         if let Some(output) = &mut output {
             output.entry(state, end);
         }

@@ -8,17 +8,20 @@ use serde_json::json;
 
 use super::control::{Bell, Sources};
 use super::forced_state::SharedForced;
+use super::monitoring::Monitoring;
 use super::recovery::startup_repair::{Damaged, mend};
 use super::skip_files::skip_files;
-use super::{MARKER_NAMES, NodeError, NodeOptions, host};
+use super::{MARKER_NAMES, NodeError, NodeOptions, description, host};
 use crate::io::beside::BesideDisk;
 use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::hot_tier::HOT_PATH_FILE;
+use crate::journal::description::Description;
 use crate::journal::incoming::{INCOMING_FOLDER, IncomingSettings, install};
 use crate::journal::node_state::{NodeState, NodeStateStore};
 use crate::journal::parting::PARTING_NAME;
 use crate::journal::recovery::{
-    Boot, Recovered, RecoveryError, RecoverySettings, Rollback, recover_with_rollback,
+    Boot, Recovered, RecoveryError, RecoverySettings, Rollback, is_logged_voter,
+    recover_with_rollback,
 };
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
 use crate::journal::{Disk, HotTier, parse_segment_name, service_name};
@@ -58,12 +61,19 @@ pub(crate) struct Handles {
     /// The counters to use again, instead of new ones.
     pub(crate) shared: Option<Shared>,
     pub(crate) forced: SharedForced,
+    pub(crate) monitoring: Arc<Monitoring>,
 }
 
 impl Handles {
     pub(super) fn new() -> Self {
         let (queue, events) = EventQueue::new();
-        Self { queue, events, shared: None, forced: SharedForced::default() }
+        Self {
+            queue,
+            events,
+            shared: None,
+            forced: SharedForced::default(),
+            monitoring: Arc::default(),
+        }
     }
 
     pub(super) fn outputs(&self, quiet: bool) -> Outputs {
@@ -81,7 +91,7 @@ pub(super) struct Opener<'a> {
     pub(super) dry_run: bool,
 }
 
-/// Fails if `disk` holds the data of a service other than `service`.
+/// Fails if `disk` holds the data of a service other than `service`, or a backup with other settings.
 pub(crate) fn check_service<D: Disk>(
     disk: &D,
     settings: &Settings,
@@ -89,7 +99,16 @@ pub(crate) fn check_service<D: Disk>(
 ) -> Result<(), NodeError> {
     service_name::check(disk, settings.group.id, settings.group.segment_bytes, service).map_err(
         |error| NodeError::OtherService { directory: settings.node.data_dir.clone(), error },
-    )
+    )?;
+    let restored = match Description::of_backup(disk) {
+        Ok(Some(restored)) => restored,
+        Err(error) if disk.list().is_ok() => {
+            return Err(host("reading the backup's settings")(error));
+        }
+        // Opening an unusable directory fails with a better message.
+        _ => return Ok(()),
+    };
+    restored.check_settings(&description(settings, service)).map_err(NodeError::OtherSettings)
 }
 
 /// What a node owns, and the log in it.
@@ -103,6 +122,7 @@ pub(super) struct Opened<E: Storage> {
     pub(super) shared: Shared,
     pub(super) outputs: Outputs,
     pub(super) forced: SharedForced,
+    pub(super) monitoring: Arc<Monitoring>,
     warnings: Vec<String>,
     /// It has never started before, as far as its data directory tells.
     created: bool,
@@ -110,6 +130,8 @@ pub(super) struct Opened<E: Storage> {
     installed: Option<Position>,
     /// Recovery found that the data directory may have lost acknowledged entries.
     pub(super) rollback: Option<Rollback>,
+    /// The node is configured as an observer, and the log has not promoted it.
+    pub(super) is_observer: bool,
 }
 
 impl<E: Environment> Opened<E> {
@@ -161,7 +183,10 @@ impl<E: Environment> Opened<E> {
         }
         let (mut recovered, rollback) = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
-        if settings.own().observer {
+        let is_observer = settings.own().observer
+            && !is_logged_voter(&disk, &recovery, recovered.tail.position)
+                .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
+        if is_observer {
             recovered.state = store.update(NodeState::observe).map_err(NodeError::NodeState)?;
         }
         let shared = match &handles.shared {
@@ -180,10 +205,12 @@ impl<E: Environment> Opened<E> {
             shared,
             outputs,
             forced: handles.forced.clone(),
+            monitoring: Arc::clone(&handles.monitoring),
             warnings,
             created,
             installed,
             rollback,
+            is_observer,
         })
     }
 }

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::Receiver;
 use serde_json::json;
 
+use super::checked_time::CheckedTime;
 use crate::frame::Predecessor;
 use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker, parking};
@@ -24,7 +24,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
-use crate::types::{Nanos, Position, Timestamp};
+use crate::types::{Nanos, Position};
 
 /// Follows start-up replay on behalf of the output store.
 pub(super) struct OutputReplay<'a, D: Disk, S> {
@@ -79,7 +79,8 @@ impl<'a, D: Disk + Clone, S: Service> OutputReplay<'a, D, S> {
         limit: Position,
     ) -> io::Result<()> {
         let limit = limit.max(at.before.position);
-        let start = OutputStart::open(log, self.settings, self.wakers.clone(), limit)?;
+        let wakers = self.wakers.clone();
+        let start = OutputStart::open(log, self.settings, wakers, limit, state.output().lineage())?;
         let skipped = state.skipped_mut().clone();
         self.start.insert(start).reach(log, (&*state, at), &skipped, self.fresh)
     }
@@ -133,6 +134,7 @@ pub(super) struct WriterThread<D: Disk> {
     writer: OutputWriter<D>,
     parker: Parker,
     keeper: Waker,
+    time: CheckedTime,
     ended: Arc<AtomicBool>,
 }
 
@@ -140,6 +142,7 @@ pub(super) struct WriterThread<D: Disk> {
 pub(super) struct KeeperThread<D> {
     keeper: OutputKeeper<D>,
     parker: Parker,
+    time: CheckedTime,
     ended: Arc<AtomicBool>,
 }
 
@@ -154,13 +157,15 @@ pub(crate) struct OutputHandler {
 pub(super) fn output_threads<D: Disk>(
     store: OutputStore<D>,
     bells: OutputBells,
+    time: CheckedTime,
     ended: &Arc<AtomicBool>,
 ) -> ((WriterThread<D>, KeeperThread<D>), OutputHandler) {
     let (stall, history) = (store.stall_watch(), store.history());
     let OutputStore { writer, keeper, events, .. } = store;
     let (parker, ended) = (bells.writer.0, || Arc::clone(ended));
-    let writer = WriterThread { writer, parker, keeper: bells.keeper.1, ended: ended() };
-    let keeper = KeeperThread { keeper, parker: bells.keeper.0, ended: ended() };
+    let writer =
+        WriterThread { writer, parker, keeper: bells.keeper.1, time: time.clone(), ended: ended() };
+    let keeper = KeeperThread { keeper, parker: bells.keeper.0, time, ended: ended() };
     ((writer, keeper), OutputHandler { events, stall, history })
 }
 
@@ -170,7 +175,7 @@ impl<D: Disk> WriterThread<D> {
         let ended = || self.ended.load(Ordering::Acquire);
         while !ended() {
             let now = HostClock.now();
-            if self.writer.step(now, wall_clock()) {
+            if self.writer.step(now, self.time.get()) {
                 self.keeper.wake();
                 continue;
             }
@@ -185,7 +190,7 @@ impl<D: Disk> KeeperThread<D> {
     /// Runs until the node ends.
     pub(super) fn run(mut self) {
         while !self.ended.load(Ordering::Acquire) {
-            self.keeper.step(HostClock.now(), wall_clock());
+            self.keeper.step(HostClock.now(), self.time.get());
             // The deadline is read after the flag is raised, so that no write goes unnoticed.
             self.parker.prepare();
             if self.ended.load(Ordering::Acquire) {
@@ -200,11 +205,6 @@ impl<D: Disk> KeeperThread<D> {
 
 fn time_until(deadline: Nanos, now: Nanos) -> u64 {
     deadline.0.saturating_sub(now.0)
-}
-
-fn wall_clock() -> Timestamp {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX))
 }
 
 impl OutputHandler {

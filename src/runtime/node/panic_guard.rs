@@ -12,13 +12,11 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 use serde_json::json;
 
 use super::skip_files::DataDirectory;
+use crate::io::panic_shield::{self, Panic};
 use crate::link::{Shared, SharedWords};
 use crate::replica::apply::current_entry;
 use crate::replica::maintenance::skip_files::Unapplied;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-
-/// The longest panic message in an event, in characters.
-const MESSAGE_CHARS_MAX: usize = 1000;
 
 /// Where the service runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,8 +62,10 @@ impl PanicGuard {
         HOOK.call_once(|| {
             let previous = panic::take_hook();
             panic::set_hook(Box::new(move |info| {
-                on_panic(info);
-                previous(info);
+                if !panic_shield::intercept(info) {
+                    on_panic(info);
+                    previous(info);
+                }
             }));
         });
         let (events, shared) = (Mutex::new(events.duplicate()), Arc::clone(shared));
@@ -112,26 +112,21 @@ impl PanicGuard {
     }
 
     fn report(&self, activity: Activity, payload: &dyn Any, at: Option<&Location<'_>>) -> String {
-        let message = payload.downcast_ref::<String>().map(String::as_str);
-        let message = message.or_else(|| payload.downcast_ref::<&str>().copied());
-        let message: String =
-            message.unwrap_or("no message").chars().take(MESSAGE_CHARS_MAX).collect();
-        let (thread, entry, at) =
-            (activity.name(), current_entry::get(), at.map(ToString::to_string));
+        let (thread, entry, cause) =
+            (activity.name(), current_entry::get(), Panic::new(payload, at));
         let during = entry.map_or_else(
             || "outside any entry".to_owned(),
             |entry| format!("while applying entry {entry}"),
         );
-        let place = at.as_ref().map(|at| format!(" (at {at})")).unwrap_or_default();
-        let text = format!("the {thread} thread panicked {during}: {message}{place}");
+        let text = format!("the {thread} thread panicked {during}: {cause}");
         let fields = json!({
             "thread": thread,
             "id": entry.map(|entry| entry.to_string()),
             "entry": entry.map(|entry| entry.sequence.0),
             "position": entry.map(|entry| entry.position.0),
             "checksum": entry.map(|entry| format!("{:08x}", entry.checksum.0)),
-            "message": message,
-            "location": at,
+            "message": cause.message,
+            "location": cause.location,
         });
         let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
         events.emit(EventCode::SERVICE_PANICKED, &text, fields);

@@ -9,6 +9,7 @@ use crate::frame::controls::GroupControl;
 use crate::io::clock::HostClock;
 use crate::io::random::random_u64;
 use crate::journal::Disk;
+use crate::journal::description::Description;
 use crate::journal::hot::{HeaderPage, HotSettings};
 use crate::journal::mender::Mender;
 use crate::journal::node_state::NodeState;
@@ -21,6 +22,7 @@ use crate::replica::snapshotter::SnapshotSettings;
 use crate::replica::{CoreSettings, Peer};
 use crate::runtime::admin::status::Identity;
 use crate::runtime::config::{MemberSettings, Settings};
+use crate::service::ServiceKind;
 use crate::session::{SessionLimits, StateLimits};
 use crate::types::Nanos;
 
@@ -39,6 +41,23 @@ pub fn state_limits(settings: &Settings) -> StateLimits {
     }
 }
 
+/// The service and every setting that can change the result of a logged command.
+pub(crate) fn description(settings: &Settings, service: &str) -> Description {
+    let (group, mut description) = (&settings.group, Description::default());
+    description.set("service", service);
+    description.set(Constant::SegmentBytes.key(), group.segment_bytes);
+    description.set(Constant::Sessions.key(), group.sessions_max);
+    description.set(Constant::InFlight.key(), group.session_in_flight_max);
+    description.set(Constant::ReplyBytes.key(), group.reply_bytes_total);
+    description.set(Constant::SessionReplyBytes.key(), group.session_reply_bytes);
+    if service == ServiceKind::Book.name() {
+        description.set(Constant::BookOrders.key(), group.book.orders_max);
+        description.set(Constant::BookLevels.key(), group.book.levels_max);
+        description.set(Constant::BookChanges.key(), group.book.changes_max);
+    }
+    description
+}
+
 pub(super) fn core_settings(
     settings: &Settings,
     identity: crate::link::Identity,
@@ -48,7 +67,7 @@ pub(super) fn core_settings(
     let peer = |member: &MemberSettings| Peer {
         node: member.id,
         address: member.data,
-        voter: !member.observer,
+        voter: settings.starts_as_voter(member),
     };
     CoreSettings {
         group: group.id,
@@ -77,8 +96,11 @@ pub(super) fn election_settings(
     state: &NodeState,
     stateless: bool,
 ) -> ElectionSettings {
-    let member =
-        |m: &MemberSettings| Member { node: m.id, voter: !m.observer, priority: m.priority };
+    let member = |m: &MemberSettings| Member {
+        node: m.id,
+        voter: settings.starts_as_voter(m),
+        priority: m.priority,
+    };
     ElectionSettings {
         node: settings.node.id,
         members: settings.members.iter().map(member).collect(),
@@ -157,7 +179,7 @@ pub(super) fn group_constants(settings: &Settings, service: &str) -> GroupConsta
         Constant::DataAddresses => list(&|member| settings.endpoints(member)[0].to_string()),
         Constant::ControlAddresses => list(&|member| settings.endpoints(member)[1].to_string()),
         Constant::Priorities => list(&|member| member.priority.to_string()),
-        Constant::Observers => list(&|member| member.observer.to_string()),
+        Constant::Observers => list(&|member| (!settings.starts_as_voter(member)).to_string()),
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::cycle_timer::{CpuWaits, Cycles};
+use super::disk_activity::DiskActivity;
 use crate::io::background;
 use crate::io::clock::{HostClock, WallOffset};
 use crate::io::wake::{Parker, Waker, Woke};
@@ -43,6 +44,7 @@ pub(crate) type CoreOf<E, S> = Core<<E as Transport>::Network, MemoryOf<E>, S>;
 
 /// What the threads of a node have in common.
 pub(crate) struct Common {
+    pub(crate) disk: Arc<DiskActivity>,
     pub(crate) shared: Shared,
     /// Set when all must end.
     pub(crate) ended: Arc<AtomicBool>,
@@ -185,6 +187,9 @@ pub(crate) struct SyncThread<E: Storage> {
     group_delay_ns: u64,
     /// The time to write and sync each batch.
     pub(super) durations: Arc<Histogram>,
+    pub(super) activity: Arc<DiskActivity>,
+    /// The setting `sync.io_uring`.
+    io_uring: bool,
 }
 
 impl<E: Storage> SyncThread<E> {
@@ -211,6 +216,8 @@ impl<E: Storage> SyncThread<E> {
             segment_bytes: settings.group.segment_bytes,
             group_delay_ns: settings.sync.group_delay_ns,
             durations: Arc::default(),
+            activity: Arc::clone(&common.disk),
+            io_uring: settings.sync.io_uring,
         }
     }
 
@@ -226,14 +233,31 @@ impl<E: Storage> SyncThread<E> {
         }
     }
 
+    fn share_write_mode(&mut self) {
+        let (joint, activity) = (self.syncer.joint_writes(), &self.activity);
+        if let Some(refusal) = &joint.refusal {
+            activity.fallback.get_or_init(|| refusal.to_string());
+        }
+        activity.io_uring.store(joint.refusal.is_none(), Ordering::Relaxed);
+        activity.io_uring_batches.store(joint.batches, Ordering::Relaxed);
+    }
+
     /// Runs until the node ends; hands on what the disk refused, if it did.
     pub(crate) fn run(mut self, failures: &Sender<String>) {
         let mut cycles = Cycles::new(ThreadOf::Sync);
+        if self.io_uring {
+            self.syncer.probe_joint_writes();
+        } else {
+            self.syncer.joint_writes().refusal =
+                Some(std::io::Error::other("sync.io_uring is off"));
+        }
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
             let on = rung(self.shared.words());
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
+            self.syncer.joint_writes().wanted = on == Some(Rung::Disk);
+            self.share_write_mode();
             background::enter_if(sync_gives_way(self.shared.words()));
             let syncs = self.shared.words().syncs.load(Ordering::Relaxed);
             let work = self.syncer.step(now);
@@ -308,6 +332,7 @@ pub(crate) struct SegmentAllocatorThread<E: Storage> {
     shared: Shared,
     /// The position up to which the log comes over the catch-up lane.
     coming: Arc<AtomicU64>,
+    activity: Arc<DiskActivity>,
 }
 
 /// Reports of the keeper that wait for control, at most: it says each thing once.
@@ -324,7 +349,11 @@ impl<E: Storage> SegmentAllocatorThread<E> {
         let (events, reports) = bounded(KEEPER_EVENTS_MAX);
         let (ended, core_waker) = (Arc::clone(&common.ended), common.core_waker.clone());
         let (shared, clock) = (Arc::clone(&common.shared), HostClock);
-        (Self { keeper, clock, ended, parker, core_waker, events, shared, coming }, reports)
+        let activity = Arc::clone(&common.disk);
+        (
+            Self { keeper, clock, ended, parker, core_waker, events, shared, coming, activity },
+            reports,
+        )
     }
 
     /// Runs until the node ends.
@@ -336,6 +365,7 @@ impl<E: Storage> SegmentAllocatorThread<E> {
             background::enter_if(keeps_up(self.shared.words()) && !self.keeper.is_behind());
             self.keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
             let work = self.keeper.step(now);
+            self.activity.recycled_segments.store(self.keeper.recycled, Ordering::Relaxed);
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());
             while let Some(event) = self.keeper.poll_event() {

@@ -8,6 +8,7 @@ use crossbeam_channel::{Sender, bounded};
 
 use super::catch_up::CatchUpHandler;
 use super::catch_up::transport::CatchUpTransport;
+use super::checked_time::CheckedTime;
 use super::control::clock_monitor::ClockMonitor;
 use super::control::cluster_settings::ClusterSettings;
 use super::control::cluster_view::ClusterView;
@@ -27,6 +28,7 @@ use super::control::network_monitor::NetworkMonitor;
 use super::control::overwrite::OverwriteHandler;
 use super::control::recovery::RecoveryHandler;
 use super::control::restart::Restart;
+use super::control::service_monitor::ServiceMonitor;
 use super::control::shutdown::GroupStop;
 use super::control::skip::SkipHandler;
 use super::control::subscribers::SubscriberHandler;
@@ -47,7 +49,7 @@ use super::settings::{
 use super::threads::{
     Common, CoreOf, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
 };
-use super::{NodeError, NodeOptions, host};
+use super::{NodeError, NodeOptions, host, query_shield};
 use crate::control::cluster::skips::Skips;
 use crate::control::controller::{Controller, ControllerSettings};
 use crate::control::election::ElectionSettings;
@@ -57,6 +59,7 @@ use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::io::cpu::{self, Refused};
 use crate::io::files::HostDisk;
+use crate::io::panic_shield::Shield;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::Disk;
 use crate::journal::hot::HotLog;
@@ -69,6 +72,7 @@ use crate::journal::syncer::Syncer;
 use crate::link::{CoreWakers, KeeperLink, Shared, SyncLink, Wake, link};
 use crate::replica::maintenance::output_start::StartedOutput;
 use crate::replica::maintenance::recorder::Records;
+use crate::replica::members::in_force;
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{Core, CoreSettings, Start};
@@ -85,12 +89,10 @@ use crate::runtime::edge::supervisor::{
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, ViewOf,
 };
-#[cfg(feature = "http")]
-use crate::runtime::http::{bridge::bridge, server::HttpServer};
 use crate::runtime::idle::Idler;
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::server::{Links, Server};
-use crate::service::Service;
+use crate::service::{Service, ServiceKind};
 use crate::session::State;
 use crate::types::{Applied, Commit, Nanos};
 
@@ -135,7 +137,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         skips,
         output,
     } = ready;
-    let Opened { lock, disk, hot, store, recovered, shared, forced, .. } = opened;
+    let Opened { lock, disk, hot, store, recovered, shared, forced, monitoring, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let identity = identity(settings, state.service().name(), multicast);
@@ -143,7 +145,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (identities, identity_link) =
         IdentityHandler::new(settings.group.id, state.identities().registry(), keys.guard.keys());
     let (level_handler, levels) = LevelHandler::new(settings, &state);
-    let (recording_work, recording, recorder) = recording(disk.clone(), records);
+    let (recording_work, recording, recorder) =
+        recording(disk.clone(), records, &settings.node.data_dir);
     let (core_link, control_link, sync_link, keeper_link) = link();
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
@@ -152,27 +155,23 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (edges, locations) =
         locations(settings, &state, options, (&disk, &shared, &waker, &ended))?;
     #[cfg(feature = "http")]
-    let (http_server, http) = match settings.http().listen {
-        Some(address) => {
-            let (bridge, end) = bridge(Arc::clone(&waker));
-            let handler = HttpHandler::new(end, &keys);
-            let node = (Arc::clone(&shared), Arc::clone(&ended));
-            (Some(HttpServer::open(settings, address, bridge, node)?), Some(handler))
-        }
-        None => (None, None),
-    };
+    let http = monitoring
+        .http()
+        .map(|end| HttpHandler::new(end, Arc::clone(&waker), output.store.reader()));
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
     let election = election(settings, &recovered, &state);
+    let time = CheckedTime::default();
     let (retention_work, retention) =
-        retention_parts::<E>(settings, &disk, &shared, output.store.floor());
+        retention_parts::<E>(settings, &disk, &shared, output.store.floor(), time.clone());
     let restart = Restart::new(disk.clone(), core_settings.segment_bytes);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
         tiers.machines(settings, recovered, &core_settings, applied);
     let (members, changes) =
         Membership::new(settings, (&log, &state, applied), (waker, &mut events));
-    let overwrite = OverwriteHandler::new(settings, forced.clone(), &mut events);
+    let logged = in_force(&log, &state, applied.0).list;
+    let overwrite = OverwriteHandler::new(settings, &logged, forced.clone(), &mut events);
     let controller = ControllerSettings {
         election,
         heartbeat_ns: settings.timing.heartbeat_ns,
@@ -188,7 +187,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     };
     let controller = Controller::new(HostClock.now(), controller, Arc::clone(&shared));
     let monitor = NetworkMonitor::new(settings, &network);
-    let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id));
+    let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id, time.clone()));
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let mut core = equip::<E, S>(core, settings, options);
     core.set_recorder(recorder);
@@ -208,7 +207,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
     let subscription = settings.subscription();
     let (server, subscribers) = if subscription.listen.is_some() || subscription.mold.is_some() {
-        let handler = SubscriberHandler::new(&keys);
+        let handler = SubscriberHandler::new(settings, &keys);
         let links = Links {
             output: output.store.reader(),
             identities: identities.directory(),
@@ -220,7 +219,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     } else {
         (None, None)
     };
-    let (output_threads, output) = output_threads(output.store, bells.output, &ended);
+    let (output_threads, output) = output_threads(output.store, bells.output, time, &ended);
     let control_thread = ControlThread {
         group: settings.group.id,
         identity,
@@ -228,6 +227,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         crash_watch: CrashWatch::new(settings),
         view: ClusterView::new(HostClock.now()),
         health: HealthHandler::new(settings.timing.heartbeat_ns),
+        disk_activity: Arc::clone(&sync_thread.activity),
         latency: LatencyHandler::new(Arc::clone(&sync_thread.durations)),
         members,
         settings: cluster_settings,
@@ -236,6 +236,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         output,
         skips: skips.0,
         guard,
+        service: ServiceMonitor::new(),
         group_stop: GroupStop::default(),
         restart,
         recovery: RecoveryHandler::new(settings, forced),
@@ -253,6 +254,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         subscribers,
         #[cfg(feature = "http")]
         http,
+        monitoring,
         responder: Responder::new(settings),
         access: Access::new(settings.access.clone()),
         forwarded: Forwarded::default(),
@@ -277,8 +279,6 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         output: output_threads,
         carrier,
         server,
-        #[cfg(feature = "http")]
-        http_server,
         edges,
         control_thread,
         sources,
@@ -294,6 +294,7 @@ fn equip<E: Environment, S: Service>(
     options: &NodeOptions,
 ) -> CoreOf<E, S> {
     core.set_outlet(options.outlet.clone());
+    core.set_query_runner(query_shield::run);
     core.keep_stages(settings.node.stages_every, || HostClock.now());
     core
 }
@@ -315,7 +316,7 @@ fn election<M, V, S: Service>(
 
 fn common(shared: &Shared, ended: &Arc<AtomicBool>, core_waker: &Waker) -> Common {
     let (shared, ended, core_waker) = (Arc::clone(shared), Arc::clone(ended), core_waker.clone());
-    Common { shared, ended, core_waker }
+    Common { shared, ended, core_waker, disk: Arc::default() }
 }
 
 /// What lets segments leave, and control's side of it.
@@ -324,13 +325,16 @@ fn retention_parts<E: Environment>(
     disk: &E::Disk,
     shared: &Shared,
     output: OutputFloor,
+    time: CheckedTime,
 ) -> (RetentionWork<E::Disk>, RetentionHandler) {
     let folder = settings.retention.archive.as_deref().map(ArchiveFolder::new);
     let archive = folder.map(archive);
     let mut machine =
         Retainer::new(disk.clone(), Arc::clone(shared), retainer_settings(settings), archive);
+    // Spares must be gone well before the disk counts as low.
+    machine.spares.free_bytes_min = 2 * settings.disk.low_bytes;
     machine.wait_for(output);
-    retention(machine, settings.node.id, settings.members.iter().map(|member| member.id))
+    retention(machine, time, settings.node.id, settings.members.iter().map(|member| member.id))
 }
 
 /// A node's catch-up lane.
@@ -545,8 +549,6 @@ pub(super) struct Threads<E: Environment, S> {
     output: (WriterThread<E::Disk>, KeeperThread<E::Disk>),
     carrier: Option<CatchUpTransport<E::Disk>>,
     server: Option<Server>,
-    #[cfg(feature = "http")]
-    http_server: Option<HttpServer>,
     edges: Edges<E::Disk>,
     control_thread: ControlThread<E>,
     sources: Sources<E::Control>,
@@ -577,8 +579,6 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             output: (output_writer, output_keeper),
             carrier,
             server,
-            #[cfg(feature = "http")]
-            http_server,
             edges,
             mut control_thread,
             sources,
@@ -596,6 +596,9 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         let mut others = Vec::new();
         let (core_cpu, fifo) = (placement.core_cpu, placement.scheduling == Scheduling::Fifo);
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
+        let panics = control_thread.service.query_panics();
+        // The queries of the built-in services do not panic, and need no worker.
+        let is_built_in = control_thread.identity.service.parse::<ServiceKind>().is_ok();
         others.push(named("core").spawn(move || {
             core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
             core.leave_background();
@@ -604,7 +607,11 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
                 let _ = told.try_send(refusal); // it has room for one of each thread
             }
             drop(told);
-            let _ = guard.run(Activity::Core, || core_thread.run());
+            let _ = guard.run(Activity::Core, || {
+                let shield = if is_built_in { Ok(Shield::default()) } else { Shield::new() };
+                query_shield::install(shield.expect("cannot start the thread for queries"), panics);
+                core_thread.run();
+            });
         })?);
         let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
         let (failures, sync_lock) = (control_thread.sync_failures.0.clone(), lock.clone());
@@ -643,10 +650,6 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         if let Some(server) = server {
             others.push(named("serve").spawn(move || server.run())?);
         }
-        #[cfg(feature = "http")]
-        if let Some(server) = http_server {
-            others.push(named("http").spawn(move || server.run())?);
-        }
         if let Some(door) = edges.door {
             others.push(named("edges").spawn(move || door.run())?);
         }
@@ -656,6 +659,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         if let Some(crew) = edges.crew {
             others.push(named("modules").spawn(crew)?);
         }
+        control_thread.monitoring.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
         let (control_cpu, told) = (placement.control_cpu, refusals);
         let control = named("control").spawn(move || {
             pin(control_cpu, &told);

@@ -60,10 +60,15 @@ fn at_line(line: usize) -> String {
 
 /// Reads a text file of at most 64 KiB that is not world-accessible.
 pub(crate) fn read_secret(path: &Path) -> Result<String, KeyFileError> {
+    read_protected(path, OTHERS)
+}
+
+/// Reads a text file of at most 64 KiB that has none of the `forbidden` permission bits.
+pub(crate) fn read_protected(path: &Path, forbidden: u32) -> Result<String, KeyFileError> {
     let host = |error| KeyFileError::Host { path: path.to_owned(), error };
     let found = fs::metadata(path).map_err(host)?;
     let mode = found.mode() & 0o7777;
-    if mode & OTHERS != 0 {
+    if mode & forbidden != 0 {
         return Err(KeyFileError::Open { path: path.to_owned(), mode });
     }
     // Opening a named pipe would block.

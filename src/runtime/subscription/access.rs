@@ -6,7 +6,8 @@ use crate::frame::output::{IdentityName, StreamName};
 use crate::journal::output::OutputReader;
 use crate::runtime::security::directory::{Directory, Login};
 use crate::stream::keys::{Key, KeyKind, Keyring};
-use crate::subscription::history::{Claim, History};
+use crate::subscription::delivery::Rights;
+use crate::subscription::history::Claim;
 use crate::subscription::notice::{Reason, Refusal};
 use crate::subscription::server::{Connection, Request};
 use crate::subscription::sessions::{self, Reader};
@@ -73,13 +74,17 @@ pub(super) struct Access {
     pub(super) checked: Sequence,
 }
 
-impl Access {
-    /// Whether the rights that were checked hold for every message that is readable now. The
-    /// messages after a revocation become readable before the revocation reaches this thread.
-    pub(super) fn is_settled(&self, user: User) -> bool {
-        user.identity().is_none() || self.checked >= self.identities.last_applied()
+impl Rights for Access {
+    fn checked(&self) -> Sequence {
+        self.checked
     }
 
+    fn last_applied(&self) -> Sequence {
+        self.identities.last_applied()
+    }
+}
+
+impl Access {
     /// Authenticates a login request, and returns the stream and the claim that it names.
     pub(super) fn admit(
         &self,
@@ -95,10 +100,7 @@ impl Access {
         let text = "wrong user or password, or the credential was revoked";
         let user = user.ok_or_else(|| Refusal::new(Reason::Denied, text))?;
         let reader = Applicant { access: self, output, user, request };
-        let (stream, claim) = match connection.session_field() {
-            Some(field) => sessions::resolve(field, &reader)?,
-            None => (sessions::named_stream(&request.stream, &reader)?, request.claim),
-        };
+        let (stream, claim) = sessions::requested(connection, request, &reader)?;
         self.check(user, request, stream).map(|()| (user, stream, claim))
     }
 
@@ -154,8 +156,9 @@ impl Reader for Applicant<'_> {
         issued.any(|it| it.name.as_str().starts_with(prefix)) || self.output.next(stream) > 1
     }
 
-    fn had_session(&self, stream: StreamName, claim: Claim) -> bool {
-        let (generation, cuts) = self.output.history(stream);
-        History { stream, generation, oldest: 1, next: 1, cuts }.last_valid(claim).is_some()
+    fn had_session(&self, stream: StreamName, name: &[u8]) -> bool {
+        let ((current, cuts), (lineage, _)) = (self.output.history(stream), self.output.lineage());
+        let mut generations = cuts.iter().map(|&(generation, _)| generation).chain([current]);
+        generations.any(|generation| sessions::name(stream, generation, &lineage) == name)
     }
 }

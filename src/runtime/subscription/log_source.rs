@@ -8,9 +8,11 @@ use std::path::Path;
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::frame::lineage::Stamp;
 use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::io::log_reader::{LogReader, ReadOptions};
 use crate::journal::reader::{Cause, Found};
+use crate::subscription::delivery::LogFeed;
 use crate::subscription::notice::Refusal;
 use crate::types::Position;
 
@@ -34,13 +36,14 @@ impl LogSource {
         let headers = self.reader.segments().iter().filter_map(|segment| segment.header.ok());
         headers.map(|header| header.before).filter(|start| start.position <= self.reader.limit())
     }
+}
 
-    /// The sequence number of the oldest entry.
-    pub(super) fn oldest(&self) -> u64 {
+impl LogFeed for LogSource {
+    fn oldest(&self) -> u64 {
         self.starts().next().unwrap_or_else(|| self.reader.before()).sequence.0 + 1
     }
 
-    pub(super) fn seek(&mut self, first: u64) {
+    fn seek(&mut self, first: u64) {
         self.first = first;
         let start = self.starts().take_while(|start| start.sequence.0 < first).last();
         if let Some(start) = start {
@@ -48,18 +51,16 @@ impl LogSource {
         }
     }
 
-    /// Whether there is more to read, given the last entry that the node has applied.
-    pub(super) fn has_more(&self, applied: u64) -> bool {
+    fn has_more(&self, applied: u64) -> bool {
         let before = self.reader.before();
         before.sequence.0 < applied && before.position < self.reader.limit()
     }
 
-    /// Passes entries to `push` until they have `budget` bytes. Returns their number.
-    pub(super) fn read(
+    fn read(
         &mut self,
         applied: u64,
         budget: usize,
-        mut push: impl FnMut(&[u8]),
+        push: &mut dyn FnMut(Stamp, &[u8]),
     ) -> Result<usize, Refusal> {
         self.reader.keep_up().map_err(unreadable)?;
         let end = self.reader.before().position.plus(SCAN_BYTES_MAX);
@@ -80,7 +81,7 @@ impl LogSource {
                 message.extend_from_slice(&found.position.0.to_le_bytes());
                 message.extend_from_slice(found.header.as_bytes());
                 message.extend_from_slice(found.payload);
-                push(&message);
+                push(stamp(&found), &message);
                 (count, bytes) = (count + 1, bytes + message.len());
             }
         }
@@ -93,6 +94,10 @@ pub(super) fn entry(message: &[u8]) -> Option<Found<'_>> {
     let (&position, rest) = message.split_first_chunk()?;
     let (header, payload) = FrameHeader::read_from_prefix(rest).ok()?;
     Some(Found { position: Position(u64::from_le_bytes(position)), header, payload })
+}
+
+pub(super) fn stamp(entry: &Found<'_>) -> Stamp {
+    Stamp { sequence: entry.header.sequence(), time: entry.header.timestamp() }
 }
 
 fn unreadable(error: impl Display) -> Refusal {

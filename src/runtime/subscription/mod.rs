@@ -3,9 +3,13 @@
 pub(crate) mod access;
 pub(crate) mod async_subscriber;
 pub(crate) mod capacity;
+mod connection;
+mod feed;
 mod log_source;
 mod mold;
 mod peer;
+#[cfg(feature = "http")]
+pub(crate) mod roster;
 pub(crate) mod server;
 mod socket;
 pub(crate) mod state;

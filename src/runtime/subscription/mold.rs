@@ -9,17 +9,20 @@ use mio::net::UdpSocket;
 use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
-use super::peer::stream_history;
 use super::state::Counters;
 use crate::io::interface;
 use crate::journal::output::{Cursor, OutputReader, ReadError};
 use crate::runtime::config::TransportSettings;
 use crate::runtime::config::subscription::MoldSettings;
 use crate::subscription::currency::Currency;
-use crate::subscription::history::{NOT_STARTED, session_name};
-use crate::subscription::mold::{self, Answer, Datagram, HEADER_BYTES, Header, RequestFilter};
+use crate::subscription::history::NOT_STARTED;
+use crate::subscription::login::stream_view;
+use crate::subscription::mold::{
+    self, Answer, Datagram, END_OF_SESSION, HEADER_BYTES, Header, RequestFilter,
+};
 use crate::subscription::pacing::{RequestQueue, SessionEnd};
 use crate::subscription::server::HEARTBEAT_NS;
+use crate::subscription::sessions;
 use crate::types::{Generation, Nanos};
 
 /// The most bytes published, and the most requests read, in one turn.
@@ -147,7 +150,7 @@ impl Publisher {
             }
         }
         let (stream, first) = (self.cursor.stream(), self.cursor.next_number());
-        let session = session_name(stream, self.generation);
+        let session = sessions::name(stream, self.generation, &output.lineage().0);
         let (queue, bytes_max) = (&mut self.queue, self.datagram_bytes);
         let read = output.read(&mut self.cursor, BATCH_BYTES, |number, message| {
             if !queue.back_mut().is_some_and(|last| last.push(message, bytes_max)) {
@@ -159,9 +162,10 @@ impl Publisher {
         if output.generation() != self.generation {
             self.queue.clear();
             self.cursor = Cursor::new(stream, first);
-            let history = stream_history(output, stream)?;
-            let old = core::mem::replace(&mut self.generation, history.generation);
-            self.ended = Some(SessionEnd::new(mold::end_of_session(old, &history)));
+            let view = stream_view(output, stream, 0)?;
+            let last = view.last_in(self.generation, &mut |at| output.stamp_from(stream, at))?;
+            let end = Header { session, number: last.saturating_add(1), count: END_OF_SESSION };
+            (self.generation, self.ended) = (view.history.generation, Some(SessionEnd::new(end)));
             return Ok(());
         }
         match read {
@@ -198,13 +202,16 @@ impl Publisher {
     }
 
     fn answer(&self, request: &[u8], output: &mut OutputReader) -> Option<Vec<u8>> {
-        let history = stream_history(output, self.cursor.stream()).ok()?;
-        let wanted = match mold::answer(request, &history)? {
+        let stream = self.cursor.stream();
+        let view = stream_view(output, stream, 0).ok()?;
+        let stamps = &mut |number| output.stamp_from(stream, number);
+        let last_valid = |claim| view.last_in(view.generation_of(claim)?, stamps).ok();
+        let wanted = match mold::answer_within(request, &view.history, last_valid)? {
             Answer::Notice(header) => return Some(header.to_bytes().into()),
             Answer::Messages(header) => header,
         };
         let (mut datagram, mut full) = (Datagram::new(wanted.session, wanted.number), false);
-        let mut cursor = Cursor::new(history.stream, wanted.number);
+        let mut cursor = Cursor::new(stream, wanted.number);
         let read = output.read(&mut cursor, self.datagram_bytes, |_, message| {
             full = full
                 || datagram.header().count == wanted.count

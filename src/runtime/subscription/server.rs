@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,28 +17,30 @@ use mio::{Events, Interest, Poll, Token};
 use rustls::{ServerConfig, ServerConnection};
 use socket2::SockRef;
 
-use super::access::Access;
+use super::access::{Access, User};
 use super::capacity::Capacity;
 use super::log_source::LogSource;
 use super::mold::Publisher;
-use super::peer::{Peer, Source, Subscription, refusal, stream_history};
+use super::peer::Peer;
 use super::socket;
 use super::state::{Counters, SharedState};
-use crate::frame::output::StreamName;
+use crate::control::election::Mutants;
+use crate::frame::output::{IdentityName, StreamName};
 use crate::io::clock::HostClock;
 use crate::io::open_files;
 use crate::io::wake::{Parker, parking};
-use crate::journal::output::{Cursor, OutputReader, ReadError};
+use crate::journal::output::OutputReader;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::config::subscription::SubscriptionSettings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::directory::Directory;
 use crate::subscription::currency::Currency;
-use crate::subscription::history::{History, NoStart};
+use crate::subscription::delivery::{self, LogFeed};
+use crate::subscription::history::Claim;
+use crate::subscription::login::{Host, Logins};
 use crate::subscription::notice::Refusal;
-use crate::subscription::server::{Connection, LAG_WAIT_NS, Phase};
-use crate::subscription::sessions::{UNNAMED, resumable_name};
+use crate::subscription::server::{Connection, Phase, Request};
 use crate::types::Nanos;
 
 const ACCEPTS_PER_TURN: usize = 32;
@@ -158,8 +160,12 @@ impl Server {
         let mut tick_at = Nanos(0);
         while !self.ended.load(Ordering::Acquire) {
             let now = HostClock.now();
-            self.applied = self.shared.words().applied_sequence.load(Ordering::Acquire);
+            let applied = self.shared.words().applied_sequence.load(Ordering::Acquire);
             self.output.poll();
+            // Otherwise the lineage may lack the terms of the newest entries.
+            if self.output.has_drained() {
+                self.applied = applied;
+            }
             if now >= tick_at {
                 tick_at = now.plus(TICK_NS);
                 self.tick(now);
@@ -218,22 +224,28 @@ impl Server {
 
     /// Exchanges state with the control thread, and checks every connection's deadlines.
     fn tick(&mut self, now: Nanos) {
+        #[cfg(feature = "http")]
+        super::roster::publish(&self.state, self.peers.values(), &self.output, now);
         self.counters.subscribers = self.subscribers.len() as u64;
         self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;
-        let keys = {
+        let (keys, outputs) = {
             let mut state = self.state.lock();
             state.counters.clone_from(&self.counters);
             self.tls = state.tls.clone().filter(|_| self.settings.tls);
             self.currency.update(state.verdict, now);
-            state.keys.clone()
+            (state.keys.clone(), state.outputs.clone())
         };
         if keys != self.access.keys {
             self.access.keys = keys;
             self.check_access(now);
         }
         for (&token, peer) in &mut self.peers {
-            peer.check_currency((&self.output, self.applied), &self.currency, now);
-            peer.connection.tick(now, self.currency.stale().is_none());
+            let (subscription, node) = (peer.subscription.as_ref(), (&self.output, self.applied));
+            delivery::tick(&mut peer.connection, subscription, node, &self.currency, now);
+            // A node that is not current may have an old list.
+            if self.currency.stale().is_none() {
+                peer.connection.announce_members(&outputs);
+            }
             if peer.connection.phase() != Phase::Streaming || !peer.connection.pending().is_empty()
             {
                 self.runnable.insert(token);
@@ -333,87 +345,19 @@ impl Server {
     }
 
     fn answer_login(&mut self, token: Token, now: Nanos) {
-        let Some(mut peer) = self.peers.remove(&token) else { return };
         self.currency.update(self.state.lock().verdict, now);
-        let asked_at = peer.connection.request().map_or(now, |request| request.received_at);
-        match self.subscribe(&mut peer.connection, now) {
-            Ok(subscription) => {
-                self.anonymous.remove(&token);
-                self.subscribers.insert((subscription.stream, token));
-                self.counters.logins += 1;
-                peer.subscription = Some(subscription);
-            }
-            Err(NoStart::NotYet(_)) if now.since(asked_at) < LAG_WAIT_NS => {}
-            Err(NoStart::NotYet(refusal) | NoStart::Refused(refusal)) => {
-                peer.connection.refuse(refusal, now);
-            }
+        let Self { access, capacity, subscribers, data_dir, output, currency, .. } = self;
+        let Some(peer) = self.peers.get_mut(&token) else { return };
+        let (applied, mutants) = (self.applied, Mutants::NONE);
+        let generation = self.shared.words().generation.load(Ordering::Relaxed);
+        let mut logins = Logins { output, currency, applied, generation, mutants };
+        let host = Admission { access, capacity, subscribers, data_dir };
+        peer.subscription = logins.answer(&mut peer.connection, &host, now);
+        if let Some(subscription) = &peer.subscription {
+            self.anonymous.remove(&token);
+            self.subscribers.insert((subscription.stream, token));
+            self.counters.logins += 1;
         }
-        self.peers.insert(token, peer);
-    }
-
-    fn subscribe(
-        &mut self,
-        connection: &mut Connection,
-        now: Nanos,
-    ) -> Result<Subscription, NoStart> {
-        let request = connection.request().expect("the connection is in the phase Requested");
-        let (user, stream, claim) = self.access.admit((connection, request), &self.output)?;
-        let stale = self.currency.stale();
-        let objection = stale.map(|stale| Refusal::unavailable(stale.to_string()));
-        match objection.clone() {
-            Some(refusal) if self.currency.has_diverged() => return Err(refusal.into()),
-            // An election or the node's start may be about to end.
-            Some(refusal) if now.since(request.received_at) < LAG_WAIT_NS => {
-                return Err(NoStart::NotYet(refusal));
-            }
-            _ => {}
-        }
-        let limit = self.capacity.subscribers;
-        if self.subscribers.len() >= limit {
-            let cause = self.capacity.shortage();
-            let cause = cause.as_deref().unwrap_or("output.subscribers_max");
-            let text = format!("the node has {limit} subscribers ({cause})");
-            return Err(Refusal::unavailable(text).into());
-        }
-        let (history, log) = if stream == StreamName::LOG {
-            let (history, log) = self.open_log()?;
-            (history, Some(log))
-        } else {
-            let history = stream_history(&mut self.output, stream);
-            (history.map_err(|error| refusal(ReadError::Io(error)))?, None)
-        };
-        let session = resumable_name(stream, history.generation, user.identity());
-        if session.is_none() && connection.session_field().is_some() {
-            let text = format!("{stream} is too long for a session; use the `subscribe` notice");
-            return Err(Refusal::unavailable(text).into());
-        }
-        let next = history.resolve(request.start, claim)?;
-        if let Some(refusal) = objection {
-            if next == history.next {
-                return Err(refusal.into());
-            }
-            connection.warn_of_staleness();
-        }
-        let source = match log {
-            Some(mut log) => {
-                log.seek(next);
-                Source::Log(Box::new(log))
-            }
-            None => Source::Stream(Cursor::new(stream, next)),
-        };
-        connection.accept_as(&session.unwrap_or(UNNAMED), &history, next, now);
-        Ok(Subscription { user, stream, generation: history.generation, source, stale })
-    }
-
-    fn open_log(&self) -> Result<(History, LogSource), Refusal> {
-        let stream = StreamName::LOG;
-        if subscribers_of(&self.subscribers, stream).count() >= LOG_SUBSCRIBERS_MAX {
-            let text = format!("the node's log has {LOG_SUBSCRIBERS_MAX} subscribers already");
-            return Err(Refusal::unavailable(text));
-        }
-        let log = LogSource::open(&self.data_dir)?;
-        let ((generation, cuts), oldest) = (self.output.history(stream), log.oldest());
-        Ok((History { stream, generation, oldest, next: oldest.max(self.applied + 1), cuts }, log))
     }
 
     fn forget(&mut self, token: Token, peer: &Peer) {
@@ -426,6 +370,49 @@ impl Server {
             self.counters.refusals += 1;
             self.counters.last_refusal = format!("{}: {}", peer.address, refusal.text);
         }
+    }
+}
+
+/// The server's keys, limits and files, as a login needs them.
+struct Admission<'a> {
+    access: &'a Access,
+    capacity: &'a Capacity,
+    subscribers: &'a BTreeSet<(StreamName, Token)>,
+    data_dir: &'a Path,
+}
+
+impl Host for Admission<'_> {
+    type User = User;
+
+    fn admit(
+        &self,
+        login: (&Connection, &Request),
+        output: &OutputReader,
+    ) -> Result<(User, StreamName, Claim), Refusal> {
+        self.access.admit(login, output)
+    }
+
+    fn identity(user: User) -> Option<IdentityName> {
+        user.identity()
+    }
+
+    fn check_room(&self) -> Result<(), Refusal> {
+        let limit = self.capacity.subscribers;
+        if self.subscribers.len() >= limit {
+            let cause = self.capacity.shortage();
+            let cause = cause.as_deref().unwrap_or("output.subscribers_max");
+            let text = format!("the node has {limit} subscribers ({cause})");
+            return Err(Refusal::unavailable(text));
+        }
+        Ok(())
+    }
+
+    fn open_log(&self) -> Result<Box<dyn LogFeed>, Refusal> {
+        if subscribers_of(self.subscribers, StreamName::LOG).count() >= LOG_SUBSCRIBERS_MAX {
+            let text = format!("the node's log has {LOG_SUBSCRIBERS_MAX} subscribers already");
+            return Err(Refusal::unavailable(text));
+        }
+        Ok(Box::new(LogSource::open(self.data_dir)?))
     }
 }
 

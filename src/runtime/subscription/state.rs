@@ -27,13 +27,17 @@ pub(crate) struct Counters {
     pub(crate) last_mold_failure: String,
 }
 
-/// The control thread writes all but the counters and the shortage.
+/// The control thread writes all but the counters, the roster and the shortage.
 pub(crate) struct ServerState {
     pub(crate) keys: KeyPasswords,
     /// The node's current certificate, if it has one.
     pub(crate) tls: Option<Arc<ServerConfig>>,
     pub(crate) verdict: Verdict,
+    /// The members' output addresses, as words of the form `ID=HOST:PORT`.
+    pub(crate) outputs: String,
     pub(crate) counters: Counters,
+    #[cfg(feature = "http")]
+    pub(crate) roster: super::roster::Roster,
     /// A lack of open files that has not been reported yet.
     pub(crate) shortage: Option<String>,
 }
@@ -48,7 +52,10 @@ impl SharedState {
             keys,
             tls,
             verdict: Verdict::default(),
+            outputs: String::new(),
             counters: Counters::default(),
+            #[cfg(feature = "http")]
+            roster: super::roster::Roster::default(),
             shortage: None,
         };
         Self(Arc::new(Mutex::new(state)))

@@ -16,7 +16,7 @@ use crate::text::escape;
 /// How often is looked again, where that is wanted.
 const WATCH: Duration = Duration::from_secs(1);
 /// Words that do not grow by what the node does: they have no rate.
-const STATES: [&str; 23] = [
+const STATES: [&str; 26] = [
     "cut_epoch",
     "generation",
     "term",
@@ -30,6 +30,9 @@ const STATES: [&str; 23] = [
     "last_term",
     "leader_heard",
     "sessions",
+    "timers_pending",
+    "failed_timer",
+    "failed_timer_code",
     "sync_failed",
     "durability",
     "free_bytes",

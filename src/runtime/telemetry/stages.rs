@@ -24,7 +24,12 @@ pub fn told(
     };
     let all = EntryStages::all(layout, values);
     let mut told = Map::new();
-    let found = all.iter().find(|one| (one.sequence, one.chain) == (sequence, chain));
+    // The sampled commands of a run share its checksum, and the row of the last of them.
+    let is_sampled = sequence.0.is_multiple_of(word("stages_every").unwrap_or(0));
+    let rows = all.iter().filter(|one| {
+        one.chain == chain && (one.sequence == sequence || is_sampled && one.sequence > sequence)
+    });
+    let found = rows.min_by_key(|one| one.sequence);
     let Some((found, received)) = found.and_then(|one| Some((one, one.at(Stage::Received)?)))
     else {
         let numbers = || all.iter().map(|one| one.sequence.0);

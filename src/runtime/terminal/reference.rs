@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 use super::help::{Groups, visible};
 
 /// An option with the same text in this many subcommands is described once, for the program.
-const SHARED_MIN: usize = 4;
+const SHARED_MIN: usize = 3;
 
 /// The reference of a built command and of the subcommands in `groups`, under a level-2 heading.
 pub(super) fn markdown(program: &Command, groups: Groups) -> String {
@@ -24,39 +24,47 @@ fn write_program(out: &mut String, program: &Command, groups: Groups) -> fmt::Re
         let mut links = Vec::new();
         for sub in names.iter().filter_map(|name| program.find_subcommand(name)) {
             links.push(format!("[`{0}`](#{1}-{0})", sub.get_name(), program.get_name()));
-            collect(sub, &mut commands);
+            collect(sub, &[], &mut commands);
         }
         writeln!(out, "| {heading} | {} |", links.join(", "))?;
     }
 
-    let all: Vec<_> = commands.iter().flat_map(|command| rows(command)).collect();
+    let all: Vec<_> = commands.iter().flat_map(|(_, rows)| rows.clone()).collect();
     let mut shared: Vec<Row> = Vec::new();
-    for row in all.iter().filter(|row| row.name.starts_with("--")) {
+    let uses = |row: &Row| all.iter().filter(|other| *other == row).count();
+    for row in all.iter().filter(|row| row.name.starts_with('-') || row.name == "<PATH>") {
         // One meaning for each name, so that a subcommand can refer to the option by name alone.
-        let is_new = shared.iter().all(|other| other.name != row.name);
-        if is_new && all.iter().filter(|other| *other == row).count() >= SHARED_MIN {
+        let is_new = shared.iter().all(|other| other.flag() != row.flag());
+        let is_usual =
+            all.iter().all(|other| other.flag() != row.flag() || uses(other) <= uses(row));
+        if is_new && is_usual && uses(row) >= SHARED_MIN {
             shared.push(row.clone());
         }
     }
     write_table(out, "Shared option", &shared)?;
+    if commands.iter().any(|(command, _)| visible(command).next().is_some()) {
+        writeln!(out, "\nA nested subcommand also takes the options of its parent.")?;
+    }
 
-    for command in commands {
+    for (command, rows) in commands {
         let name = command.get_bin_name().unwrap_or(command.get_name());
         writeln!(out, "\n### {name}\n\n{}", description(command))?;
-        let (common, own): (Vec<_>, Vec<_>) = rows(command).partition(|row| shared.contains(row));
+        let (common, own): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|row| shared.contains(row));
         write_table(out, "Argument", &own)?;
         if !common.is_empty() {
-            let names: Vec<_> = common.iter().map(|row| format!("`{}`", row.name)).collect();
+            let names: Vec<_> = common.iter().map(|row| format!("`{}`", row.flag())).collect();
             writeln!(out, "\nShared options: {}.", names.join(", "))?;
         }
     }
     Ok(())
 }
 
-/// Appends a command and its nested subcommands.
-fn collect<'a>(command: &'a Command, all: &mut Vec<&'a Command>) {
-    all.push(command);
-    visible(command).for_each(|sub| collect(sub, all));
+/// Appends a command and its nested subcommands, each with the arguments that its parent lacks.
+fn collect<'a>(command: &'a Command, inherited: &[Row], all: &mut Vec<(&'a Command, Vec<Row>)>) {
+    let rows: Vec<_> = rows(command).collect();
+    all.push((command, rows.iter().filter(|row| !inherited.contains(row)).cloned().collect()));
+    visible(command).for_each(|sub| collect(sub, &rows, all));
 }
 
 /// The long description. Paragraphs with their own layout become code blocks.
@@ -84,6 +92,13 @@ fn sentence(text: &str) -> String {
 struct Row {
     name: String,
     text: String,
+}
+
+impl Row {
+    /// The name without its value.
+    fn flag(&self) -> &str {
+        self.name.split_once(' ').map_or(&self.name, |(flag, _)| flag)
+    }
 }
 
 fn rows(command: &Command) -> impl Iterator<Item = Row> {

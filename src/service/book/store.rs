@@ -162,7 +162,7 @@ impl Store {
             levels: vec![level; 2 * levels_max].into_boxed_slice(),
             vacant_levels: (0..2 * levels_max as u32).rev().collect(),
             ladders: [ladder(), ladder()],
-            by_id: Index::new(orders_max),
+            by_id: Index::compact(orders_max),
             by_owner: Index::new(orders_max),
             owned: Index::new(orders_max),
             scalars: Scalars::default(),

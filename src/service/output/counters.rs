@@ -22,12 +22,14 @@ pub(super) struct Counters {
     slots: Box<[u16]>,
     /// The wrapping sum of each stream's last number times the hash of its name.
     sum: u64,
+    /// The index and the name hash of the stream that was counted last.
+    recent: (u16, u64),
 }
 
 impl Counters {
     pub(super) fn new() -> Self {
         let (names, last) = (Reserved::new(STREAMS_MAX), Reserved::new(STREAMS_MAX));
-        Self { names, last, slots: vec![0; SLOTS].into_boxed_slice(), sum: 0 }
+        Self { names, last, slots: vec![0; SLOTS].into_boxed_slice(), sum: 0, recent: (0, 0) }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -52,6 +54,7 @@ impl Counters {
 
     /// Counts one more message. Returns the stream's index and the message's number, or `None` if
     /// the stream is new and the table is full.
+    #[inline]
     pub(super) fn advance(&mut self, name: StreamName) -> Option<(u32, u64)> {
         self.add(name, 1)
     }
@@ -102,8 +105,21 @@ impl Counters {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, name: StreamName, messages: u64) -> Option<(u32, u64)> {
+        if self.names.0.get(usize::from(self.recent.0)) != Some(&name) {
+            self.recent = self.find_or_insert(name)?;
+        }
+        let (index, weight) = self.recent;
+        let last = &mut self.last.0[usize::from(index)];
+        *last += messages;
+        self.sum = self.sum.wrapping_add(weight.wrapping_mul(messages));
+        Some((index.into(), *last))
+    }
+
+    /// The stream's index and the hash of its name.
+    #[inline(always)]
+    fn find_or_insert(&mut self, name: StreamName) -> Option<(u16, u64)> {
         let weight = weight(name);
         let slot = self.slot(name, weight);
         if self.slots[slot] == 0 {
@@ -114,11 +130,7 @@ impl Counters {
             self.last.0.push(0);
             self.slots[slot] = self.count() as u16;
         }
-        let index = self.slots[slot] - 1;
-        let last = &mut self.last.0[usize::from(index)];
-        *last += messages;
-        self.sum = self.sum.wrapping_add(weight.wrapping_mul(messages));
-        Some((index.into(), *last))
+        Some((self.slots[slot] - 1, weight))
     }
 
     /// The slot of `name`, or the vacant slot where it belongs.

@@ -5,6 +5,7 @@
 
 mod counters;
 mod history;
+mod lineage;
 mod recorder;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ pub use self::recorder::{OutputRecorder, Published};
 use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_words, require, write_words};
+use crate::frame::lineage::Lineage;
 use crate::frame::output::StreamName;
 use crate::limits::{
     ENTRY_OUTPUT_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES, REJECTION_BYTES_MAX,
@@ -79,6 +81,9 @@ pub struct Output {
     started: Option<Sequence>,
     counters: Counters,
     history: History,
+    lineage: Lineage,
+    /// 0 below feature level 4.
+    lineage_hash: u64,
     /// A running hash of every message so far.
     digest: u64,
     /// The digest and the number of streams before the current entry; `None` until it publishes.
@@ -95,6 +100,8 @@ impl Default for Output {
             started: None,
             counters: Counters::new(),
             history: History::new(),
+            lineage: Lineage::default(),
+            lineage_hash: 0,
             digest: 0,
             before: None,
             messages: Reserved::new(ENTRY_OUTPUT_BYTES_MAX),
@@ -268,7 +275,7 @@ impl Output {
             .word(self.started.map_or(0, |entry| entry.0))
             .word(self.digest)
             .word(self.counters.hash())
-            .word(self.history.hash())
+            .word(self.history.hash() ^ self.lineage_hash)
             .finish()
     }
 
@@ -284,7 +291,8 @@ impl Output {
         self.clear_entry();
         self.counters.truncate(0);
         self.history.reset(Generation::default());
-        (self.started, self.digest) = (None, 0);
+        self.lineage.clear();
+        (self.started, self.digest, self.lineage_hash) = (None, 0, 0);
     }
 
     pub(crate) fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {

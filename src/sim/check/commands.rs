@@ -28,8 +28,10 @@ impl Commands {
             if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
                 && let Ok((prefix, _)) = CommandPrefix::ref_from_prefix(payload)
             {
-                let command = (prefix.session.get(), prefix.client_sequence.get());
-                self.add(command, header.sequence())?;
+                for index in 0..header.entries() {
+                    let command = (prefix.session.get(), prefix.client_sequence.get() + index);
+                    self.add(command, Sequence(header.first_sequence().0 + index))?;
+                }
             }
         }
         Ok(())

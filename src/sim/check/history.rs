@@ -12,6 +12,7 @@
 //! * `answered_too_early`: a reply describes only commands that have been applied.
 //! * `wrong_answer`: a client's commands are answered once and in order, and a refused one has no effect.
 //! * `acknowledged_lost`: at the end, every member has applied every acknowledged command.
+//! * `hash_interval`: a node hashes its state at every multiple of the interval, also inside a run.
 //! * `cluster_time`: cluster time never decreases within a process instance.
 
 use core::sync::atomic::Ordering::Relaxed;
@@ -21,6 +22,7 @@ use super::{Checked, Violation};
 use crate::link::Shared;
 use crate::sim::client::{ClientResult, Ended};
 use crate::sim::ledger::Ledger;
+use crate::sim::machine::HASH_INTERVAL;
 use crate::types::{Nanos, NodeId, Sequence, Timestamp};
 
 /// By sequence: a node's own state hash, and the hashes that its peers reported.
@@ -151,6 +153,12 @@ impl History {
     pub(super) fn hash(&mut self, node: usize, shared: &Shared) -> Checked {
         let words = shared.words();
         let (sequence, hash) = (words.hash_sequence.load(Relaxed), words.state_hash.load(Relaxed));
+        let applied = words.applied_sequence.load(Relaxed);
+        if sequence > 0 && applied >= sequence + HASH_INTERVAL {
+            let text =
+                format!("node {node} has applied entry {applied}, and last hashed {sequence}");
+            return Err(Violation::new("hash_interval", text));
+        }
         if sequence == self.hashed[node] {
             return Ok(());
         }

@@ -99,10 +99,15 @@ pub const CHECKERS: &[&str] = &[
     "one_generation",
     "heard_leader_deposed",
     "readmitted_early",
+    "site_switch",
     "cluster_time",
     "timers",
     "events",
     "output",
+    "stream_resume",
+    "stream_history",
+    "stream_current",
+    "stream_access",
     "cut_kept",
     "fence",
     "log_matching",
@@ -153,6 +158,8 @@ pub(super) struct Checks {
     effects: Effects,
     /// Checks are suspended, because the quorum was lost permanently or the service panics.
     rests: bool,
+    /// The last node whose service was made to diverge.
+    last_diverged: Option<usize>,
     /// The survivor of a forced recovery. Its log is still checked for duplicate commands.
     survivor: Option<usize>,
 }
@@ -174,6 +181,7 @@ impl Checks {
             locals: Locals::default(),
             effects: Effects::default(),
             rests: false,
+            last_diverged: None,
             survivor: None,
         }
     }
@@ -323,6 +331,22 @@ impl Checks {
     /// Records that the service state of `node` has been made to diverge.
     pub(super) fn diverged(&mut self, node: usize) {
         self.history.diverged(node);
+        self.last_diverged = Some(node);
+    }
+
+    /// A node that reports a diverged state needs an operator, so the report must have a cause.
+    pub(super) fn halt_has_cause(
+        &self,
+        node: usize,
+        event: &crate::control::event::Event,
+    ) -> Checked {
+        use crate::control::event::Event::{NoMajorityState, StateHashMismatch};
+        if matches!(event, StateHashMismatch { .. } | NoMajorityState { .. })
+            && self.last_diverged.is_none()
+        {
+            return Err(Violation::new("state_hash", format!("node {node} halts: {event:?}")));
+        }
+        Ok(())
     }
 
     /// Records a state hash that `node` received from a peer.

@@ -17,6 +17,7 @@ use crate::sim::ledger::Ledger;
 use crate::sim::machine::Machine;
 use crate::sim::plan::Plan;
 use crate::stream::prng::Prng;
+use crate::subscription::login::stream_view;
 use crate::types::{Generation, Nanos};
 
 /// The longest time that a subscriber stays with one node in a full-length run, in nanoseconds.
@@ -59,8 +60,10 @@ impl Subscribers {
             waits: false,
         };
         let streams = [Ledger::ALL, Ledger::ALL, Ledger::private(1)];
+        // The stream campaign has its own subscribers.
+        let are_used = plan.publishes() && !plan.streams;
         Self {
-            all: streams.into_iter().filter(|_| plan.publishes()).map(subscriber).collect(),
+            all: streams.into_iter().filter(|_| are_used).map(subscriber).collect(),
             random: Prng::new(plan.seed ^ 0x5355_4253),
             stay_ns: STAY_NS / plan.pace,
             trims: plan.retention_bytes > 0 || plan.output_settings().retention.size_bytes > 0,
@@ -137,13 +140,16 @@ impl Subscriber {
     }
 
     /// Starts over if the node's history does not contain what was received.
-    fn check_generation(&mut self, reader: &OutputReader, coverage: &mut Coverage) {
+    fn check_generation(&mut self, reader: &mut OutputReader, coverage: &mut Coverage) {
         if reader.generation() == self.generation {
             return;
         }
-        let (generation, ends) = reader.history(self.stream());
-        let shared = ends.iter().find(|(ended, _)| *ended == self.generation);
-        if self.next() - 1 > shared.map_or(0, |(_, last)| *last) {
+        let (stream, generation) = (self.stream(), reader.generation());
+        let mut shared = || {
+            let view = stream_view(reader, stream, 0).ok()?;
+            view.last_in(self.generation, &mut |number| reader.stamp_from(stream, number)).ok()
+        };
+        if self.next() > 1 && self.next() - 1 > shared().unwrap_or(0) {
             coverage.hit("subscriber-refused", 1);
             self.jump(1);
         }

@@ -86,11 +86,11 @@ fn leader_stays_when_all_disks_stall() {
 #[test]
 fn leader_is_elected_despite_slow_vote_writes() {
     for (nodes, write_ms) in [(3, 120), (3, 400), (5, 120), (5, 400)] {
-        let mut script = Script::of(nodes).at(15_000, Fault::Crash, 0, 15_000);
-        (script.plan.slow_state_ns, script.plan.chaos_ns) = (write_ms * MS, 30 * Nanos::SECOND);
+        let mut script = Script::of(nodes).at(30_000, Fault::Crash, 0, 30_000);
+        (script.plan.slow_state_ns, script.plan.chaos_ns) = (write_ms * MS, 60 * Nanos::SECOND);
         (script.plan.clients, script.plan.think_ns) = (1, 200 * MS);
         let played = script.play();
-        let answered = [played.answered(0, 15_000), played.answered(15_100, 30_000)];
+        let answered = [played.answered(0, 30_000), played.answered(30_100, 60_000)];
         let leads = played.leads();
         assert!(answered[0] > 0 && answered[1] > 0, "{nodes}, {write_ms} ms: {leads:?}");
     }

@@ -23,6 +23,7 @@ mod quorum;
 mod retention;
 mod rules;
 mod schedules;
+mod sites;
 mod solo;
 mod stage;
 mod startup;

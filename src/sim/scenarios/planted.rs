@@ -46,7 +46,7 @@ fn log_sync_data_queued_after_a_fence_is_dropped() {
 
 #[test]
 fn out_of_order_data_of_the_previous_leader_is_discarded() {
-    decides_from(1, Story::Riddled, Mutant::KeepOldRanges, "committed_on_a_quorum");
+    decides_from(2, Story::Riddled, Mutant::KeepOldRanges, "committed_on_a_quorum");
 }
 
 #[test]

@@ -59,8 +59,11 @@ fn one_node_keeps_its_log_where_the_program_says() {
     assert!(matches!(&refused, EngineError::Node(NodeError::Environment(_))), "{refused}");
 
     assert_eq!(engine.stop(), Ended::Orderly);
-    let marker = "needs-newer-quorate-feature-level-3";
-    assert_eq!(files(folder.path()), ["engine.toml", "events.jsonl", "lock", marker]);
+    let markers = [3, 4].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
+    assert_eq!(
+        files(folder.path()),
+        ["engine.toml", "events.jsonl", "lock", &markers[0], &markers[1]]
+    );
     assert!(memory.memory_disk().list().unwrap().contains(&"0000000000000000.qlog".to_owned()));
 
     // The log brings it back; a machine that lost its power has lost nothing either.

@@ -2,6 +2,8 @@
 #![cfg(feature = "io")]
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
+#[path = "../../support/channel_feed.rs"]
+mod channel_feed;
 #[path = "../../support/datagram_feed.rs"]
 mod datagram_feed;
 #[path = "../../support/lane_feed.rs"]
@@ -16,6 +18,7 @@ mod repo;
 mod stream_world;
 
 mod book_q1;
+mod channel_garbage;
 mod cli_config;
 mod client_lanes;
 mod config;
@@ -37,4 +40,5 @@ mod service_rollback;
 mod settings_tested;
 mod shared_client;
 mod stream_properties;
+mod testing;
 mod veth_net;

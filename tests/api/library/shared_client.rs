@@ -7,9 +7,9 @@ use quorate::typed::{MACHINE_ERROR, Message};
 use quorate::{Client, Engine, ExecuteError, Rejection};
 
 #[path = "../../../tools/examples/ledger/service.rs"]
-mod first;
+pub(crate) mod first;
 #[path = "../../../tools/examples/ledger_v2/service.rs"]
-mod second;
+pub(crate) mod second;
 
 use first::{Command, Ledger, Reject};
 

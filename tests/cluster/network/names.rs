@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::group::{Caller, Folder, Group, SMALL, STEADY, err, out, quorate};
+use crate::group::{Caller, Folder, Group, SMALL, STEADY, err, out, quorate, quorate_on};
 use crate::network::lab::{Lab, commit, in_lab, wait_for_text};
 
 const MEMBERS: &str = "q0.test,9000\nq1.test,9000\nq2.test,9000";
@@ -174,5 +174,74 @@ fn an_edge_connects_once_the_name_of_a_node_resolves() {
         group.wait_until("the edge connects", |_| says("connected: node 0"));
         edge.kill().unwrap();
         edge.wait().unwrap();
+    });
+}
+
+#[test]
+fn member_whose_name_does_not_resolve_does_not_count_as_down() {
+    in_lab(2, |lab| {
+        let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2)]);
+        let mut group = lab.init("q0.test,9000\nq1.test,9000", "echo", SMALL).start_all();
+        group.settle();
+        group.stop_all();
+        dns.set(&[("q1.test", 2)]);
+        let file = group.nodes[1].file.clone();
+        let recover = |args: &[&str]| {
+            let mut command = quorate_on(&lab.hosts.host(1));
+            command.args(["recover", "--config"]).arg(&file).args(args).output().unwrap()
+        };
+        let why = "cannot tell whether node 0 runs";
+        assert!(err(&recover(&["--yes"])).contains(why));
+        group.start_node(1);
+        group.wait_until("it runs", |_| true);
+        assert!(err(&recover(&[])).contains(why));
+        let forced = recover(&["--yes", "--assume-down", "0"]);
+        assert!(forced.status.success(), "{forced:?}");
+    });
+}
+
+#[test]
+fn member_without_a_route_does_not_count_as_down() {
+    assert_isolated_host_refuses("unreachable", |lab| {
+        lab.on(1, "ip link set eth0 down");
+    });
+}
+
+#[test]
+fn member_does_not_count_as_down_without_a_carrier() {
+    assert_isolated_host_refuses("eth0 has no carrier", |lab| lab.hosts.set_link(1, &["down"]));
+}
+
+#[test]
+fn member_does_not_count_as_down_behind_the_local_firewall() {
+    assert_isolated_host_refuses("its firewall drops", |lab| {
+        lab.on(1, "nft add table inet closed");
+        lab.on(
+            1,
+            "nft add chain inet closed out '{ type filter hook output priority 0; policy drop; }'",
+        );
+    });
+}
+
+fn assert_isolated_host_refuses(cause: &'static str, isolate: fn(&Lab<'_>)) {
+    in_lab(2, move |lab| {
+        let mut group = lab.init("10.77.0.1,9000\n10.77.0.2,9000", "echo", SMALL).start_all();
+        group.settle();
+        isolate(lab);
+        group.wait_until("node 1 is cut off", |all| all[1]["quorum"] == false);
+        let file = group.nodes[1].file.clone();
+        let recover = |args: &[&str]| {
+            let mut command = quorate_on(&lab.hosts.host(1));
+            command.args(["recover", "--config"]).arg(&file).args(args).output().unwrap()
+        };
+        let running = recover(&[]);
+        group.stop_all();
+        for refused in [running, recover(&["--yes"])] {
+            assert!(err(&refused).contains("this host cannot send to it"), "{refused:?}");
+            assert!(err(&refused).contains(cause), "{refused:?}");
+            assert_eq!(refused.status.code(), Some(1));
+        }
+        let forced = recover(&["--yes", "--assume-down", "0"]);
+        assert!(forced.status.success(), "{forced:?}");
     });
 }

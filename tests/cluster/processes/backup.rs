@@ -407,6 +407,64 @@ fn what_a_node_alone_has_decided_goes_on_as_a_group_of_three() {
     new.replay_all().assert_holds(&caller);
 }
 
+/// Asserts that a new group with these settings refuses the backup, and names the difference.
+fn assert_refuses(service: &str, set: &[&str], backup: &Path, difference: &str) {
+    let new = Group::found(1, service, &[SMALL, set].concat());
+    let refused = restore(&new, 0, backup, &["--as-new-group", &identity(&new)]);
+    assert!(err(&refused).contains(difference), "{}", err(&refused));
+    assert_eq!((refused.status.code(), first(new.data(0))), (Some(2), u64::MAX));
+}
+
+#[test]
+fn backup_is_never_replayed_with_other_settings() {
+    const LIMIT: &str = "group.book.orders_max=2";
+    let mut old = Group::start(1, "book", &[SMALL, &[LIMIT]].concat());
+    let orders = old.path().join("orders");
+    fs::write(&orders, "new buy 1 @ 10 id 1\nnew buy 1 @ 11 id 2\nnew buy 9 @ 12 id 3\n").unwrap();
+    let third_is_rejected = old.run(0, "send", &["--input", orders.to_str().unwrap()]);
+    assert_eq!(third_is_rejected.status.code(), Some(1));
+    old.stop_all();
+    // The node's record counts, not the configuration of the command.
+    let to = old.path().join("backup");
+    let flags = ["--json", "--to", to.to_str().unwrap(), "--set", "group.book.orders_max=7"];
+    json(&old.run(0, "backup", &flags));
+    let described = &assert_good(&to)["description"];
+    assert!(described["service"] == "book" && described["service_version"] == "1", "{described}");
+
+    assert_refuses("book", &[], &to, "group.book.orders_max is 2 in the backup, but 131072 here");
+    assert_refuses("book", &[LIMIT, "group.sessions_max=9"], &to, "group.sessions_max is 64");
+    assert_refuses("echo", &[LIMIT], &to, "but group.service is");
+
+    let mut new = Group::found(1, "book", &[SMALL, &[LIMIT]].concat());
+    json(&restore(&new, 0, &to, &["--as-new-group", &identity(&new)]));
+    // Without the description, the replay hashes still notice the other result.
+    for refusal in ["orders_max is 2 in the backup", "Q-1262"] {
+        new.start_node_with(0, &["group.book.orders_max=3"]);
+        assert_eq!(new.wait_end(0).code(), Some(3));
+        assert!(new.told(0).contains(refusal), "{}", new.told(0));
+        let _ = fs::remove_file(new.data(0).join("snapshots/.backup-description"));
+    }
+    new.start_all().stop_all();
+}
+
+#[test]
+fn backup_without_a_description_is_checked_by_its_snapshot() {
+    use quorate::journal::backup::Manifest;
+    let mut old = Group::start(1, "book", &[SMALL, &["group.book.orders_max=5"]].concat());
+    send_orders(&old, 1..3);
+    old.settle();
+    json(&old.run(0, "snapshot", &["--json"]));
+    let to = old.path().join("backup");
+    backup(&old, 0, &to);
+    let mut manifest = Manifest::decode(&fs::read(to.join("backup.manifest")).unwrap()).unwrap();
+    for file in manifest.files.extract_if(.., |file| file.name.starts_with("snapshots/.")) {
+        fs::remove_file(to.join(file.name)).unwrap();
+    }
+    fs::write(to.join("backup.manifest"), manifest.encode()).unwrap();
+    assert_refuses("book", &[], &to, "written with orders_max 5");
+    assert_refuses("echo", &[], &to, "but group.service is");
+}
+
 /// What is there of a backup that is being written.
 fn partial(to: &Path) -> PathBuf {
     let mut name = to.file_name().unwrap().to_owned();
@@ -460,8 +518,8 @@ fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
     group.stop_all();
     lose(&group, 0);
     let segment = to.join("0000000000020000.qlog");
-    let snapshot = fs::read_dir(to.join("snapshots")).unwrap().next().unwrap().unwrap().path();
-    for damaged in [segment, snapshot] {
+    let others = fs::read_dir(to.join("snapshots")).unwrap().map(|entry| entry.unwrap().path());
+    for damaged in others.chain([segment]) {
         let good = fs::read(&damaged).unwrap();
         let mut bad = good.clone();
         let middle = bad.len() / 2;

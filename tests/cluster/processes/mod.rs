@@ -10,6 +10,7 @@ mod controls;
 mod counters;
 mod demo;
 mod disk;
+mod disk_writes;
 mod diverging;
 mod edges;
 mod embedded;

@@ -68,6 +68,7 @@ fn discard(group: &Group, node: usize) -> PathBuf {
     let told = json_lines(&output).remove(0);
     assert!(told["done"] == true && told["promised_entries"] == told["entries"], "{told}");
     assert_eq!(group.events_with(node, "Q-1184"), 1);
+    assert!(group.events_with(node, "Q-1014") > 0);
     let events = group.events(node);
     let lost = events.lines().rfind(|line| line.contains("Q-1122")).unwrap();
     let lost: Value = serde_json::from_str(lost).unwrap();
@@ -309,18 +310,14 @@ fn the_site_of_all_voters_is_lost_and_two_observers_become_the_group() {
         statuses.iter().all(|status| status["quorum"] == false)
     });
     group.stop(1);
-    let (why, code) = refused(&group, 1);
-    assert!(code == 1 && why.contains("remove `observer` from its"), "{why}");
-    // Its own file says now that it may vote.
-    let votes = ["--set", "members.1.observer=false"];
-    let asked = group.run(1, "recover", &votes);
+    let asked = group.run(1, "recover", &[]);
     assert!(out(&asked).contains("lost ") && err(&asked).contains("nothing was changed"));
-    let output = group.run(1, "recover", &[&["--yes", "--json"][..], &votes].concat());
+    let output = group.run(1, "recover", &["--yes", "--json"]);
     assert_eq!(json_lines(&output)[0]["members"][0]["answers"], false);
     group.stop(2);
-    group.start_node_with(1, &votes[1..]);
+    group.start_node(1);
     assert_eq!(leader(&mut group), 1);
-    group.start_node_with(2, &[SOON, &["members.2.observer=false"]].concat());
+    group.start_node_with(2, SOON);
     group.wait_until("the other one follows", |statuses| statuses[1]["role"] == "follower");
     let output = group.run(1, "member", &["promote", "2"]);
     assert!(output.status.success(), "{}", err(&output));

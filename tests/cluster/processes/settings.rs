@@ -399,6 +399,8 @@ fn sync_gathers_and_cuts_its_batches_as_configured() {
         let before = count();
         for number in 0..40 {
             client.client.send(&numbered(number, 1000)).unwrap();
+            // Ends the run, because a sync never splits a frame.
+            client.poll(|answer| assert_eq!(answer.outcome, Outcome::Applied));
         }
         let deadline = Instant::now() + PATIENCE;
         while client.client.unanswered() > 0 {

@@ -167,3 +167,35 @@ fn a_node_that_refuses_to_join_overwrites_unless_it_is_always_slave_or_has_done_
     group.stop_all();
     group.replay_all().assert_holds(&kept);
 }
+
+/// The files name voters 0 and 1, and the log 0, 2 and 3.
+#[test]
+fn former_voters_come_from_the_log() {
+    let observers = ["members.2.observer=true", "members.3.observer=true"];
+    let mut group = Group::start(4, "echo", &[SMALL, &observers].concat());
+    group.settle();
+    for change in [["promote", "2"], ["promote", "3"], ["demote", "1"]] {
+        succeeds(&group, 0, "member", &change);
+    }
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 0, "recover", &["--yes"]);
+    group.start_node(0);
+    group.wait_for_event(0, "Q-1183");
+    assert!(group.events(0).contains("only 1 of 3 "), "{}", group.events(0));
+    group.stop(0);
+    for node in 1..4 {
+        group.start_node(node);
+    }
+    commit(&group, 1);
+
+    start_with_profile(&mut group, 0, OVERWRITE, &[]);
+    group.wait_for_event(0, USED);
+    group.wait_until("the log's voters vote again", |all| {
+        let votes = all.iter().map(|status| status["standing"] == "voter");
+        all.iter().all(|status| status["generation"] == all[0]["generation"])
+            && votes.eq([true, false, true, true])
+    });
+    group.settle();
+    refused(&group, 0, "member", &["demote", "1"], "already has this role");
+}

@@ -150,7 +150,7 @@ fn capture_holds_no_plaintext_unless_encryption_is_off() {
 #[test]
 fn running_group_switches_and_rotates_keys_without_losing_a_command() {
     let mut group = found(3, &[]).start_all();
-    (0..3).for_each(|node| group.wait_for_event(node, "Q-1315")); // feature level 3
+    (0..3).for_each(|node| group.wait_for_event(node, "Q-1315")); // encryption needs the feature level
     let term = group.settle()[0]["term"].clone();
     let plain_keys = client_keys(&group, false);
     let mut caller = Caller::with(options(&group, &plain_keys));

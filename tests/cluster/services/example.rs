@@ -21,11 +21,12 @@ impl Example {
         let profile = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
         BUILD.call_once(|| {
             let name = profile.file_name().unwrap().to_str().unwrap();
-            let mut cargo = Command::new(env!("CARGO"));
+            let mut cargo = crate::programs::outside_cargo(env!("CARGO"));
             cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
             cargo.args(["build", "--examples"]);
             // The same profile and features as this test, so that the library is not built again.
             cargo.args(["--profile", if name == "debug" { "test" } else { name }]);
+            cargo.args(cfg!(feature = "fix").then_some("--features=fix"));
             cargo.args(cfg!(feature = "sim").then_some("--features=sim"));
             cargo.args(cfg!(feature = "tracing").then_some("--features=tracing"));
             let output = cargo.arg("--target-dir").arg(profile.parent().unwrap()).output().unwrap();

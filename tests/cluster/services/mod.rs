@@ -2,18 +2,21 @@
 
 mod aca;
 mod backlog;
+mod client_file;
 mod clients;
 mod console;
+mod consumers;
 mod delta_control;
 mod encryption;
 #[allow(dead_code)]
 mod example;
 mod exchange;
 mod failover;
-mod forced;
+pub(crate) mod forced;
 mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
+mod mistakes;
 mod monitoring;
 mod output_files;
 mod panics;
@@ -22,7 +25,9 @@ mod program;
 mod publishing;
 mod remote;
 mod reveno;
+mod schema;
 mod shared_memory;
+mod sites;
 mod subscribers;
 mod survivors;
 mod upgrade;

@@ -89,6 +89,46 @@ fn a_node_fetches_the_messages_that_no_log_has() {
 }
 
 #[test]
+fn health_and_backup_warn_of_missing_messages() {
+    let trim = ["snapshot.interval_bytes=131072", "retention.size_bytes=262144"];
+    let mut group = Group::start(1, "sequencer", &[SMALL, &trim].concat());
+    let mut client = group.client("publisher");
+    for _ in 0..8 {
+        group.load(&mut client, 100, 1000);
+    }
+    group.wait_for_event(0, "Q-1150");
+    let warnings = |group: &Group, backup: &str| {
+        let to = group.path().join(backup);
+        [("health", ["--wait", "60"]), ("backup", ["--to", to.to_str().unwrap()])].map(
+            |(name, flags)| {
+                let output = group.run(0, name, &flags);
+                assert!(output.status.success(), "{output:?}");
+                err(&output).contains("the node lacks")
+            },
+        )
+    };
+    assert_eq!(warnings(&group, "whole"), [false; 2]);
+    group.stop(0);
+    fs::remove_dir_all(group.data(0).join("output")).unwrap();
+    group.start_node(0);
+    assert_eq!(warnings(&group, "partial"), [true; 2]);
+
+    group.client("publisher").call(b"after the hole");
+    listed(&group, 0, |line| line["last"] == 801);
+    let assert_one_warning = |group: &Group, backup: &str| {
+        let to = group.path().join(backup);
+        let text = err(&group.run(0, "backup", &["--to", to.to_str().unwrap()]));
+        assert!(
+            text.matches("output/").count() == 1 && text.contains("warning: output/"),
+            "{text}"
+        );
+    };
+    assert_one_warning(&group, "running");
+    group.stop(0);
+    assert_one_warning(&group, "stopped");
+}
+
+#[test]
 fn setting_output_retention_bytes() {
     let mut group = Group::start(1, "sequencer", &["output.retention_bytes=65536"]);
     let mut client = group.client("publisher");
@@ -107,4 +147,34 @@ fn setting_output_retention_age_s() {
     let group = Group::start(1, "sequencer", &["output.retention_age_s=1"]);
     group.client("publisher").call(b"soon deleted");
     listed(&group, 0, |line| line["last"] == 1 && line["messages"] == 0);
+}
+
+#[test]
+fn backup_keeps_the_log_that_rebuilds_its_missing_messages_or_warns() {
+    for is_trimmed in [false, true] {
+        let trim: &[&str] = if is_trimmed { &["retention.size_bytes=262144"] } else { &[] };
+        let mut group = Group::start(1, "sequencer", &[SMALL, trim].concat());
+        let mut client = group.client("publisher");
+        for _ in 0..2 {
+            group.load(&mut client, 400, 1000);
+            assert!(group.run(0, "snapshot", &[]).status.success());
+        }
+        if is_trimmed {
+            group.wait_for_event(0, "Q-1150");
+        }
+        group.stop(0);
+        fs::remove_dir_all(group.data(0).join("output")).unwrap();
+        let to = group.path().join("backup");
+        let taken = group.run(0, "backup", &["--json", "--to", to.to_str().unwrap()]);
+        let report: Value = serde_json::from_str(&out(&taken)).unwrap();
+        assert_eq!(err(&taken).contains("400 messages are missing"), is_trimmed, "{taken:?}");
+        assert_eq!(report["first"] == 0, !is_trimmed, "{report}");
+        if !is_trimmed {
+            let new = Group::found(1, "sequencer", SMALL);
+            let restored =
+                new.run(0, "restore", &["--as-new-group", "--from", to.to_str().unwrap()]);
+            assert!(restored.status.success(), "{restored:?}");
+            listed(&new.start_all(), 0, |line| line["first"] == 1 && line["messages"] == 800);
+        }
+    }
 }

@@ -169,7 +169,9 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
     let tail = |status: &Value| status["positions"]["tail"].as_u64().unwrap();
     let before = tail(&group.status(first).unwrap());
     group.signal(second, "STOP");
-    let poison = caller.send(POISON);
+    // The three commands form a run.
+    let [earlier, poison] =
+        [&b"earlier"[..], POISON].map(|command| caller.host.client.send(command).unwrap());
     let later = caller.send(&[7; 1000]);
     while tail(&group.status(first).unwrap()) < before + 1000 {
         caller.turn();
@@ -178,7 +180,7 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
     assert_eq!(group.wait_end(first).code(), Some(3));
     let [panic] = &panics(&group, first)[..] else { panic!("{}", group.told(first)) };
     let entry = panic["id"].as_str().unwrap();
-    assert_eq!((&panic["position"], &panic["message"]), (&before.into(), &"poisoned".into()));
+    assert_eq!((&panic["position"], &panic["message"]), (&(before + 1).into(), &"poisoned".into()));
     start_fragile(&mut group, [first]);
     assert_eq!(group.wait_end(first).code(), Some(3));
     assert_eq!(panics(&group, first)[1]["id"], entry, "a restart names the entry again");
@@ -201,7 +203,7 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
 
     caller.drain();
     assert_eq!(caller.done[&poison].outcome, Outcome::Rejected { code: Rejection::SKIPPED.0 });
-    assert_eq!(caller.done[&later].outcome, Outcome::Applied);
+    assert_eq!([earlier, later].map(|number| caller.done[&number].outcome), [Outcome::Applied; 2]);
     assert_eq!(caller.done[&later].sequence.0, panic["entry"].as_u64().unwrap() + 1);
     assert_eq!(seen(&mut caller), expected(&caller));
     group.settle();
@@ -224,6 +226,16 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
     let sequence = group.status(leads).unwrap()["sequence"].to_string();
     let to = ["--to", &sequence];
     let replayed = replayed_hash(&group, leads, &to);
+    let inside = panic["entry"].to_string();
+    let report = out(&group.run(leads, "replay", &["--json", "--to", &inside]));
+    assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["sequence"], panic["entry"]);
+    // The entry stays skipped in a new group, although all checksums change.
+    let backup = group.path().join("backup").display().to_string();
+    assert!(group.run(leads, "backup", &["--to", &backup]).status.success());
+    let copy = Group::found(1, "echo", &[SMALL, TRIMMED].concat());
+    let id = format!("{:016x}", copy.nodes[0].settings.group.id.0);
+    assert!(copy.run(0, "restore", &["--from", &backup, "--as-new-group", &id]).status.success());
+    assert_eq!(replayed_hash(&copy, 0, &to), replayed);
     for node in 0..3 {
         let output = group.run(node, "snapshot", &[]);
         assert!(output.status.success(), "{}", err(&output));
@@ -283,14 +295,14 @@ fn event_is_written_before_a_panic_ends_the_process() {
 }
 
 #[test]
-fn engine_whose_query_panics_ends_without_a_role() {
+fn engine_whose_query_panics_goes_on() {
     run_as_node_if_asked();
     let directory = tempfile::tempdir().unwrap();
     let engine = quorate::Engine::open(directory.path(), Fragile(Echo::new())).unwrap();
     engine.execute(b"harmless", crate::group::PATIENCE).unwrap();
-    assert!(engine.query(POISON, std::time::Duration::from_secs(1)).is_err());
-    let panicked = wait_for_halt(engine);
-    assert_eq!((&panicked["id"], &panicked["message"]), (&Value::Null, &"poisoned query".into()));
+    let error = engine.query(POISON, crate::group::PATIENCE).unwrap_err().to_string();
+    assert!(error.contains("the service panicked on the query"), "{error}");
+    engine.execute(b"harmless", crate::group::PATIENCE).unwrap();
 }
 
 #[test]

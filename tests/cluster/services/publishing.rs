@@ -12,7 +12,7 @@ use quorate::{Client, Engine};
 
 use crate::group::{Folder, Group, PATIENCE, STEADY, out};
 
-const MARKER: &str = "needs-newer-quorate-feature-level-3";
+const MARKER: &str = "needs-newer-quorate-feature-level-4";
 const EVENTS: u64 = 40;
 
 state! {

@@ -1,8 +1,11 @@
 //! Remote administration and the group table. The remote commands get no configuration, only an operator file.
 
+mod lists;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
-use crate::group::{Folder, Group, PATIENCE, STEADY, err, out, quorate};
+use crate::group::{Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
 use crate::hosts::{address, among_hosts};
 
 /// A group with HTTP servers, and the directory of an operator's host.
@@ -190,7 +193,9 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
 
     lab.group.settle();
     let stop = || lab.run("operate", follower, "stop --group");
-    assert_eq!(out(&eventually(stop, |output| output.status.success())), "stopped\n");
+    assert!(
+        out(&eventually(stop, |output| output.status.success())).contains("stopped at position")
+    );
     for node in 0..3 {
         assert!(lab.group.wait_end(node).success());
     }
@@ -266,9 +271,14 @@ fn setting_access_operators() {
     fails(&operator(&["revoke", "operate"]), 1, "is not listed");
     assert_eq!(done(&operator(&["list"])), "NAME    ROLE\nunsafe  unsafe\nview    operate\n");
 
+    fs::set_permissions(&list, fs::Permissions::from_mode(0o646)).unwrap();
+    fails(&lab.run("unsafe", 0, "members"), 1, "cannot read its operator list");
+    fs::set_permissions(&list, fs::Permissions::from_mode(0o644)).unwrap();
+    done(&lab.run("unsafe", 0, "members"));
+
     // A corrupt list admits nobody.
     fs::write(&list, fs::read_to_string(&list).unwrap() + "x\n").unwrap();
-    fails(&lab.run("unsafe", 0, "members"), 1, "does not accept the operator credential");
+    fails(&lab.run("unsafe", 0, "members"), 1, "cannot read its operator list");
     fails(&operator(&["list"]), 1, "line 4: expected NAME ROLE HASH");
 }
 
@@ -361,4 +371,39 @@ fn operator_on_another_host_sees_both_sides_of_a_partition() {
         hosts.heal();
         assert_eq!(sees(0, json!([true, true, true]), true), 0);
     });
+}
+
+#[test]
+fn group_stop_fails_if_its_leader_crashes() {
+    let mut lab = Lab::loopback(3, &[]);
+    let leader = lab.leader();
+    // This keeps the stop in progress.
+    let hung = (leader + 1) % 3;
+    lab.group.signal(hung, "STOP");
+    let stop =
+        lab.command("operate", leader, "stop --group").stderr(Stdio::piped()).spawn().unwrap();
+    eventually(|| lab.run("view", leader, "events"), |output| out(output).contains("stop group"));
+    lab.group.kill(leader);
+    let output = stop.wait_with_output().unwrap();
+    assert!(!output.status.success(), "{output:?}");
+    lab.group.kill(hung);
+}
+
+#[test]
+fn leader_checks_the_role_for_a_command_from_a_lagging_follower() {
+    let mut lab = Lab::loopback(
+        2,
+        &[SMALL, &["members.1.observer=true", "group.durability.leader=memory"]].concat(),
+    );
+    lab.group.stop(1);
+    lab.group.client("load").load(200, 4000);
+    done(&lab.run("operate", 0, "set durability disk/memory"));
+    // Without new segments, it never reaches that entry.
+    let listen = format!("http.listen={}", lab.addresses[1]);
+    lab.group.start_node_with(1, &[&listen, "disk.low_bytes=1024TiB", "disk.full_bytes=1023TiB"]);
+    let all = lab.group.wait_until("it knows the leader", |all| all[1]["leader"] == 0);
+    assert_eq!(all[1]["durability"]["leader"], "memory");
+    let lower = || lab.run("operate", 1, "set durability memory/disk --wait 1");
+    eventually(lower, |output| err(output).contains("needs the role unsafe"));
+    assert_eq!(lab.group.status(0).unwrap()["durability"]["leader"], "disk");
 }

@@ -1,12 +1,12 @@
 //! Nodes whose wall clocks are wrong. Needs libfaketime.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate::io::clock::wall_time;
 use quorate::types::Nanos;
 
-use crate::group::{Group, out, quorate};
+use crate::group::{Group, SMALL, out, quorate};
 
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
 
@@ -30,21 +30,57 @@ fn days_ahead(group: &Group, node: usize) -> u64 {
     (last["timestamp"].as_u64().unwrap() + DAY_NS / 2 - wall_time().0) / DAY_NS
 }
 
-#[test]
-fn only_a_majority_of_clocks_moves_cluster_time() {
+fn start_node(group: &mut Group, node: usize, library: &Path) {
+    let mut command = quorate();
+    command.env("LD_PRELOAD", library);
+    command.env("FAKETIME_TIMESTAMP_FILE", group.path().join(format!("clock-{node}")));
+    command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    group.start_node_as(node, command, &[]);
+}
+
+/// Three nodes whose clocks can be set. `None` without libfaketime.
+fn start(service: &str, set: &[&str]) -> Option<(Group, PathBuf)> {
     let Some(library) = libfaketime() else {
         crate::programs::missing("libfaketime");
-        return;
+        return None;
     };
-    let mut group = Group::found(3, "echo", &[]);
+    let mut group = Group::found(3, service, set);
     for node in 0..3 {
         set_clock(&group, node, "+0");
-        let mut command = quorate();
-        command.env("LD_PRELOAD", &library);
-        command.env("FAKETIME_TIMESTAMP_FILE", group.path().join(format!("clock-{node}")));
-        command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-        group.start_node_as(node, command, &[]);
+        start_node(&mut group, node, &library);
     }
+    Some((group, library))
+}
+
+#[test]
+fn retention_by_age_needs_a_majority_of_clocks() {
+    let ages = ["retention.age_s=3600", "output.retention_age_s=3600"];
+    let Some((mut group, library)) = start("sequencer", &[SMALL, &ages].concat()) else { return };
+    let mut caller = group.client("clock");
+    for _ in 0..2 {
+        group.load(&mut caller, 300, 1000);
+        group.settle();
+        assert!(group.run(2, "snapshot", &[]).status.success());
+    }
+    let purges = ["Q-1150", "Q-1325"];
+    set_clock(&group, 2, "+365d");
+    group.wait_for_event(2, "Q-1250");
+    group.stop(2);
+    start_node(&mut group, 2, &library);
+    group.wait_until("it disputes its clock again", |all| all[2]["clock"]["skew_ms"].is_i64());
+    assert_eq!(purges.map(|code| group.events_with(2, code)), [0; 2]);
+
+    (0..2).for_each(|node| set_clock(&group, node, "+365d"));
+    group.wait_for_event(2, "Q-1251");
+    group.client("later").call(b"closes the output segment");
+    for code in purges {
+        group.wait_for_event(2, code);
+    }
+}
+
+#[test]
+fn only_a_majority_of_clocks_moves_cluster_time() {
+    let Some((mut group, _)) = start("echo", &[]) else { return };
     let leader = group.settle().iter().position(|status| status["role"] == "leader").unwrap();
     let mut caller = group.client("clock");
 

@@ -2,4 +2,5 @@
 
 mod clocks;
 mod diverged;
+mod gateway;
 mod repeats;

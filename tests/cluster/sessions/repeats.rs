@@ -1,8 +1,8 @@
-//! Readers of a log in which an older leader appended commands twice.
+//! Readers of a log in which an older leader appended commands twice, or after their session's close.
 
 use std::fs;
 
-use quorate::io::log_reader::{LogReader, ReadOptions};
+use quorate::io::log_reader::{Ignored, LogReader, ReadOptions};
 use quorate::types::Sequence;
 
 use crate::group::{Group, out};
@@ -107,4 +107,56 @@ fn dump_and_trace_mark_repeats() {
     assert_eq!(marks(&["dump", path, "--reverse"]), [5, 4]);
     assert_eq!(marks(&["trace", path, "8"]), [5]);
     assert!(marks(&["trace", path, "9"]).is_empty());
+}
+
+#[test]
+fn every_reader_marks_or_skips_a_command_after_its_sessions_close() {
+    let mut log = Log::with_commands(1);
+    log.open_session("other");
+    log.close_session(2);
+    log.command(4, 1, b"command of the other");
+    log.command(2, 2, b"command too late");
+    let folder = written(&log);
+    let path = folder.0.to_str().unwrap();
+    for args in [
+        &["dump", path][..],
+        &["dump", path, "--reverse"],
+        &["dump", path, "--kind", "command"],
+        &["dump", path, "--sequence", "7"],
+        &["get", path, "7"],
+        &["grep", path, "command"],
+        &["export", path],
+        &["trace", path, "7"],
+    ] {
+        let mark = |line: &serde_json::Value| {
+            line["after_close"].as_u64().or(line["detail"]["after_close"].as_u64())
+        };
+        assert_eq!(json(args).0.iter().filter_map(mark).collect::<Vec<_>>(), [5], "{args:?}");
+    }
+    assert_eq!(sequences(&["tail", path]), [1, 2, 3, 4, 5, 6]);
+    assert_eq!(sequences(&["replay", path, "--sequence", "6.."]), [6]);
+}
+
+#[test]
+fn a_close_is_found_from_any_direction_in_a_log_longer_than_the_search() {
+    let (mut log, mut late) = (Log::with_commands(0), Vec::new());
+    for round in 0..6 {
+        log.open_session("revoked");
+        let session = log.tail.sequence.0;
+        log.close_session(session);
+        (1..=330).for_each(|number| log.command(2, round * 330 + number, &vec![0; 30_000]));
+        log.command(session, 1, b"late");
+        late.push((log.tail.sequence, Ignored::AfterClose(Sequence(session + 1))));
+    }
+    let folder = written(&log);
+    let mut reader = LogReader::open(&folder.0, ReadOptions::default()).unwrap();
+    let (mut ignored, mut in_order) = (reader.ignored_commands(), Vec::new());
+    while let Some(found) = reader.next_frame().unwrap() {
+        in_order.extend(ignored.check(&found).unwrap().map(|why| (found.header.sequence(), why)));
+    }
+    assert_eq!(in_order, late);
+    for (entry, why) in [0, 5, 3, 2, 4].map(|index| late[index]) {
+        assert!(reader.seek_sequence(entry).unwrap());
+        assert_eq!(ignored.check(&reader.next_frame().unwrap().unwrap()).unwrap(), Some(why));
+    }
 }

@@ -78,8 +78,8 @@ impl Fixture {
     fn start(mut self) -> Self {
         self.group = self.group.start_all();
         assert_eq!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
-        self.group.wait_until("the cluster has switched to feature level 3", |statuses| {
-            statuses.iter().all(|status| status["words"]["feature_level"] == 3)
+        self.group.wait_until("the cluster has switched to feature level 4", |statuses| {
+            statuses.iter().all(|status| status["words"]["feature_level"] == 4)
         });
         self.group.settle();
         self

@@ -102,27 +102,43 @@ impl Log {
 
     /// As [`Log::append`], also of a kind that there is not yet.
     pub fn append_kind(&mut self, kind: u8, payload: &[u8]) {
+        self.append_frame([kind, 0], payload);
+    }
+
+    /// One run of session 2, with the commands `command <n>`.
+    pub fn run(&mut self, numbers: std::ops::RangeInclusive<u64>) {
+        let mut payload = [2, *numbers.start(), 0].as_bytes().to_vec();
+        let further = (numbers.end() - numbers.start()) as u8;
+        for command in numbers.map(|number| format!("command {number}")) {
+            payload.extend((command.len() as u32).to_le_bytes());
+            payload.extend(command.bytes());
+        }
+        self.append_frame([Kind::Command as u8, further], &payload);
+    }
+
+    fn append_frame(&mut self, kind_and_flags: [u8; 2], payload: &[u8]) {
         let span = (32 + payload.len() as u64).next_multiple_of(32);
         let left = self.starts.last().unwrap().position.plus(SEGMENT).since(self.tail.position);
         if span > left {
-            self.frame(Kind::Padding as u8, left as u32, &[]);
+            self.frame([Kind::Padding as u8, 0], left as u32, &[]);
             self.bytes.resize(self.tail.position.0 as usize, 0);
             self.starts.push(self.tail);
         }
         self.before.push(self.tail);
-        self.frame(kind, 32 + payload.len() as u32, payload);
+        self.frame(kind_and_flags, 32 + payload.len() as u32, payload);
         if self.tail.position == self.starts.last().unwrap().position.plus(SEGMENT) {
             self.starts.push(self.tail);
         }
     }
 
-    fn frame(&mut self, kind: u8, length: u32, payload: &[u8]) {
+    fn frame(&mut self, [kind, flags]: [u8; 2], length: u32, payload: &[u8]) {
         let before = self.tail;
         let is_padding = kind == Kind::Padding as u8;
         let sequence = if is_padding { before.sequence } else { before.sequence.next() };
         let time = Timestamp(NINE + sequence.0 * 1_000_000);
         let mut header = FrameHeader::new(length, Kind::Padding, before.term, sequence, time);
-        header.kind = kind;
+        (header.kind, header.flags) = (kind, flags);
+        header.sequence += u64::from(flags);
         let chain = crc::chain(before.chain, &header, before.position, payload);
         header.crc.set(chain.0);
         self.bytes.extend_from_slice(header.as_bytes());
@@ -290,10 +306,10 @@ pub fn write_segments(
         for entry in 1..=entries {
             let prefix = Log::prefix(2, number * entries + entry);
             let payload = [prefix.as_bytes(), command].concat();
-            made.frame(Kind::Command as u8, 32 + payload.len() as u32, &payload);
+            made.frame([Kind::Command as u8, 0], 32 + payload.len() as u32, &payload);
         }
         let left = before.position.plus(segment_bytes).since(made.tail.position);
-        made.frame(Kind::Padding as u8, left as u32, &[]);
+        made.frame([Kind::Padding as u8, 0], left as u32, &[]);
         let mut file = header.encode().to_vec();
         if number + 1 == segments {
             let (certain, commit) = (made.tail, Commit(made.tail.position));

@@ -1,5 +1,7 @@
 //! `quorate-bench capacity` and `sustain` as programs.
 
+use std::process::Command;
+
 use crate::stream::one_round;
 
 #[test]
@@ -15,6 +17,14 @@ fn capacity_reports_throughput_and_cost_per_command() {
 }
 
 #[test]
+fn gateway_shares_datagrams_among_a_thousand_sessions() {
+    let load = "--sessions 1000 --active 1000 --in-flight 1 --gateway";
+    let report = one_round("capacity", &format!("{load} --nodes 1 --seconds 2 --no-floor"));
+    let datagrams = report["cases"][0]["client_datagrams"].as_f64().unwrap();
+    assert!(datagrams > 0.0 && datagrams < 1.0, "separate sockets need two: {report}");
+}
+
+#[test]
 fn capacity_is_compared_with_the_batched_baseline() {
     let told = one_round("capacity", "--payloads 32,65536 --seconds 0.5");
     for case in told["cases"].as_array().unwrap() {
@@ -22,13 +32,34 @@ fn capacity_is_compared_with_the_batched_baseline() {
             println!("SKIPPED: {}", case["floor_skipped"]);
             return;
         }
-        let [own, floor, ratio] =
-            ["per_second", "floor_per_second", "floor_ratio"].map(|key| case[key].as_f64());
-        assert!(floor > Some(1.0), "{case}");
-        assert!((own.unwrap() / floor.unwrap() - ratio.unwrap()).abs() < 1e-6, "{case}");
+        for keys in [
+            ["per_second", "floor_per_second", "floor_ratio"],
+            ["per_second", "packed_floor_per_second", "packed_floor_ratio"],
+        ] {
+            let [own, floor, ratio] = keys.map(|key| case[key].as_f64());
+            assert!(floor > Some(1.0), "{case}");
+            assert!((own.unwrap() / floor.unwrap() - ratio.unwrap()).abs() < 1e-6, "{case}");
+        }
+        assert_eq!(case["under_way"], if case["payload_bytes"] == 32 { 16_384 } else { 1_024 });
+        let is_packed = case["floor_per_second"] != case["packed_floor_per_second"];
+        assert_eq!(is_packed, case["payload_bytes"] == 32, "{case}");
     }
     let told = one_round("capacity", "--nodes 1 --seconds 0.05 --no-floor");
     assert!(told["cases"][0]["floor_ratio"].is_null(), "{told}");
+}
+
+#[test]
+fn capacity_runs_on_namespace_hosts_that_all_sync() {
+    let may_create = Command::new("unshare").args(["-nm", "true"]).output();
+    if !crate::programs::installed("ip") || !may_create.is_ok_and(|output| output.status.success())
+    {
+        return println!("SKIPPED: cannot create network namespaces");
+    }
+    let report =
+        one_round("capacity", "--namespaces --durability disk/disk --in-flight 8 --seconds 2");
+    let case = &report["cases"][0];
+    assert!(case["per_second"].as_f64() > Some(0.0), "{report}");
+    assert!(case["bare_disk_ratio"].is_number() && case["floor_ratio"].is_null(), "{report}");
 }
 
 #[test]

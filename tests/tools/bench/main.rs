@@ -2,6 +2,8 @@
 #![cfg(feature = "io")]
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
+#[path = "../../support/group.rs"]
+mod group;
 #[path = "../../support/log_files/program.rs"]
 #[allow(dead_code, unreachable_pub)] // it is for the tests of another program, too
 mod program;
@@ -9,6 +11,7 @@ mod program;
 mod programs;
 
 mod capacity;
+mod drive;
 mod failover;
 mod floor;
 mod host;

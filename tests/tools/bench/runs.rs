@@ -149,6 +149,7 @@ fn invalid_run_files_are_rejected_by_name() {
 const QUICK: &[(&str, &str)] = &[
     ("capacity", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("clock", "--seconds 0.05"),
+    ("drive", "--seconds 0.05 --warm-up-ms 10 --timeout 40"),
     ("failover", "--rounds 1 --rate 300"),
     ("flood", "--rounds 1 --seconds 0.05 --warm-up-ms 10"),
     ("floor", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
@@ -168,6 +169,9 @@ fn every_subcommand_has_two_working_examples() {
     let folder = TempDir::new().unwrap();
     write_run(&folder.path().join("before"), 0.0, 26_000, &[]);
     write_run(&folder.path().join("after"), 5.0, 26_000, &[]);
+    let group = crate::group::Group::start(1, "echo", &[]);
+    fs::write(folder.path().join("client.toml"), crate::drive::client_file(&group)).unwrap();
+    fs::write(folder.path().join("commands.hex"), "6869\n").unwrap();
     let help = out(&shell(folder.path(), "quorate-bench --help"));
     let verbs = help.lines().skip_while(|line| !line.starts_with("Usage:"));
     let verbs = verbs.take_while(|line| *line != "Options:");

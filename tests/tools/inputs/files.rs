@@ -75,7 +75,7 @@ fn a_huge_line_is_refused_within_a_memory_limit() {
     File::create(&huge).unwrap().set_len(2 << 30).unwrap();
     let (send_echo, send_book) = (echo.nodes[0].file.display(), book.nodes[0].file.display());
     for (line, expected) in [
-        (format!("$Q send --config {send_echo} --input huge"), 3),
+        (format!("$Q send --config {send_echo} --input huge --timeout 1"), 3),
         (format!("$Q send --config {send_book} < huge"), 2),
         (format!("cat huge | $Q query --config {send_echo}"), 2),
         ("$Q demo --input huge".to_owned(), 2),

@@ -30,6 +30,7 @@ const CALLS: &[(&str, &[&str], [u8; 5])] = &[
     ("terms", &[], [2, 0, 0, 3, 0]),
     ("sessions", &[], [2, 0, 0, 3, 0]),
     ("snapshots", &[], [2, 0, 0, 0, 0]),
+    ("schema", &[], [2, 1, 1, 3, 1]),
     ("streams", &[], [2, 0, 0, 0, 0]),
     ("messages", &["commands"], [2, 1, 1, 1, 1]),
     ("members", &[], [2, 1, 1, 3, 1]),
@@ -216,7 +217,7 @@ fn no_subcommand_reports_a_closed_pipe() {
     let made = Log::with_commands(3000);
     made.write(&folder.0, made.tail.position);
     // There is no node for these, or nothing to show.
-    let nothing = ["counters", "events", "locations", "messages"];
+    let nothing = ["counters", "events", "locations", "messages", "schema"];
     let quiet = |verb: &&str| !WRITE.contains(verb) && !nothing.contains(verb);
     for (verb, more, _) in CALLS.iter().filter(|(verb, ..)| quiet(verb)) {
         let more = more.iter().map(|word| format!("'{word}'")).collect::<Vec<_>>().join(" ");

@@ -44,6 +44,7 @@ const WHOLE: &[&[&str]] = &[
     &["sessions"],
     &["terms"],
     &["snapshots"],
+    &["schema"],
     &["members"],
     &["trace", "5"],
     &["latency"],

@@ -9,5 +9,6 @@ mod live;
 mod peer;
 mod pick;
 mod play;
+mod runs;
 mod tell;
 mod verbs;

@@ -372,6 +372,16 @@ fn header_pages_and_seals_that_lie_are_found_by_verify() {
 }
 
 #[test]
+fn verify_reports_two_corrupt_seals() {
+    let (folder, made) = (Folder::new(), Log::with_commands(1500));
+    made.write(&folder.0, made.tail.position);
+    folder.change(SECOND, |file| file[512..4096].fill(0xEE));
+    let output = log(&["verify", &folder.file("")]);
+    assert!(out(&output).contains("both seals are corrupt"), "{}", out(&output));
+    assert_eq!(code(&output), 3);
+}
+
+#[test]
 fn saved_bytes_and_single_segments_are_logs_too() {
     let (folder, made) = (Folder::new(), Log::with_commands(1500));
     made.write(&folder.0, made.tail.position);
@@ -512,6 +522,28 @@ fn following_reports_deleted_segments_and_continues() {
     assert_eq!(rest, (first.sequence.0 + 1..=4002).map(Some).collect::<Vec<_>>());
     child.kill().unwrap();
     child.wait().unwrap();
+}
+
+#[test]
+fn reverse_read_reports_a_deletion_that_includes_the_segment_being_printed() {
+    let made = Log::with_commands(12_000);
+    let [.., printed, last] = made.starts[..] else { panic!("several segments") };
+    for format in ["jsonl", "csv"] {
+        let folder = Folder::new();
+        made.write(&folder.0, made.tail.position);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+        let command = command.args(["export", "-r", "-f", format, &folder.file("")]);
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        lines.nth((made.tail.sequence.0 - last.sequence.0) as usize + 5).unwrap();
+        for start in made.starts.iter().filter(|start| start.position <= printed.position) {
+            fs::remove_file(folder.0.join(segment_name(start.position))).unwrap();
+        }
+        let rest: String = lines.collect();
+        let output = child.wait_with_output().unwrap();
+        assert_eq!(code(&output), 1, "{format}");
+        assert_eq!((rest + &err(&output)).matches("retention deleted").count(), 1, "{format}");
+    }
 }
 
 /// A pipe that nobody reads holds the program up within the first segments that it reads.

@@ -19,6 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) struct Client {
     shape: Shape,
+    /// One command, after its length if it is part of a run.
     command: Vec<u8>,
     sessions: Vec<Session>,
     /// The messages of one send.
@@ -40,9 +41,11 @@ impl Client {
             let replies = Ring::new(span, 2 * shape.in_flight);
             Ok(Session { link: Link::open(window_bytes)?, replies, sent: 0, answered: 0 })
         };
+        let length = shape.is_packed().then_some((shape.payload as u32).to_le_bytes());
+        let payload = (0..shape.payload).map(|index| (index % 251) as u8);
         Ok(Self {
             shape,
-            command: (0..shape.payload).map(|index| (index % 251) as u8).collect(),
+            command: length.into_iter().flatten().chain(payload).collect(),
             sessions: (0..shape.sessions).map(session).collect::<Result<_, Failure>>()?,
             batch: vec![0; shape.in_flight * span],
         })
@@ -87,7 +90,7 @@ impl Client {
     }
 
     fn answered(&self) -> u64 {
-        self.sessions.iter().map(|session| session.answered).sum()
+        self.sessions.iter().map(|session| session.answered * self.shape.pack as u64).sum()
     }
 
     fn receive(&mut self, id: usize) -> Result<bool, Failure> {
@@ -98,7 +101,8 @@ impl Client {
             for reply in replies.records(*answered * span, replies.end).chunks_exact(span as usize)
             {
                 let echo = &reply[COMMAND_PREFIX_BYTES..self.shape.message_bytes()];
-                if word(reply, NUMBER_WORD) != *answered || *echo != self.command {
+                let differs = echo.chunks(self.command.len()).any(|one| *one != self.command);
+                if word(reply, NUMBER_WORD) != *answered || differs {
                     return Err(failed("a reply is wrong"));
                 }
                 *answered += 1;
@@ -115,8 +119,10 @@ impl Client {
         for message in batch.chunks_exact_mut(span) {
             set_word(message, SESSION_WORD, id as u64);
             set_word(message, NUMBER_WORD, *sent);
-            message[COMMAND_PREFIX_BYTES..self.shape.message_bytes()]
-                .copy_from_slice(&self.command);
+            let body = &mut message[COMMAND_PREFIX_BYTES..self.shape.message_bytes()];
+            for command in body.chunks_mut(self.command.len()) {
+                command.copy_from_slice(&self.command);
+            }
             *sent += 1;
         }
         link.send(leader, header, batch)

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 const LOG_BYTES: usize = 32 << 20;
 /// The log is copied to the file in writes of this size.
 const WRITE_BYTES: usize = 256 << 10;
-/// The file is emptied at this size, so that every write allocates new pages, as a node's do.
+/// At this size the file is recycled, or else emptied so that every write allocates new pages.
 const FILE_BYTES: u64 = 64 << 20;
 
 /// A window of a byte stream. Its size is a multiple of the record size, so no record wraps.
@@ -63,20 +63,23 @@ pub(super) struct Log {
     file: File,
     copied: u64,
     file_bytes: u64,
+    recycles: bool,
 }
 
 impl Log {
     pub(super) fn create(shape: Shape, path: &Path) -> Result<Self, Failure> {
         let file = File::create(path).map_err(Failure::host("creating a file"))?;
         let ring = Ring::new(shape.frame_span(), LOG_BYTES / shape.frame_span());
-        Ok(Self { ring, file, copied: 0, file_bytes: 0 })
+        Ok(Self { ring, file, copied: 0, file_bytes: 0, recycles: shape.is_packed() })
     }
 
     /// Copies the whole blocks that the file lacks. It never syncs.
     pub(super) fn copy(&mut self) -> Result<(), Failure> {
         while self.copied + WRITE_BYTES as u64 <= self.ring.end {
             if self.file_bytes >= FILE_BYTES {
-                self.file.set_len(0).map_err(Failure::host("truncating a file"))?;
+                if !self.recycles {
+                    self.file.set_len(0).map_err(Failure::host("truncating a file"))?;
+                }
                 self.file_bytes = 0;
             }
             let block = self.ring.bytes(self.copied, self.copied + WRITE_BYTES as u64);

@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::thread;
 
 use quorate::frame::{FrameHeader, Kind, crc};
-use quorate::limits::FRAME_HEADER_BYTES;
+use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES};
 use quorate::stream::datagram::StatusBody;
 use quorate::types::{Chain, Position, Sequence, Term, Timestamp};
 use socket2::SockAddr;
@@ -12,7 +12,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::link::{Header, Link};
 use super::log::{Log, Ring};
-use super::{NodeArgs, Shape, WINDOW_BYTES, failed, set_word, word};
+use super::{LENGTH_BYTES, NodeArgs, Shape, WINDOW_BYTES, failed, set_word, word};
 use crate::children::introduce;
 use crate::failure::Failure;
 
@@ -133,7 +133,8 @@ impl Leader {
         let length = FRAME_HEADER_BYTES + shape.message_bytes();
         let slowest = self.acknowledged.iter().min().copied().unwrap_or(log.end);
         let room = WINDOW_BYTES.saturating_sub((log.end - slowest) as usize);
-        let limit = log.end + (room.div_ceil(frame_span).min(APPENDS_MAX) * frame_span) as u64;
+        let limit =
+            log.end + (room.div_ceil(frame_span).min(APPENDS_MAX / shape.pack) * frame_span) as u64;
         self.first = (self.first + 1) % self.sessions.len();
         let (last, first) = self.sessions.split_at_mut(self.first);
         for Session { commands, taken, .. } in first.iter_mut().chain(last) {
@@ -143,7 +144,7 @@ impl Leader {
                 let frames = log.records(end, limit).chunks_exact_mut(frame_span);
                 for (message, frame) in messages.zip(frames) {
                     let message = &message[..shape.message_bytes()];
-                    self.sequence += 1;
+                    self.sequence += shape.pack as u64;
                     let (sequence, time) = (Sequence(self.sequence), Timestamp(limit));
                     let mut header =
                         FrameHeader::new(length as u32, Kind::Command, Term(1), sequence, time);
@@ -170,7 +171,7 @@ impl Leader {
                 let message = &rest[..self.shape.message_span()];
                 let replies = &mut self.sessions[word(message, SESSION_WORD) as usize].replies;
                 let start = replies.len();
-                replies.extend_from_slice(message);
+                echo(self.shape, message, replies);
                 set_word(&mut replies[start..], SEQUENCE_WORD, header.sequence().0);
             }
         }
@@ -192,7 +193,7 @@ fn follow(
 ) -> Result<(), Failure> {
     let (length, span) = (shape.message_bytes(), shape.frame_span());
     let (mut verified, mut applied, mut commit, mut chain) = (0, 0, 0, Chain(0));
-    let mut reply = vec![0; length];
+    let mut reply = Vec::with_capacity(length);
     loop {
         let ring = &mut log.ring;
         let received = link.receive(|header, body| {
@@ -220,13 +221,31 @@ fn follow(
         }
         while applied < commit.min(verified) {
             for frame in ring.records(applied, commit.min(verified)).chunks_exact(span) {
-                reply.copy_from_slice(&frame[FRAME_HEADER_BYTES..][..length]);
+                reply.clear();
+                echo(shape, &frame[FRAME_HEADER_BYTES..][..length], &mut reply);
                 black_box(&mut reply);
                 applied += span as u64;
             }
         }
         log.copy()?;
     }
+}
+
+/// Appends a copy of `message` to `replies`, command by command.
+#[inline]
+fn echo(shape: Shape, message: &[u8], replies: &mut Vec<u8>) {
+    let mut rest = message;
+    if shape.is_packed() {
+        replies.extend_from_slice(&rest[..COMMAND_PREFIX_BYTES]);
+        rest = &rest[COMMAND_PREFIX_BYTES..];
+        for _ in 0..shape.pack {
+            let length = u32::from_le_bytes(rest.as_chunks().0[0]) as usize;
+            let (command, after) = rest.split_at(LENGTH_BYTES + length);
+            replies.extend_from_slice(command);
+            rest = after;
+        }
+    }
+    replies.extend_from_slice(rest);
 }
 
 #[inline]

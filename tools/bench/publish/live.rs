@@ -15,6 +15,7 @@ use super::{check, timed};
 use crate::commit::{connect, failed};
 use crate::distribution::Distribution;
 use crate::failure::Failure;
+use crate::load::UNANSWERED_MAX;
 use crate::output::When;
 use crate::rounds::Plan;
 
@@ -32,7 +33,7 @@ pub(super) fn measure(
     plan: &Plan,
     stop: &AtomicBool,
 ) -> Result<(When, Distribution), Failure> {
-    let mut ends = Ends { client: connect(node)?, subscriber, stop };
+    let mut ends = Ends { client: connect(node, UNANSWERED_MAX)?, subscriber, stop };
     let begin = Instant::now();
     while ends.client.state() != ClientState::Open
         || ends.subscriber.as_ref().is_some_and(|subscriber| subscriber.node().is_none())

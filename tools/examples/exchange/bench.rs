@@ -4,10 +4,15 @@ use std::net::UdpSocket;
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
+use quorate::HostClient;
+use quorate::client::ClientConfig;
+use quorate::typed::Message;
 
 use crate::Result;
+use crate::channel::check;
 use crate::cluster::{self, Cluster, check_patience};
-use crate::gateway::Orders;
+#[cfg(feature = "fix")]
+use crate::fix_bench::Initiator;
 use crate::market::Command;
 use crate::market::ouch::{Report, Request};
 use crate::trader::{self, Trader};
@@ -25,27 +30,62 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value = "50000",
           value_parser = clap::value_parser!(u32).range(100..=100_000))]
     orders: u32,
+    /// Also measure a QuickFIX/J acceptor; `tools/examples/quickfixj/build` prints the class path
+    #[cfg(feature = "fix")]
+    #[arg(long, value_name = "CLASSPATH")]
+    quickfixj: Option<String>,
     #[command(flatten)]
     cluster: cluster::Options,
 }
 
 /// A way to submit orders.
-trait Path {
+pub(crate) trait Path {
     fn submit(&mut self, order: Request) -> Result;
     /// Waits until at most `in_flight` orders are unanswered.
     fn drain(&mut self, in_flight: usize) -> Result;
 }
 
-/// A polled client that sends each order as this command.
-struct Direct(Orders, fn(Request) -> Command);
+/// A polled client of its own.
+struct Direct {
+    host: HostClient,
+    command: fn(Request) -> Command,
+    encoded: Vec<u8>,
+}
+
+impl Direct {
+    fn log_in(config: &ClientConfig, command: fn(Request) -> Command) -> Result<Self> {
+        let mut direct = Self { host: config.polled_client()?, command, encoded: Vec::new() };
+        direct.send(&Command::Login)?;
+        direct.drain(0).map(|()| direct)
+    }
+
+    fn send(&mut self, command: &Command) -> Result {
+        self.encoded.clear();
+        command.encode(&mut self.encoded)?;
+        let mut began = None;
+        while self.host.client.send(&self.encoded).is_err() {
+            self.turn(&mut began)?;
+        }
+        Ok(())
+    }
+
+    fn turn(&mut self, began: &mut Option<Instant>) -> Result {
+        let mut failure = None;
+        self.host
+            .turn_within(1_000_000, |answer| failure = failure.take().or(check(&answer).err()));
+        failure
+            .map_or_else(|| check_patience("a reply", *began.get_or_insert_with(Instant::now)), Err)
+    }
+}
 
 impl Path for Direct {
     fn submit(&mut self, order: Request) -> Result {
-        self.0.send(&self.1(order))
+        self.send(&(self.command)(order))
     }
     fn drain(&mut self, in_flight: usize) -> Result {
-        while self.0.session.client.unanswered() > in_flight {
-            self.0.poll(1_000_000)?;
+        let mut began = None;
+        while self.host.client.unanswered() > in_flight {
+            self.turn(&mut began)?;
         }
         Ok(())
     }
@@ -101,10 +141,25 @@ impl Measured {
     }
 }
 
+type NamedPath = (&'static str, Box<dyn Path>, Measured);
+
+#[cfg(feature = "fix")]
+fn fix_paths(args: &Args, cluster: &mut Cluster, leader: usize) -> Result<Vec<NamedPath>> {
+    let ours = Box::new(Initiator::to_gateway(cluster, leader)?);
+    let mut paths: Vec<NamedPath> = vec![("FIX order to ExecutionReport", ours, Measured::new()?)];
+    if let Some(class_path) = &args.quickfixj {
+        let mut theirs = Box::new(Initiator::to_quickfixj(class_path)?);
+        // The JVM needs a longer warm-up than one round.
+        Measured::new()?.round(&mut *theirs, args.orders / 2)?;
+        paths.push(("QuickFIX/J, unreplicated", theirs, Measured::new()?));
+    }
+    Ok(paths)
+}
+
 pub(crate) fn run(args: &Args) -> Result {
     // One node sends the feed, so that its cost is included. Nothing reads it.
     let feed = UdpSocket::bind("127.0.0.1:0")?;
-    let accounts = ["direct", "trader"];
+    let accounts = ["direct", "trader", "fix"];
     let mut cluster = Cluster::start(&args.cluster, &[SYMBOL], &accounts, &[feed.local_addr()?])?;
     let leader = cluster.leader()?;
     let gateway = cluster.start_gateway(leader)?;
@@ -112,22 +167,28 @@ pub(crate) fn run(args: &Args) -> Result {
     let config = cluster.client_config("direct")?;
 
     let mut results = [Measured::new()?, Measured::new()?, Measured::new()?];
+    #[cfg(feature = "fix")]
+    let mut fix = fix_paths(args, &mut cluster, leader)?;
+    #[cfg(not(feature = "fix"))]
+    let mut fix = Vec::<NamedPath>::new();
     for round in 0..=ROUNDS {
         let [plain, matched, ouch] = &mut results;
         let orders = args.orders / ROUNDS;
         let commands: [fn(Request) -> Command; 2] = [Command::Ignore, Command::Ouch];
         for (measured, command) in [plain, matched].into_iter().zip(commands) {
             // A session would expire while the other paths are measured.
-            let mut path = Direct(Orders::connect(&config)?, command);
-            path.0.send(&Command::Login)?;
-            path.drain(0)?;
+            let mut path = Direct::log_in(&config, command)?;
             measured.round(&mut path, orders)?;
-            path.0.session.close(1_000_000_000);
+            path.host.close(1_000_000_000);
         }
         trader.turn()?;
         ouch.round(&mut trader, orders)?;
         trader.log_out()?;
-        for measured in results.iter_mut().filter(|_| round == 0) {
+        for (_, path, measured) in &mut fix {
+            measured.round(&mut **path, orders)?;
+        }
+        let all = results.iter_mut().chain(fix.iter_mut().map(|(.., measured)| measured));
+        for measured in all.filter(|_| round == 0) {
             measured.latency_ns.reset();
             measured.rates.clear();
         }
@@ -145,7 +206,8 @@ pub(crate) fn run(args: &Args) -> Result {
     println!("{:32} {:>9} {:>9} {:>9} {:>11}", "", "p50 µs", "p99 µs", "p99.9 µs", "per second");
     let names =
         ["plain commit", "order to reply, without gateway", "OUCH order to acknowledgement"];
-    for (name, mut measured) in names.into_iter().zip(results) {
+    let fix = fix.into_iter().map(|(name, _, measured)| (name, measured));
+    for (name, mut measured) in names.into_iter().zip(results).chain(fix) {
         let micros = |quantile| measured.latency_ns.value_at_quantile(quantile) as f64 / 1000.0;
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(micros);
         measured.rates.sort_by(f64::total_cmp);

@@ -20,7 +20,7 @@ use crate::connection::TICK;
 use crate::market::{Command, Exchange, OPERATOR};
 
 pub(crate) const NODES: usize = 3;
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Names the process whose end also ends a child.
 const PARENT: &str = "EXCHANGE_PARENT";
 /// Above the ports that `init` chooses, and below Linux's ephemeral ports.
@@ -120,8 +120,11 @@ impl Cluster {
 
     /// Starts a gateway beside a node, and returns its address.
     pub(crate) fn start_gateway(&mut self, node: usize) -> Result<SocketAddr> {
-        let line = "gateway --client client.toml --accounts accounts --listen 127.0.0.1:0";
-        let mut process = self.process(&format!("{line} --node {node}"))?;
+        self.start_beside(node, "gateway --client client.toml --accounts accounts")
+    }
+
+    pub(crate) fn start_beside(&mut self, node: usize, gateway: &str) -> Result<SocketAddr> {
+        let mut process = self.process(&format!("{gateway} --listen 127.0.0.1:0 --node {node}"))?;
         let mut child = process.stdout(Stdio::piped()).stderr(self.open_log(node)?).spawn()?;
         let stdout = child.stdout.take().ok_or("the gateway has no stdout")?;
         self.hosts[node].push(child);
@@ -173,7 +176,7 @@ impl Cluster {
         Ok(self.client_config(trader)?.credential()?.ok_or("no credential")?)
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 

@@ -20,6 +20,7 @@ pub(crate) struct Connection {
     pub(crate) socket: TcpStream,
     buffer: Vec<u8>,
     unread: Range<usize>,
+    patience: Duration,
 }
 
 impl Connection {
@@ -27,7 +28,7 @@ impl Connection {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(TICK))?;
         socket.set_write_timeout(Some(SILENCE))?;
-        Ok(Self { socket, buffer: vec![0; BUFFER_BYTES], unread: 0..0 })
+        Ok(Self { socket, buffer: vec![0; BUFFER_BYTES], unread: 0..0, patience: TICK })
     }
 
     /// Returns the next packet that has been read completely, and its bytes.
@@ -51,12 +52,12 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether [`Self::fill`] would return at once.
-    pub(crate) fn is_readable(&self) -> bool {
-        let (mut byte, flags) = ([std::mem::MaybeUninit::uninit()], libc::MSG_DONTWAIT);
-        let socket = socket2::SockRef::from(&self.socket);
-        let peeked = socket.recv_with_flags(&mut byte, flags | libc::MSG_PEEK);
-        !peeked.is_err_and(|error| is_timeout(&error))
+    /// Sets how long [`Self::fill`] blocks.
+    pub(crate) fn set_patience(&mut self, patience: Duration) -> io::Result<()> {
+        if std::mem::replace(&mut self.patience, patience) != patience {
+            self.socket.set_read_timeout(Some(patience))?;
+        }
+        Ok(())
     }
 }
 

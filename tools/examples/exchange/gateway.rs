@@ -1,8 +1,8 @@
 //! The OUCH gateway. It keeps nothing beyond a connection, so a trader may reconnect to any gateway.
 //!
 //! Each connection has two threads. One sends the trader's requests to the leader, in a session
-//! under the trader's own identity. The other copies the identity's private stream to the trader:
-//! the stream's numbers are the SoupBinTCP sequence numbers.
+//! of the shared channel under the trader's own identity. The other copies the identity's private
+//! stream to the trader: the stream's numbers are the SoupBinTCP sequence numbers.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,25 +11,22 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::client::{ClientConfig, ConnectError, Credential, Refusal};
+use quorate::client::{ClientConfig, ConnectError, Credential};
 use quorate::subscribe::soup::{NOT_AUTHORIZED, Packet, SESSION_NOT_AVAILABLE};
 use quorate::subscribe::{Start, StreamName, SubscribeError, Subscriber};
-use quorate::typed::{MACHINE_ERROR, Message};
 use quorate::types::{Generation, NodeId};
-use quorate::{HostClient, Outcome};
 
+use crate::channel::{BadCredential, Channel, Orders};
 use crate::connection::{Connection, HEARTBEAT, SILENCE, TICK};
+use crate::market::Command;
 use crate::market::ouch::Request;
-use crate::market::{Command, Error};
 use crate::{Failure, Result};
 
-/// Each connection takes about eight file descriptors.
+/// Each connection takes about five file descriptors.
 const CONNECTIONS_MAX: usize = 100;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request may wait for the group before the trader is disconnected.
-const GROUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// While replies are due, the trader's socket is checked at least this often.
-const POLL_NS: u64 = 50_000;
+/// While replies are due, the channel is polled at least this often, so that it can resend.
+const POLL: Duration = Duration::from_millis(1);
 const WRITE_BYTES_MAX: usize = 32 * 1024;
 const REASON_BYTES_MAX: usize = 500;
 
@@ -53,13 +50,20 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result {
     let config = &ClientConfig::load(&args.client)?;
     // Report an unusable key, a missing output address or a wrong directory now, not at a login.
-    Subscriber::new(config, crate::market::FEED, Start::New)?;
+    Subscriber::begin(config, crate::market::FEED, Start::New)?;
     drop(credential_files(&args.accounts)?);
+    let channel = &Channel::new(config)?;
     let listener = TcpListener::bind(args.listen)
         .map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
     println!("{}", listener.local_addr()?);
     let open = &AtomicUsize::new(0);
     thread::scope(|scope| {
+        thread::Builder::new().spawn_scoped(scope, || {
+            loop {
+                channel.poll();
+                thread::sleep(TICK);
+            }
+        })?;
         loop {
             let started = listener.accept().and_then(|(socket, peer)| {
                 if open.load(Relaxed) >= CONNECTIONS_MAX {
@@ -70,7 +74,7 @@ pub(crate) fn run(args: &Args) -> Result {
                 let connection = Connection::new(socket)?;
                 open.fetch_add(1, Relaxed);
                 let spawned = thread::Builder::new().spawn_scoped(scope, move || {
-                    serve(args, config.clone(), connection, peer);
+                    serve(args, channel, config.clone(), connection, peer);
                     open.fetch_sub(1, Relaxed);
                 });
                 spawned.map(drop).inspect_err(|_| _ = open.fetch_sub(1, Relaxed))
@@ -83,8 +87,14 @@ pub(crate) fn run(args: &Args) -> Result {
     })
 }
 
-fn serve(args: &Args, config: ClientConfig, mut connection: Connection, peer: SocketAddr) {
-    let (mut orders, reports) = match login(args, config, &mut connection) {
+fn serve(
+    args: &Args,
+    channel: &Channel,
+    config: ClientConfig,
+    mut connection: Connection,
+    peer: SocketAddr,
+) {
+    let (mut orders, reports) = match login(args, channel, config, &mut connection) {
         Ok(session) => session,
         Err(error) => {
             let code = rejection_code(&error);
@@ -107,7 +117,8 @@ fn serve(args: &Args, config: ClientConfig, mut connection: Connection, peer: So
         goodbye(&connection.socket, peer, &error.to_string(), None);
     }
     drop(connection);
-    orders.session.close(GROUP_TIMEOUT.as_nanos() as u64);
+    // Requests before a logout still count. The trader learns their fate at its next login.
+    let _ = orders.wait();
 }
 
 /// Logs why a connection ends, and tells the trader in a debug packet.
@@ -150,15 +161,16 @@ fn rejection_code(error: &Failure) -> Option<u8> {
         (Some(Refused::Session(_)), ..) | (.., Some(TooOld { .. } | Cut { .. })) => {
             Some(SESSION_NOT_AVAILABLE)
         }
-        _ => None,
+        _ => error.is::<BadCredential>().then_some(NOT_AUTHORIZED),
     }
 }
 
-fn login(
+fn login<'a>(
     args: &Args,
+    channel: &'a Channel,
     mut config: ClientConfig,
     connection: &mut Connection,
-) -> Result<(Orders, Reports)> {
+) -> Result<(Orders<'a>, Reports)> {
     let deadline = Instant::now() + LOGIN_TIMEOUT;
     let ((file, credential), wanted, next) = loop {
         if Instant::now() > deadline {
@@ -176,7 +188,7 @@ fn login(
     config.credential_file = Some(file);
     let stream = StreamName::private(credential.name());
     let subscribe = |start| -> Result<Subscriber> {
-        let subscriber = Subscriber::new(&config, stream, start)?;
+        let subscriber = Subscriber::begin(&config, stream, start)?;
         Ok(match args.node {
             Some(node) => subscriber.prefer(NodeId(node)),
             None => subscriber,
@@ -186,9 +198,9 @@ fn login(
         // The number of another session may be past the end, where no node would accept it.
         check_session(&wanted, current_generation(subscribe(Start::New)?)?)?;
     }
-    let mut orders = Orders::connect(&config)?;
+    let mut orders = channel.open(&credential)?;
     orders.send(&Command::Login)?;
-    orders.wait(|| false)?;
+    orders.wait()?;
 
     let mut subscriber = subscribe(Start::At(next))?;
     if !wanted.is_empty() {
@@ -204,7 +216,7 @@ fn login(
         if let Some(position) = subscriber.position() {
             break position;
         }
-        orders.poll(0)?;
+        orders.poll()?;
     };
     let session = check_session(&wanted, generation)?;
     let mut pending = Vec::new();
@@ -265,73 +277,7 @@ fn authenticate(directory: &Path, user: &[u8], password: &[u8]) -> Result<(PathB
     Err(Refused::Password.into())
 }
 
-/// A session with the group. It resends through failovers, and any failure ends it for good, so no
-/// request can overtake an earlier one.
-pub(crate) struct Orders {
-    pub(crate) session: HostClient,
-    encoded: Vec<u8>,
-    /// When the last reply arrived, or none was due.
-    progress_at: Instant,
-}
-
-impl Orders {
-    pub(crate) fn connect(config: &ClientConfig) -> Result<Self> {
-        let mut session = config.polled_client()?;
-        session.connect(GROUP_TIMEOUT.as_nanos() as u64)?;
-        Ok(Self { session, encoded: Vec::new(), progress_at: Instant::now() })
-    }
-
-    /// Queues a command, and waits while too many are in flight or the group has no leader.
-    pub(crate) fn send(&mut self, command: &Command) -> Result {
-        self.encoded.clear();
-        command.encode(&mut self.encoded)?;
-        let began = Instant::now();
-        if self.session.client.unanswered() == 0 {
-            self.progress_at = began;
-        }
-        while let Err(refusal) = self.session.client.send(&self.encoded) {
-            if refusal == Refusal::Closed || began.elapsed() > GROUP_TIMEOUT {
-                return Err(refusal.into());
-            }
-            self.poll(POLL_NS)?;
-        }
-        Ok(())
-    }
-
-    /// Polls until every command is answered, or `interrupted` returns true.
-    pub(crate) fn wait(&mut self, interrupted: impl Fn() -> bool) -> Result {
-        self.poll(0)?;
-        while self.session.client.unanswered() > 0 && !interrupted() {
-            self.poll(POLL_NS)?;
-        }
-        Ok(())
-    }
-
-    /// Transmits, and takes replies. These carry nothing for the trader unless they are errors.
-    pub(crate) fn poll(&mut self, wait_ns: u64) -> Result {
-        let (mut failure, mut progress) = (None, self.session.client.unanswered() == 0);
-        let handler = |answer: quorate::client::Answer<'_>| {
-            progress = true;
-            if answer.outcome == (Outcome::Rejected { code: MACHINE_ERROR.0 })
-                && let Some(error) = Error::decode(answer.reply)
-            {
-                failure = Some(format!("the exchange refused a request: {error:?}"));
-            } else if answer.outcome != Outcome::Applied {
-                failure = Some(format!("the outcome of a request is: {}", answer.outcome));
-            }
-        };
-        match wait_ns {
-            0 => self.session.poll(handler),
-            _ => self.session.turn_within(wait_ns, handler),
-        };
-        if progress {
-            self.progress_at = Instant::now();
-        } else if self.progress_at.elapsed() > GROUP_TIMEOUT {
-            failure = Some(format!("the group has not answered for {GROUP_TIMEOUT:?}"));
-        }
-        failure.map_or(Ok(()), |failure| Err(failure.into()))
-    }
-
+impl Orders<'_> {
     /// Sends the trader's requests until it logs out.
     fn forward(&mut self, connection: &mut Connection, ended: &AtomicBool) -> Result {
         let mut heard_at = Instant::now();
@@ -350,7 +296,7 @@ impl Orders {
             if heard_at.elapsed() > SILENCE {
                 return Err(format!("no heartbeat within {SILENCE:?}").into());
             }
-            self.wait(|| connection.is_readable())?;
+            connection.set_patience(if self.poll()? > 0 { POLL } else { TICK })?;
             connection.fill()?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A replicated stock exchange: orders enter by OUCH 4.2, and market data leaves as ITCH 5.0.
+//! A replicated stock exchange: orders enter by OUCH 4.2 or FIX 4.4, and market data leaves as ITCH 5.0.
 //!
 //! `market` is the state machine, and `gateway` connects traders to it. The other modules are the
 //! demo and the benchmark. See `docs/how-to/run-the-exchange.md`.
@@ -9,10 +9,13 @@
 mod audit;
 mod bench;
 mod capture;
+mod channel;
 mod cluster;
 mod connection;
 mod demo;
 mod feed;
+#[cfg(feature = "fix")]
+mod fix_bench;
 mod gateway;
 mod market;
 mod trader;
@@ -31,6 +34,8 @@ type Result<T = ()> = std::result::Result<T, Failure>;
 enum Cli {
     Demo(demo::Args),
     Gateway(gateway::Args),
+    #[cfg(feature = "fix")]
+    FixGateway(quorate::fix::GatewayArgs),
     Bench(bench::Args),
 }
 
@@ -45,6 +50,8 @@ fn main() -> ExitCode {
     let result = match Cli::parse() {
         Cli::Demo(args) => demo::run(&args),
         Cli::Gateway(args) => gateway::run(&args),
+        #[cfg(feature = "fix")]
+        Cli::FixGateway(args) => args.run::<market::Exchange>().map_err(Into::into),
         Cli::Bench(args) => bench::run(&args),
     };
     if let Err(error) = result {

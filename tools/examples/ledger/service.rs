@@ -19,12 +19,12 @@ pub(crate) enum Reject {
 
 state! {
     pub(crate) struct Ledger {
-        balances: Map<u64, u64>,
+        pub(crate) balances: Map<u64, u64>,
         /// The account and amount of each hold, by timer id.
-        holds: Map<u64, (u64, u64)>,
+        pub(crate) holds: Map<u64, (u64, u64)>,
         last_hold: Cell<u64>,
         /// All money in the ledger. Bounding it bounds every balance.
-        total: Cell<u64>,
+        pub(crate) total: Cell<u64>,
     }
 }
 

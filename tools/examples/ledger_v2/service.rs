@@ -1,4 +1,5 @@
-//! The second build of the ledger. Version 2 adds `Freeze`.
+//! The second build of the ledger. Version 2 adds `Freeze`, and publishes each hold that expires
+//! with the time at which it was placed.
 
 use quorate::typed::prelude::*;
 
@@ -20,11 +21,20 @@ pub(crate) enum Reject {
     Frozen(u64),
 }
 
+/// The first build stored this as `(u64, u64)`.
+#[derive(Serialize, Deserialize, Clone)]
+pub(crate) struct Hold {
+    account: u64,
+    amount: u64,
+    /// Empty in holds from version 1.
+    placed: Since<2, Timestamp>,
+}
+
 state! {
     pub(crate) struct Ledger {
         balances: Map<u64, u64>,
-        /// The account and amount of each hold, by timer id.
-        holds: Map<u64, (u64, u64)>,
+        /// By timer id.
+        holds: Map<u64, Hold>,
         last_hold: Cell<u64>,
         /// All money in the ledger. Bounding it bounds every balance.
         total: Cell<u64>,
@@ -56,6 +66,10 @@ impl Machine for Ledger {
     type Answer = Option<u64>;
     /// The account of a hold that has expired.
     type Event = u64;
+
+    fn declare(types: &mut Types) {
+        types.stream::<Hold>("expired");
+    }
 
     fn introduced_in(command: &Command) -> u32 {
         if matches!(command, Command::Freeze { .. }) { 2 } else { 1 }
@@ -92,7 +106,8 @@ impl Machine for Ledger {
             }
             Command::Hold { account, amount, millis } => {
                 self.last_hold.update(|id| *id += 1);
-                self.holds.insert(*self.last_hold.get(), (account, amount));
+                let placed = Since::new(cx, cx.time);
+                self.holds.insert(*self.last_hold.get(), Hold { account, amount, placed });
                 cx.schedule(*self.last_hold.get(), Duration::from_millis(millis));
                 self.withdraw(account, amount)
             }
@@ -100,9 +115,12 @@ impl Machine for Ledger {
     }
 
     fn timer(&mut self, cx: &mut Cx<'_, Self>, id: u64) {
-        if let Some((account, amount)) = self.holds.remove(&id) {
-            self.balances.update(&account, |balance| *balance += amount);
-            cx.emit(&account);
+        if let Some(hold) = self.holds.remove(&id) {
+            self.balances.update(&hold.account, |balance| *balance += hold.amount);
+            cx.emit(&hold.account);
+            if cx.version() >= 2 {
+                cx.publish(StreamName::public("expired"), &hold);
+            }
         }
     }
 

@@ -261,7 +261,7 @@ impl<'a> Browser<'a> {
         let (filter, show) = (&self.filter, self.show);
         let end = walk(&mut self.reader, |step| {
             match step {
-                Step::Frame(before, _) if before.position >= until => {
+                Step::Frame(before, ..) if before.position >= until => {
                     reached = before;
                     return Ok(ControlFlow::Break(()));
                 }
@@ -269,7 +269,7 @@ impl<'a> Browser<'a> {
                     return Ok(ControlFlow::Break(()));
                 }
                 Step::Problem(problem) => items.push(Item::Problem(problem.clone().into())),
-                Step::Frame(before, found) => {
+                Step::Frame(before, found, after) => {
                     let wanted = found.header.kind() != Some(Kind::Padding)
                         && filter.as_ref().is_none_or(|(_, filter)| {
                             filter.is_match(view::text(&found, show).as_bytes())
@@ -277,7 +277,7 @@ impl<'a> Browser<'a> {
                     if wanted {
                         items.push(Item::Entry(before));
                     }
-                    reached = before.after(&found.header);
+                    reached = after;
                 }
             }
             Ok(ControlFlow::Continue(()))
@@ -368,8 +368,9 @@ impl<'a> Browser<'a> {
                 let place = self.reader.place_of(before.position);
                 let place = place.map(|(path, offset)| (path.display().to_string(), offset));
                 let show = Commands { whole: true, ..self.show };
-                let mut text = Vec::new();
-                let shown = self.with_entry(before, |found| whole(&mut text, show, found, place));
+                let (mut text, mut ignored) = (Vec::new(), self.reader.ignored_commands());
+                let shown = self
+                    .with_entry(before, |found| whole(&mut text, show, found, place, &mut ignored));
                 match shown {
                     Some(Ok(())) => {
                         // A line of bytes fits 80 columns without its margin.

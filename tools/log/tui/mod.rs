@@ -102,7 +102,7 @@ fn size(text: &str) -> Result<Rect, String> {
 
 pub(crate) fn run(args: &Args) -> Exit {
     let (reader, json) = (args.source.open()?, args.source.json);
-    args.look.decode(false, |show| {
+    args.look.decode(&args.source, false, |show| {
 let mut browser = Browser::new(reader, escape::path(args.source.path()).into(), show);
 if let Some(Keys(keys)) = &args.keys {
 return with_output(|out| {

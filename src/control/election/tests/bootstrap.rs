@@ -1,6 +1,6 @@
 //! Which nodes may claim to have won the bootstrap election.
 
-use super::rig::{Rig, settings};
+use super::rig::{Rig, recency, settings};
 use crate::control::election::{ElectionSettings, NodeId, Position, Tail};
 use crate::control::event::Event;
 use crate::control::message::{Message, Standing};
@@ -140,4 +140,24 @@ fn the_only_voter_that_lost_its_disk_founds_no_second_group_beside_an_observer_o
     rig.run(20_000);
     assert_eq!(rig.leaders, led);
     assert!(rig.nodes[0].events.contains(&Event::MayNotLead { stateless: true }), "and says so");
+}
+
+/// Only node 0 has the backup. It wins the bootstrap election, and fails before the others have copied it all.
+#[test]
+fn founders_elect_no_leader_that_lacks_the_end_of_a_restored_backup() {
+    for copied in [Recency::default(), recency(3, 640)] {
+        let mut rig = Rig::blank(&[1, 1, 1]);
+        rig.nodes[0].recency = recency(3, 6400);
+        assert_eq!(rig.settle(), 0);
+        (0..3).for_each(|node| rig.kill(node));
+        for node in [1, 2] {
+            assert_eq!(rig.nodes[node].settings.standing, Standing::Clean);
+            rig.nodes[node].recency = copied;
+            rig.restart(node);
+        }
+        rig.run(20_000);
+        assert_eq!(rig.leaders.len(), 1);
+        rig.restart(0);
+        assert_eq!(rig.settle(), 0);
+    }
 }

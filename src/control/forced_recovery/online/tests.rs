@@ -119,7 +119,7 @@ fn notices_do_not_change_the_message() {
     let call = Message::Lead { founder: None, covers: false };
     for (message, fits) in [(call, true), (Message::Opinion(opinion(64)), true), (request, false)] {
         for never_leads in [false, true] {
-            let notice = Notice { never_leads, overwrites: !never_leads };
+            let notice = Notice { never_leads, overwrites: !never_leads, diverged: false };
             let envelope = Envelope { from: OWN, leadership: leadership(1), message };
             let mut datagram = envelope.encode(group, &constants);
             notice.write(&message, &mut datagram);

@@ -80,6 +80,11 @@ fn few_voters_are_those_who_are_no_majority_of_the_configurations() {
         changes.adopt(&ListInForce { sequence: Sequence(9), end: Position(640), list });
         assert_eq!(changes.few_voters(), few);
     }
+    let mut shrunk = leader();
+    for node in [1, 2] {
+        done(&mut shrunk, Wish::Remove(NodeId(node)));
+    }
+    assert_eq!(shrunk.few_voters(), None, "removed members cannot be promoted");
 }
 
 #[test]

@@ -174,3 +174,76 @@ fn fills_of_discarded_entries_are_removed_at_a_start() {
     Rig::open(&node.rig.disk, settings(), Position(node.settled.0 / 2));
     assert!(fills_among(&node.rig.disk.list().unwrap()).is_empty());
 }
+
+/// A node with one segment, and a flipped bit that `place` chooses from a block's start and end.
+fn with_corrupt_block(block: usize, place: fn(u64, u64) -> u64) -> Node {
+    let node = Node::new(b"entry", OutputSettings { segment_bytes: 1 << 20, ..settings() }, 0..=0);
+    let blocks = scan::Scan::of(&node.rig.disk, settings().group, 0, u64::MAX).unwrap().blocks;
+    let offset = place(blocks[block - 1].1, blocks[block].1);
+    node.rig.disk.rot(&output_segment_name(0), offset, |bytes| bytes[0] ^= 1);
+    node.rig.store.history().cannot_rebuild(u64::MAX);
+    node
+}
+
+#[test]
+fn peers_with_different_corrupt_blocks_fill_a_hole_and_repair_each_other() {
+    // A message, the magic number, and the block's length.
+    let places: [fn(u64, u64) -> u64; 3] = [|_, end| end - 1, |at, _| at + 4, |at, _| at + 14];
+    for place in places {
+        let mut peers = [1, 7].map(|block| with_corrupt_block(block, place));
+        let mut node = Node::with_hole(1..=590);
+        for _ in 0..2 {
+            node.fetch_from(&peers.each_ref().map(Some));
+            assert_eq!(node.lost(), 0);
+            for peer in &mut peers {
+                peer.rig.settle();
+            }
+        }
+        node.assert_complete();
+        let [mut first, second] = peers;
+        first.fetch_from(&[Some(&second)]);
+        first.assert_complete();
+    }
+}
+
+#[test]
+fn only_the_corrupt_block_of_the_last_copy_is_lost() {
+    let (mut node, mut peer) = (Node::with_hole(1..=590), with_corrupt_block(3, |_, end| end - 1));
+    node.fetch_from(&[Some(&peer)]);
+    peer.rig.settle();
+    node.fetch_from(&[Some(&peer)]);
+    assert!((1..=50).contains(&node.lost()), "{}", node.lost());
+    assert_eq!([missing(&node.rig), missing(&peer.rig)], [node.lost(); 2]);
+}
+
+#[test]
+fn the_oldest_message_is_unknown_while_an_earlier_hole_may_be_filled() {
+    let is_known = |node: &Node| {
+        let mut reader = node.rig.reader();
+        let (oldest, _) = reader.bounds(TRADES).unwrap();
+        reader.starts_at(TRADES, oldest).unwrap()
+    };
+    assert!(is_known(&Node::with_hole(200..=300)));
+    for hole in [1..=450, 1..=COUNT] {
+        let mut node = Node::with_hole(hole);
+        assert!(!is_known(&node));
+        node.fetch_from(&[]);
+        assert!(node.lost() > 0 && is_known(&node));
+    }
+}
+
+#[test]
+fn a_backup_reports_holes_but_not_purged_messages() {
+    let flaws = |node: Node| {
+        let disks = (&node.rig.disk, &MemoryDisk::new());
+        let mut copied = copy::back_up(disks, (settings().group, END), &mut |_| Ok(())).unwrap();
+        copied.note_holes(0);
+        copied.damaged
+    };
+    for hole in [1..=100, 201..=300, 501..=COUNT] {
+        let flaws = format!("{:?}", flaws(Node::with_hole(hole)));
+        assert!(flaws.contains("100 messages are missing"), "{flaws}");
+    }
+    let retention = OutputRetention { size_bytes: 16 * 1024, age_ns: 0 };
+    assert_eq!(flaws(Node::new(b"entry", OutputSettings { retention, ..settings() }, 0..=0)), []);
+}

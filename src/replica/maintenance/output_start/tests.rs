@@ -1,11 +1,14 @@
 use core::sync::atomic::Ordering::Release;
 
-use zerocopy::IntoBytes;
+use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::frame::Kind;
+use crate::frame::levels::LEVEL_4;
+use crate::frame::lineage::UncertainTail;
 use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, StreamName};
-use crate::frame::payload::{CommandPrefix, SessionOpen};
+use crate::frame::payload::{CommandPrefix, SessionOpen, TermStart};
+use crate::journal::DurableFile;
 use crate::journal::backup::{Restoring, Taking, check, restore, take};
 use crate::journal::files::first_segment;
 use crate::journal::memory_disk::MemoryDisk;
@@ -65,7 +68,12 @@ impl Log {
                 client_sequence: number.into(),
                 received_through: (number - 1).into(),
             };
-            self.rig.append_kind(Kind::Command, 1, &[prefix.as_bytes(), &command(number)].concat());
+            let term = self.rig.tail().term.0;
+            self.rig.append_kind(
+                Kind::Command,
+                term,
+                &[prefix.as_bytes(), &command(number)].concat(),
+            );
             self.rig.keep();
             self.rig.sync_all();
         }
@@ -102,11 +110,40 @@ impl Log {
         let log = ReplayLog { disk, group, segment_bytes: SEGMENT };
         let settings = OutputSettings { group, ..settings() };
         let at = log.replay(Commit::default(), tail, &mut state).unwrap().at;
-        let mut start = OutputStart::open(&log, settings, wakers(), tail).unwrap();
+        let mut start =
+            OutputStart::open(&log, settings, wakers(), tail, state.output().lineage()).unwrap();
         start.reach(&log, (&state, at), &Skipped::default(), &fresh).unwrap();
         let at =
             log.apply_with(at, tail, u64::MAX, &mut state, |state, end| start.entry(state, end));
         start.finish(&state, at.unwrap()).unwrap()
+    }
+
+    fn raise_level(&mut self) {
+        self.rig.append_kind(
+            Kind::GroupSetting,
+            1,
+            LevelRecord::new(LEVEL_4, GENERATION).as_bytes(),
+        );
+    }
+
+    /// Appends the term start of a leader that may lack committed entries.
+    fn fork(&mut self) {
+        let (generation, base) = (GENERATION.to_u64().into(), self.rig.tail().position.0.into());
+        let start = TermStart { generation, base, ..TermStart::new_zeroed() };
+        let payload = [start.as_bytes(), UncertainTail::default().as_bytes()].concat();
+        self.rig.append_kind(Kind::TermStart, 2, &payload);
+    }
+
+    /// The name and content of each output segment.
+    fn outputs(&self) -> Vec<(String, Vec<u8>)> {
+        let read = |name: String| {
+            let file = self.rig.disk.open(&name).unwrap();
+            let mut bytes = vec![0; file.length().unwrap() as usize];
+            file.read_at(&mut bytes, 0).unwrap();
+            (name, bytes)
+        };
+        let names = self.rig.disk.list().unwrap().into_iter();
+        names.filter(|name| name.contains(".qout")).map(read).collect()
     }
 
     fn lose_outputs(&self) {
@@ -259,5 +296,62 @@ fn a_restore_brings_back_messages_that_the_log_cannot_rebuild() {
         restore(&backup, &disk, &restoring, &mut |_| Ok(())).unwrap();
         let output = log.start_on(&disk, group);
         assert_eq!((log.check(&output), output.report), (1, OutputReport::default()));
+    }
+}
+
+#[test]
+fn messages_have_stamps_from_level_4_on_also_after_a_rebuild() {
+    let mut log = Log::new();
+    log.grow(3);
+    sync(&mut log.start());
+    let has_version_2 = |log: &Log| {
+        log.outputs().iter().any(|(_, bytes)| bytes.windows(5).any(|at| at == b"QOUT\x02"))
+    };
+    assert!(!has_version_2(&log));
+    log.raise_level();
+    log.grow(1);
+    let entry = log.rig.tail().sequence.0;
+    let mut output = log.start();
+    let entries = |output: &StartedOutput<MemoryDisk>| {
+        [3, 4].map(|number| {
+            let (found, stamp) =
+                output.store.reader().stamp_from(COMMANDS, number).unwrap().unwrap();
+            (found, stamp.sequence.0)
+        })
+    };
+    assert_eq!(entries(&output), [(3, 0), (4, entry)]);
+    sync(&mut output);
+    assert!(has_version_2(&log));
+    log.lose_outputs();
+    output.store.keeper.step(Nanos(20 * Nanos::SECOND), Timestamp(0));
+    log.snapshot(&output.store.floor());
+    assert_eq!((log.check(&output), entries(&output)), (1, [(3, 0), (4, entry)]));
+}
+
+#[test]
+fn snapshot_install_keeps_shared_messages_and_drops_those_of_a_lost_tail() {
+    let [mut lost, mut log] = [Log::new(), Log::new()];
+    lost.raise_level();
+    for count in [10, 5] {
+        lost.grow(count);
+        sync(&mut lost.start());
+    }
+    log.raise_level();
+    log.grow(10);
+    log.fork();
+    for count in [190, 50] {
+        log.grow(count);
+        log.snapshot(&OutputFloor::default());
+    }
+    assert!(log.start_of_log() > lost.rig.tail().position);
+    for (name, bytes) in lost.outputs() {
+        log.rig.disk.create(&name).unwrap().write_at(&bytes, 0).unwrap();
+    }
+    for _ in 0..2 {
+        let mut output = log.start();
+        let mut reader = output.store.reader();
+        let stored = [10, 11].map(|from| reader.stamp_from(COMMANDS, from).unwrap().unwrap().0);
+        assert_eq!((stored, output.store.history().completeness().missing), ([10, 201], 190));
+        sync(&mut output);
     }
 }

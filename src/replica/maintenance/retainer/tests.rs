@@ -235,3 +235,19 @@ fn a_failure_is_tried_again_later() {
     assert!(matches!(keeper.poll_event(), Some(RetentionEvent::NotRemoved { .. })));
     assert_eq!(keeper.check_at, Nanos(RETRY_NS));
 }
+
+#[test]
+fn files_are_recycled_only_from_level_4_and_before_they_expire() {
+    for (level, time, spares) in [(LEVEL_4, 7, 3), (LEVEL_4 - 1, 7, 0), (LEVEL_4, 1000, 0)] {
+        let mut rig = long(6);
+        rig.node().shared.feature_level.store(level, Release);
+        snapshot(&rig, 3 * SEGMENT + 2000);
+        snapshot(&rig, 5 * SEGMENT + 2000);
+        let mut retainer = retainer(&mut rig, None);
+        retainer.settings.limits.age_ns = 100;
+        while retainer.step(Nanos(0), Timestamp(time), &[], &mut |_| Ok(())) > 0 {}
+        let names = rig.disk.list().unwrap();
+        let found = names.iter().filter(|name| crate::journal::recycling::is_spare(name)).count();
+        assert_eq!((first(&rig), found), (3 * SEGMENT, spares));
+    }
+}

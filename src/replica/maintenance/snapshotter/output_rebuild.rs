@@ -16,6 +16,7 @@ use crate::journal::files::gone_below;
 use crate::journal::output::{Fill, History, Mark};
 use crate::journal::reader::Cause;
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, snapshots};
+use crate::replica::apply::output::stored_stamp;
 use crate::replica::maintenance::replay::Place;
 use crate::service::Service;
 use crate::session::State;
@@ -154,7 +155,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
                     if message.number == 1 {
                         fill.new_stream(message.stream);
                     }
-                    fill.message(message.index, message.bytes);
+                    fill.message(message.index, stored_stamp(state), message.bytes);
                 }
                 *total += 1;
             }

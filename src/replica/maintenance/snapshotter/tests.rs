@@ -461,21 +461,22 @@ impl Service for Heavy {
     }
 }
 
-/// Stores the count that it has read, and then refuses any state but the initial one.
+/// Stores the count that it has read, and then refuses the state after three commands.
 const CHOOSY: Heavy = Heavy {
     count: 0,
     restore: |count, read| {
         *count = read;
-        if read == 0 { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+        if read == 3 { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }
     },
 };
 
 #[test]
 fn nothing_of_a_refused_snapshot_is_in_the_next_one() {
     let mut world = World::new();
-    let mut worker = world.worker_of(CHOOSY, 1, 2);
+    let restore = |count: &mut u64, read| (CHOOSY.restore)(count, read).or(Ok(()));
+    let mut worker = world.worker_of(Heavy { count: 0, restore }, 1, 2);
     run(&mut worker);
-    assert_eq!(worker.service.as_ref().unwrap().count, 0);
+    assert_eq!(worker.service.replace(CHOOSY).unwrap().count, 0);
     world.commands(2);
     let events = run(&mut worker);
     let [SnapshotEvent::Damaged { .. }, SnapshotEvent::Taken { stamp, .. }] = &events[..] else {
@@ -487,11 +488,17 @@ fn nothing_of_a_refused_snapshot_is_in_the_next_one() {
 }
 
 #[test]
-fn a_service_whose_restore_replaces_nothing_is_named() {
+fn snapshot_that_cannot_be_restored_is_neither_reported_nor_kept() {
     let mut world = World::new();
-    let mut worker = world.worker_of(Heavy { count: 0, restore: |_, _| Ok(()) }, 1, 2);
-    run(&mut worker);
-    world.commands(2);
+    let events = run(&mut world.worker_of(CHOOSY, 1, 2));
+    let [SnapshotEvent::Failed { error, .. }] = &events[..] else { panic!("{events:?}") };
+    assert!(error.to_string().starts_with("the service cannot restore"), "{error}");
+    assert!(!world.rig.disk.list().unwrap().iter().any(|name| name.contains("qsnap")));
+}
+
+#[test]
+fn a_service_whose_restore_replaces_nothing_is_named() {
+    let mut worker = World::new().worker_of(Heavy { count: 0, restore: |_, _| Ok(()) }, 1, 2);
     let events = run(&mut worker);
     let [SnapshotEvent::Failed { error, .. }] = &events[..] else { panic!("{events:?}") };
     assert!(error.to_string().contains("`restore` of the service heavy"), "{error}");

@@ -1,262 +1,212 @@
-//! The thread that polls a shared client's session.
+//! The thread that polls the sessions of shared clients, and the handles' end of it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use crate::client::{Answer, ClientState, Outcome, Refusal, Request};
+use super::carrier::{Carrier, Event, LineId};
+use super::line::{Job, Line, Shared};
 use crate::io::clock::HostClock;
+use crate::io::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::file::ClientConfig;
-use crate::runtime::client::session::HostClient;
+use crate::runtime::idle::{Deadlines, Idle, IdleAction, IdleKind};
+use crate::runtime::names::LiveMembers;
+use crate::typed::Schema;
 use crate::types::Nanos;
 
-/// The most memory that requests may occupy while they wait to be sent.
+/// The most memory that one client's requests may occupy while they wait to be sent.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// What a request counts towards that limit, besides its payload.
-const REQUEST_OVERHEAD_BYTES: usize = 256;
-/// How often timeouts are checked.
+/// The shortest time between two checks of the timeouts, and the longest sleep while requests wait.
 const SWEEP_NS: u64 = 5 * Nanos::MILLISECOND;
-/// How long closing a session waits for the group.
-const CLOSE_NS: u64 = Nanos::SECOND;
+/// Under traffic, a thread yields for this long after its last work, and only then sleeps.
+pub(super) const YIELD_NS: u64 = 200 * Nanos::MICROSECOND;
 
-pub(super) enum Work {
-    Open,
-    Command(Vec<u8>),
-    Query(Vec<u8>),
-    Close,
+enum Mail {
+    Add(LineId, Box<Line>),
+    Job(LineId, Job),
+    Abandon(LineId),
+    Stop,
 }
 
-/// The end of a job. Dropping the sender instead means that the outcome is unknown.
-pub(super) enum Response {
-    Answered(Outcome, Vec<u8>),
-    NotSent(String),
+/// A running thread. It finishes its work and exits when this is dropped.
+pub(super) struct Thread {
+    /// Bounded by each line's `Shared::queued_bytes`.
+    mail: Sender<Mail>,
+    waker: Waker,
+    next_line: AtomicU64,
+    /// Keeps the member list current between sessions.
+    _members: Arc<LiveMembers>,
 }
 
-struct Job {
-    work: Work,
-    deadline: Nanos,
-    response: oneshot::Sender<Response>,
-}
+impl Thread {
+    pub(super) fn start(config: &ClientConfig, carrier: Box<dyn Carrier>) -> io::Result<Arc<Self>> {
+        let members = config.live_members()?;
+        let ((mail, inbox), (parker, waker)) = (unbounded(), parking()?);
+        let driver = Driver {
+            carrier,
+            inbox,
+            parker,
+            lines: BTreeMap::new(),
+            waiting: BTreeSet::new(),
+            sweep_at: Nanos(0),
+            is_stopping: false,
+        };
+        spawn_without_signals("quorate-client", || driver.run())?;
+        Ok(Arc::new(Self { mail, waker, next_line: AtomicU64::new(0), _members: members }))
+    }
 
-impl Work {
-    fn bytes(&self) -> usize {
-        match self {
-            Self::Command(bytes) | Self::Query(bytes) => REQUEST_OVERHEAD_BYTES + bytes.len(),
-            Self::Open | Self::Close => REQUEST_OVERHEAD_BYTES,
-        }
+    fn post(&self, mail: Mail) {
+        // If the thread has panicked, a dropped job ends as unknown.
+        let _ = self.mail.send(mail);
+        self.waker.wake();
     }
 }
 
-#[derive(Default)]
-struct Shared {
-    queued_bytes: AtomicUsize,
-    abandoned: AtomicBool,
+impl Drop for Thread {
+    fn drop(&mut self) {
+        self.post(Mail::Stop);
+    }
 }
 
-/// The handles' end of the thread. The thread finishes its work and exits when this is dropped.
+/// One client of a thread.
 pub(super) struct Link {
-    /// Bounded by `Shared::queued_bytes`.
-    jobs: Sender<Job>,
+    thread: Arc<Thread>,
+    line: LineId,
     shared: Arc<Shared>,
-    waker: Waker,
 }
 
 impl Link {
-    pub(super) fn start(config: ClientConfig) -> io::Result<Self> {
-        let ((jobs, inbox), (parker, waker)) = (unbounded(), parking()?);
-        let shared = Arc::<Shared>::default();
-        let driver = Driver {
-            config,
-            inbox,
-            parker,
-            shared: Arc::clone(&shared),
-            session: None,
-            queue: VecDeque::new(),
-            in_flight: BTreeMap::new(),
-        };
-        std::thread::Builder::new().name("quorate-client".to_owned()).spawn(|| driver.run())?;
-        Ok(Self { jobs, shared, waker })
+    pub(super) fn new(thread: Arc<Thread>, config: ClientConfig) -> Self {
+        let (line, shared) = (thread.next_line.fetch_add(1, Ordering::Relaxed), Arc::default());
+        thread.post(Mail::Add(line, Box::new(Line::new(line, config, Arc::clone(&shared)))));
+        Self { thread, line, shared }
     }
 
-    /// Queues work without blocking.
-    pub(super) fn submit(&self, work: Work, timeout: Duration) -> oneshot::Receiver<Response> {
-        let (response, receiver) = oneshot::channel();
-        let grow = |queued| Some(queued + work.bytes()).filter(|sum| *sum <= QUEUE_BYTES_MAX);
+    /// From now on, each session starts by comparing this schema with the leader's.
+    pub(super) fn require(&self, schema: impl FnOnce() -> &'static Schema) -> &'static Schema {
+        self.shared.schema.get_or_init(schema)
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.shared.queued_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Queues a job without blocking.
+    pub(super) fn submit(&self, job: Job) {
+        let bytes = job.operation.bytes();
+        let grow = |queued| Some(queued + bytes).filter(|sum| *sum <= QUEUE_BYTES_MAX);
         if self.shared.queued_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow).is_ok()
         {
-            let deadline = HostClock.now().plus(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
-            let _ = self.jobs.send(Job { work, deadline, response });
-            self.waker.wake();
+            self.thread.post(Mail::Job(self.line, job));
         } else {
-            let reason = format!("the send queue is limited to {} MiB", QUEUE_BYTES_MAX >> 20);
-            let _ = response.send(Response::NotSent(reason));
+            let limit = QUEUE_BYTES_MAX >> 20;
+            job.responder.not_sent(format_args!("the send queue is limited to {limit} MiB"));
         }
-        receiver
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.shared.abandoned.store(true, Ordering::Release);
-        self.waker.wake();
+        self.thread.post(Mail::Abandon(self.line));
     }
 }
 
 struct Driver {
-    config: ClientConfig,
-    inbox: Receiver<Job>,
+    carrier: Box<dyn Carrier>,
+    inbox: Receiver<Mail>,
     parker: Parker,
-    shared: Arc<Shared>,
-    session: Option<HostClient>,
-    queue: VecDeque<Job>,
-    in_flight: BTreeMap<Request, (Nanos, oneshot::Sender<Response>)>,
+    lines: BTreeMap<LineId, Box<Line>>,
+    /// The lines that have something to send.
+    waiting: BTreeSet<LineId>,
+    sweep_at: Nanos,
+    is_stopping: bool,
 }
 
 impl Driver {
     fn run(mut self) {
-        let mut sweep_at = Nanos(0);
-        loop {
-            let abandoned = self.shared.abandoned.load(Ordering::Acquire);
-            self.queue.extend(self.inbox.try_iter());
+        let (mut idle, mut worked_at) = (Idle::new(IdleKind::Adaptive), Nanos(0));
+        while !self.is_stopping || !self.lines.is_empty() {
+            let mail = self.receive();
             let now = HostClock.now();
-            if now >= sweep_at {
-                self.expire(now);
-                sweep_at = now.plus(SWEEP_NS);
+            if now >= self.sweep_at {
+                let lines = self.lines.values_mut();
+                let next = lines.map(|line| line.expire(&*self.carrier, now)).min();
+                self.sweep_at = next.unwrap_or(Nanos(u64::MAX)).max(now.plus(SWEEP_NS));
             }
-            let work = self.send() + self.poll();
-            let busy = !self.queue.is_empty() || !self.in_flight.is_empty();
-            if abandoned && !busy {
-                return self.close();
-            }
-            if work == 0 {
-                self.sleep(if busy { sweep_at } else { now.plus(Nanos::SECOND) }, abandoned);
+            let work = mail + self.send(now) + self.poll();
+            // `Idle` does not yield without traffic, or next to a thread that keeps the CPU.
+            match idle.idle(work, Deadlines::default(), now) {
+                IdleAction::Continue => worked_at = now,
+                IdleAction::Yield if now.since(worked_at) < YIELD_NS => {
+                    std::thread::yield_now();
+                    idle.yielded(now, HostClock.now());
+                }
+                _ => self.sleep(now),
             }
         }
     }
 
-    /// Passes queued jobs to the session, in order, until it takes no more. Returns how many.
-    fn send(&mut self) -> usize {
-        let waiting = self.queue.len();
-        while let Some(job) = self.queue.front() {
-            if matches!(job.work, Work::Close) {
-                if !self.in_flight.is_empty() {
-                    break;
+    /// Takes only the mail that is there now, so that fast senders cannot keep the thread from polling.
+    fn receive(&mut self) -> usize {
+        let count = self.inbox.len();
+        for mail in self.inbox.try_iter().take(count) {
+            match mail {
+                Mail::Add(id, line) => drop(self.lines.insert(id, line)),
+                Mail::Job(id, job) => {
+                    self.sweep_at = self.sweep_at.min(job.deadline);
+                    self.lines.entry(id).and_modify(|line| line.push(job));
+                    self.waiting.insert(id);
                 }
-                self.close();
-                self.respond(Response::Answered(Outcome::Applied, Vec::new()));
-                continue;
-            }
-            let session = match &mut self.session {
-                Some(session) => session,
-                None => match self.config.polled_client() {
-                    Ok(session) => self.session.insert(session),
-                    Err(error) => {
-                        self.fail_queue(&error.to_string());
-                        break;
-                    }
-                },
-            };
-            let sent = match &job.work {
-                Work::Command(bytes) => session.client.send(bytes).map(Request::Command),
-                Work::Query(bytes) => session.client.query(bytes),
-                _ if session.client.state() == ClientState::Open => {
-                    self.respond(Response::Answered(Outcome::Applied, Vec::new()));
-                    continue;
+                Mail::Abandon(id) => {
+                    self.lines.entry(id).and_modify(|line| line.is_abandoned = true);
+                    self.waiting.insert(id);
                 }
-                _ => break,
-            };
-            match sent {
-                Ok(request) => {
-                    let job = self.pop();
-                    self.in_flight.insert(request, (job.deadline, job.response));
-                }
-                Err(refusal @ Refusal::TooLong { .. }) => {
-                    self.respond(Response::NotSent(refusal.to_string()));
-                }
-                Err(_) => break,
+                Mail::Stop => self.is_stopping = true,
             }
         }
-        waiting - self.queue.len()
+        count
+    }
+
+    fn send(&mut self, now: Nanos) -> usize {
+        let mut work = 0;
+        self.waiting.retain(|id| {
+            let Some(line) = self.lines.get_mut(id) else { return false };
+            work += line.send(&mut *self.carrier, now);
+            if !line.wind_up(&mut *self.carrier, now) {
+                return line.is_waiting();
+            }
+            self.lines.remove(id);
+            work += 1;
+            false
+        });
+        work
     }
 
     fn poll(&mut self) -> usize {
-        let Some(session) = &mut self.session else { return 0 };
-        let work = session.poll(|answer: Answer<'_>| {
-            if let Some((_, response)) = self.in_flight.remove(&answer.request) {
-                let _ = response.send(Response::Answered(answer.outcome, answer.reply.to_vec()));
-            }
+        let mut ended = Vec::new();
+        let work = self.carrier.poll(&mut |id, event| match (event, self.lines.get_mut(&id)) {
+            (Event::Answer(answer), Some(line)) => line.hear(&answer),
+            (Event::Answer(_), None) => {}
+            (Event::Ended(reason), _) => ended.push((id, reason)),
         });
-        if let ClientState::Closed(_) = session.client.state() {
-            // Queued commands may depend on those whose outcome is now unknown.
-            self.session = None;
-            self.queue.extend(self.inbox.try_iter());
-            self.fail_queue("the session ended");
-            self.in_flight.clear();
-        } else if session.client.session().is_none()
-            && let Err(refusal) = session.check_credential()
-        {
-            self.session = None;
-            self.fail_queue(&refusal.to_string());
+        for (id, reason) in ended {
+            self.receive();
+            self.lines.entry(id).and_modify(|line| line.end_session(&reason));
         }
         work
     }
 
-    fn expire(&mut self, now: Nanos) {
-        self.in_flight.retain(|_, (deadline, _)| now < *deadline);
-        if self.queue.iter().all(|job| now < job.deadline) {
-            return;
-        }
-        let cause = self.session.as_ref().and_then(|session| {
-            let waiting = session.client.state() == ClientState::Open;
-            session.diagnosis().or(waiting.then(|| "earlier requests are unanswered".to_owned()))
-        });
-        let cause =
-            cause.as_deref().unwrap_or("no leader answered; check that the nodes are running");
-        for _ in 0..self.queue.len() {
-            if now < self.queue[0].deadline {
-                self.queue.rotate_left(1);
-            } else {
-                self.respond(Response::NotSent(format!("timed out: {cause}")));
-            }
-        }
-    }
-
-    fn sleep(&self, until: Nanos, abandoned: bool) {
-        let client = self.session.as_ref().map(|session| &session.client);
-        let until = client.map_or(until, |client| client.deadline().min(until));
-        let descriptors = client.into_iter().flat_map(|client| client.network().descriptors());
+    fn sleep(&self, now: Nanos) {
+        let (network, due) = self.carrier.awaited().unzip();
+        let latest = now.plus(if self.waiting.is_empty() { Nanos::SECOND } else { SWEEP_NS });
+        let until = due.unwrap_or(latest).min(latest).min(self.sweep_at);
+        let descriptors = network.iter().flat_map(|network| network.descriptors());
         self.parker.park(descriptors, Some(until.since(HostClock.now())), || {
-            !self.inbox.is_empty()
-                || self.shared.abandoned.load(Ordering::Acquire) != abandoned
-                || client.is_some_and(|client| client.network().waits())
+            !self.inbox.is_empty() || network.iter().any(|network| network.waits())
         });
-    }
-
-    fn close(&mut self) {
-        if let Some(mut session) = self.session.take() {
-            session.close(CLOSE_NS);
-        }
-    }
-
-    fn pop(&mut self) -> Job {
-        let job = self.queue.pop_front().expect("the caller has seen the job");
-        self.shared.queued_bytes.fetch_sub(job.work.bytes(), Ordering::Relaxed);
-        job
-    }
-
-    /// Ends the first queued job.
-    fn respond(&mut self, response: Response) {
-        let _ = self.pop().response.send(response);
-    }
-
-    fn fail_queue(&mut self, reason: &str) {
-        while !self.queue.is_empty() {
-            self.respond(Response::NotSent(reason.to_owned()));
-        }
     }
 }

@@ -1,24 +1,40 @@
 //! A client that threads and async tasks share. A background thread polls its session.
 
+mod carrier;
 mod driver;
+mod gateway;
+mod json;
+mod line;
+mod local_reads;
+mod operation;
 mod pending;
+mod schema_gate;
+mod typed;
 
-use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::driver::{Link, Work};
-pub use self::pending::{ClientError, Pending};
+use self::carrier::Direct;
+use self::driver::{Link, Thread};
+pub use self::gateway::SharedGateway;
+use self::line::Job;
+use self::local_reads::LocalReads;
+pub use self::operation::{Collector, Completion, Operation, Response};
+use self::operation::{Recipient, Responder};
+pub use self::pending::{ClientError, Pending, yield_until};
+use super::background::nanoseconds;
 use super::file::ClientConfig;
-use crate::client::Outcome;
-use crate::service::Rejection;
-use crate::typed::{MACHINE_ERROR, Machine, Message};
+use crate::client::SessionTicket;
+use crate::io::clock::HostClock;
+use crate::typed::schema::registry;
+use crate::types::NodeId;
 
 /// A session with a group, for blocking and async code.
 ///
-/// `M` is the group's [`Machine`]. For a service of raw bytes, write `Client` without a parameter.
+/// `M` is the group's [`Machine`](crate::typed::Machine). For a service of raw bytes, write `Client`
+/// without a parameter.
 /// Every call queues its request at once and returns a [`Pending`] result: `.await` it under any
 /// runtime, or block with [`wait`](Pending::wait). To pipeline, make several calls before waiting.
 /// Commands are applied exactly once, in the order of the calls, through failovers.
@@ -33,10 +49,13 @@ use crate::typed::{MACHINE_ERROR, Machine, Message};
 ///
 /// Clones share the session. A background thread keeps it alive, and closes it when the last clone
 /// is dropped. If the group expires the session, the outstanding requests fail and the next request
-/// opens a new one. For the lowest latency, poll a [`HostClient`](crate::HostClient) instead.
+/// opens a new one. For the lowest latency, use a [`PolledClient`](crate::client::PolledClient).
 pub struct Client<M = Untyped> {
     link: Arc<Link>,
+    reads: Arc<LocalReads>,
+    read_node: Option<NodeId>,
     timeout: Duration,
+    is_json: bool,
     machine: PhantomData<fn(M)>,
 }
 
@@ -60,7 +79,60 @@ impl<M> Client<M> {
     /// Returns a handle to the same session whose requests time out after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { link: Arc::clone(&self.link), timeout, machine: PhantomData }
+        let (link, reads) = (Arc::clone(&self.link), Arc::clone(&self.reads));
+        Self { link, reads, timeout, ..*self }
+    }
+
+    /// Returns a handle to the same session whose local reads go only to `node`.
+    #[must_use]
+    pub fn reading_from(&self, node: NodeId) -> Self {
+        Self { read_node: Some(node), ..self.clone() }
+    }
+
+    /// Creates a client whose first request opens the session. Never blocks.
+    ///
+    /// # Errors
+    /// Its threads cannot be started.
+    pub fn unconnected(config: ClientConfig) -> std::io::Result<Self> {
+        let thread = Thread::start(&config, Box::<Direct>::default())?;
+        Ok(Self::on(thread, Arc::new(LocalReads::new(config.clone())), config))
+    }
+
+    fn on(thread: Arc<Thread>, reads: Arc<LocalReads>, config: ClientConfig) -> Self {
+        let (timeout, link) = (config.timeout, Arc::new(Link::new(thread, config)));
+        Self { link, reads, read_node: None, timeout, is_json: false, machine: PhantomData }
+    }
+
+    /// Waits for the requests queued so far, and returns a ticket for [`ClientConfig::resume`]. From
+    /// then on, dropping the client leaves the session open. Keep the ticket secret.
+    pub fn ticket(&self) -> Pending<SessionTicket> {
+        Pending::new(self.with_timeout(Duration::MAX).start(Operation::Ticket), |ended| {
+            let text = ended?.bytes;
+            String::from_utf8_lossy(&text).parse().map_err(|_| ClientError::Undecodable(text))
+        })
+    }
+
+    /// Returns the memory of the requests that wait to be sent. Beyond 64 MiB, new ones fail with
+    /// [`ClientError::NotSent`].
+    #[must_use]
+    pub fn queued_bytes(&self) -> usize {
+        self.link.queued_bytes()
+    }
+
+    fn start(&self, operation: Operation) -> oneshot::Receiver<Completion> {
+        let (sender, receiver) = oneshot::channel();
+        self.queue(operation, Recipient::Pending(sender));
+        receiver
+    }
+
+    fn queue(&self, operation: Operation, recipient: Recipient) {
+        let responder = Responder::new(&operation, recipient);
+        let deadline = HostClock.now().plus(nanoseconds(self.timeout));
+        let job = Job { operation, is_json: self.is_json, deadline, responder };
+        match job.operation {
+            Operation::LocalQuery(..) => self.reads.submit(job, self.read_node),
+            _ => self.link.submit(job),
+        }
     }
 }
 
@@ -73,76 +145,55 @@ impl<M: 'static> Client<M> {
         }
     }
 
-    /// Opens a session.
+    /// Opens a session. Fails with [`ClientError::Incompatible`] if the types of `M` differ from the
+    /// cluster's. For a machine that `state!` did not declare, the first request fails instead.
     pub fn connect_with(config: ClientConfig) -> Pending<Self> {
-        let timeout = config.timeout;
-        match Link::start(config) {
-            Ok(link) => {
-                let client = Self { link: Arc::new(link), timeout, machine: PhantomData };
-                let opened = client.link.submit(Work::Open, timeout);
-                Pending::new(opened, move |_, _| Ok(client))
-            }
+        match Self::unconnected(config) {
+            Ok(client) => client.open(),
             Err(error) => Pending::failed(ClientError::NotSent(error.to_string())),
         }
+    }
+
+    fn open(self) -> Pending<Self> {
+        if let Some(schema) = registry::find::<M>() {
+            self.link.require(|| schema);
+        }
+        Pending::new(self.start(Operation::Open), move |ended| ended.map(|_| self))
     }
 
     /// Waits for the requests queued so far, and closes the session. A clone that is used
     /// afterwards opens a new session.
     pub fn close(self) -> Pending<()> {
-        Pending::new(self.link.submit(Work::Close, self.timeout), |_, _| Ok(()))
+        Pending::new(self.start(Operation::Close), |ended| ended.map(drop))
     }
 }
 
 impl Client {
     /// Sends a command. The result is the service's reply.
     pub fn execute(&self, command: &[u8]) -> Pending<Vec<u8>> {
-        Pending::new(self.link.submit(Work::Command(command.to_vec()), self.timeout), reply)
+        Pending::new(self.start(Operation::Command(command.to_vec())), |ended| Ok(ended?.bytes))
     }
 
     /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.
     pub fn query(&self, query: &[u8]) -> Pending<Vec<u8>> {
-        Pending::new(self.link.submit(Work::Query(query.to_vec()), self.timeout), reply)
-    }
-}
-
-impl<M: Machine> Client<M> {
-    /// Sends a command. An error of the machine arrives as [`ClientError::Service`].
-    pub fn execute(&self, command: &M::Command) -> Pending<M::Reply, M::Error> {
-        self.typed(Work::Command, command, M::Error::decode)
+        Pending::new(self.start(Operation::Query(query.to_vec())), |ended| Ok(ended?.bytes))
     }
 
-    /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.
-    pub fn query(&self, query: &M::Query) -> Pending<M::Answer> {
-        self.typed(Work::Query, query, |_| None::<Infallible>)
+    /// Queues any request, such as a batch or a local read.
+    pub fn request(&self, operation: Operation) -> Pending<Response> {
+        Pending::new(self.start(operation), |ended| ended)
     }
 
-    fn typed<T: Message, E: Send + 'static>(
-        &self,
-        work: fn(Vec<u8>) -> Work,
-        request: &impl Message,
-        error: fn(&[u8]) -> Option<E>,
-    ) -> Pending<T, E> {
-        let mut bytes = Vec::new();
-        if let Err(error) = request.encode(&mut bytes) {
-            return Pending::failed(ClientError::NotSent(format!("cannot encode it: {error}")));
-        }
-        Pending::new(self.link.submit(work(bytes), self.timeout), move |outcome, bytes| {
-            if outcome == (Outcome::Rejected { code: MACHINE_ERROR.0 })
-                && let Some(error) = error(&bytes)
-            {
-                return Err(ClientError::Service(error));
-            }
-            let bytes = reply(outcome, bytes)?;
-            T::decode(&bytes).ok_or(ClientError::Undecodable(bytes))
-        })
+    /// Queues a request, whose result goes to `collector` with `token`.
+    pub fn submit(&self, operation: Operation, collector: Arc<dyn Collector>, token: u64) {
+        self.queue(operation, Recipient::Collector(collector, token));
     }
-}
 
-fn reply<E>(outcome: Outcome, bytes: Vec<u8>) -> Result<Vec<u8>, ClientError<E>> {
-    match outcome {
-        Outcome::Applied => Ok(bytes),
-        Outcome::Rejected { code } => Err(ClientError::Rejected(Rejection(code), bytes)),
-        Outcome::TooLong => Err(ClientError::NotSent("it exceeds the size limit".to_owned())),
-        Outcome::Forgotten | Outcome::Unknown => Err(ClientError::Unknown),
+    /// Returns a handle to the same session that converts by a typed service's schema. Its requests,
+    /// its replies and the payloads of [`MACHINE_ERROR`](crate::typed::MACHINE_ERROR) are JSON. The reply
+    /// to a batch is an array.
+    #[must_use]
+    pub fn with_json(&self) -> Self {
+        Self { is_json: true, ..self.clone() }
     }
 }

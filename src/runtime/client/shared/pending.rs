@@ -1,24 +1,31 @@
 //! The result of a request that is in progress, and the errors of a request.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, ready};
+use std::time::{Duration, Instant};
 
-use super::driver::Response;
-use crate::client::Outcome;
+use super::driver::YIELD_NS;
+use super::operation::{Completion, Ended};
+use crate::client::ReadOutcome;
+use crate::io::clock::HostClock;
+use crate::runtime::client::background::nanoseconds;
 use crate::runtime::client::file::ClientFileError;
+use crate::runtime::idle::{Deadlines, Idle, IdleAction, IdleKind};
 use crate::service::Rejection;
 
 /// Why a request of a [`Client`](super::Client) failed. `E` is the service's error type.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError<E = Infallible> {
-    /// The service rejected the command with this error. The state did not change.
+    /// The service rejected the command or query with this error. The state did not change.
     #[error("the service rejected the command: {0:?}")]
     Service(E),
     /// The request was rejected with this code and payload. The state did not change.
-    #[error("{0}")]
+    #[error("{}", rejected(*.0, .1))]
     Rejected(Rejection, Vec<u8>),
     /// The request was not sent, for this reason. It is safe to retry.
     #[error("the request was not sent: {0}")]
@@ -27,34 +34,68 @@ pub enum ClientError<E = Infallible> {
     /// still be.
     #[error("no reply arrived; a command may have been applied")]
     Unknown,
+    /// No node could answer a local read. This is the reason of the last one that was asked.
+    #[error("{0}")]
+    Unanswered(ReadOutcome),
     /// The request succeeded, but this reply does not match the expected type.
     #[error("the reply cannot be decoded; check that the group runs this client's service")]
     Undecodable(Vec<u8>),
+    /// The client's types differ from the cluster's, as the text says. Nothing was sent.
+    #[error("{0}")]
+    Incompatible(String),
     /// The client file cannot be read or is invalid.
     #[error("{0}")]
     File(#[source] ClientFileError),
+    /// A JSON request does not match the service's schema. Nothing was sent.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Unencodable {
+        /// The wrong field, such as `Transfer.legs[2].amount`.
+        path: String,
+        /// The description, which includes the path.
+        message: String,
+    },
 }
 
-type Finish<T, E> = Box<dyn FnOnce(Option<Response>) -> Result<T, ClientError<E>> + Send>;
+impl ClientError {
+    /// The same error, for a service whose errors are `E`.
+    pub(super) fn widen<E>(self) -> ClientError<E> {
+        match self {
+            Self::Rejected(code, payload) => ClientError::Rejected(code, payload),
+            Self::NotSent(reason) => ClientError::NotSent(reason),
+            Self::Unknown => ClientError::Unknown,
+            Self::Unanswered(outcome) => ClientError::Unanswered(outcome),
+            Self::Undecodable(bytes) => ClientError::Undecodable(bytes),
+            Self::Incompatible(change) => ClientError::Incompatible(change),
+            Self::File(error) => ClientError::File(error),
+            Self::Unencodable { path, message } => ClientError::Unencodable { path, message },
+        }
+    }
+}
+
+fn rejected(rejection: Rejection, payload: &[u8]) -> String {
+    match rejection.details(payload) {
+        Some(text) => format!("rejected with code {}: {text}", rejection.0),
+        None => rejection.to_string(),
+    }
+}
+
+type Finish<T, E> = Box<dyn FnOnce(Ended) -> Result<T, ClientError<E>> + Send>;
 
 /// A request in progress. `.await` it, or block with [`Pending::wait`]. Either ends by the client's
-/// timeout. Dropping it does not cancel the request.
+/// timeout. Dropping it does not cancel the request. To keep the result through a `select!` or a
+/// timeout, await `&mut pending`.
 #[must_use = "the request proceeds, but its result is lost"]
 pub struct Pending<T, E = Infallible> {
-    response: oneshot::AsyncReceiver<Response>,
+    response: oneshot::AsyncReceiver<Completion>,
     finish: Option<Finish<T, E>>,
 }
 
 impl<T, E: Send + 'static> Pending<T, E> {
     pub(super) fn new(
-        response: oneshot::Receiver<Response>,
-        decode: impl FnOnce(Outcome, Vec<u8>) -> Result<T, ClientError<E>> + Send + 'static,
+        response: oneshot::Receiver<Completion>,
+        finish: impl FnOnce(Ended) -> Result<T, ClientError<E>> + Send + 'static,
     ) -> Self {
-        let finish = |response| match response {
-            Some(Response::Answered(outcome, bytes)) => decode(outcome, bytes),
-            Some(Response::NotSent(reason)) => Err(ClientError::NotSent(reason)),
-            None => Err(ClientError::Unknown),
-        };
         Self { response: response.into_future(), finish: Some(Box::new(finish)) }
     }
 
@@ -71,25 +112,66 @@ impl<T, E> Pending<T, E> {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn wait(self) -> Result<T, ClientError<E>> {
+    pub fn wait(mut self) -> Result<T, ClientError<E>> {
+        self.wait_for(Duration::MAX).unwrap_or(Err(ClientError::Unknown))
+    }
+
+    /// Blocks for at most `timeout`. After `None` the request continues, and can be awaited again.
+    ///
+    /// # Panics
+    /// If the result has already been returned.
+    pub fn wait_for(&mut self, timeout: Duration) -> Option<Result<T, ClientError<E>>> {
         struct Unpark(std::thread::Thread);
 
-        impl std::task::Wake for Unpark {
-            fn wake(self: std::sync::Arc<Self>) {
+        impl Wake for Unpark {
+            fn wake(self: Arc<Self>) {
                 self.0.unpark();
             }
         }
 
         // Polling also works after an executor has polled this future.
-        let waker = std::sync::Arc::new(Unpark(std::thread::current())).into();
-        let mut pending = std::pin::pin!(self);
-        loop {
-            match pending.as_mut().poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(result) => return result,
-                Poll::Pending => std::thread::park(),
+        let (waker, began) = (Arc::new(Unpark(std::thread::current())).into(), Instant::now());
+        let mut result = None;
+        let mut has_ended = || {
+            if let Poll::Ready(ended) = Pin::new(&mut *self).poll(&mut Context::from_waker(&waker))
+            {
+                result = Some(ended);
+            }
+            result.is_some()
+        };
+        if !yield_until(timeout, &mut has_ended) {
+            while !has_ended() {
+                std::thread::park_timeout(timeout.checked_sub(began.elapsed())?);
             }
         }
+        result
     }
+}
+
+/// Yields the CPU briefly until `is_done`, and returns whether it is. A wait that begins this way
+/// usually avoids a sleep. A thread that waits rarely, or beside one that keeps the CPU, does not yield.
+#[doc(hidden)]
+pub fn yield_until(timeout: Duration, mut is_done: impl FnMut() -> bool) -> bool {
+    thread_local! {
+        static IDLE: RefCell<Idle> = RefCell::new(Idle::new(IdleKind::Adaptive));
+    }
+    if is_done() {
+        return true;
+    }
+    let action =
+        |work, now| IDLE.with_borrow_mut(|idle| idle.idle(work, Deadlines::default(), now));
+    let mut now = HostClock.now();
+    let end = now.plus(YIELD_NS.min(nanoseconds(timeout)));
+    action(1, now);
+    while now < end && action(0, now) == IdleAction::Yield {
+        std::thread::yield_now();
+        let left = std::mem::replace(&mut now, HostClock.now());
+        IDLE.with_borrow_mut(|idle| idle.yielded(left, now));
+        if is_done() {
+            return true;
+        }
+    }
+    false
 }
 
 impl<T, E> Future for Pending<T, E> {
@@ -97,7 +179,8 @@ impl<T, E> Future for Pending<T, E> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(Pin::new(&mut self.response).poll(context));
-        Poll::Ready(self.finish.take().expect("polled after completion")(response.ok()))
+        let ended = response.map_or(Err(ClientError::Unknown), Completion::into_result);
+        Poll::Ready(self.finish.take().expect("polled after completion")(ended))
     }
 }
 

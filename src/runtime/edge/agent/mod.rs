@@ -44,6 +44,7 @@ use crate::edge::{
 };
 use crate::frame::locations::{Record, RecordId, is_id};
 use crate::io::clock::{HostClock, wall_time};
+use crate::io::files::Held;
 use crate::link::Wake;
 use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::edge::supervisor::called;
@@ -161,6 +162,7 @@ pub fn run_edge_with_nodes(
     let lock = fs::File::create(options.data_dir.join("edge.lock")).map_err(host)?;
     lock.try_lock()
         .map_err(|_| named(&options.data_dir, "locked by another running edge".into()))?;
+    let _lock = Held(lock);
     let (last, record) = read_state(&options.data_dir).map_err(host)?;
     let mut random = Prng::new(random_id());
     let life = next_life(last, wall_time().0 / Nanos::SECOND, random.next_u64());

@@ -18,6 +18,7 @@ use crate::edge::{
 };
 use crate::frame::crc::crc32c;
 use crate::io::clock::HostClock;
+use crate::io::files::Held;
 use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::security::key_file::replace;
 
@@ -60,6 +61,7 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
     let lock = File::create(options.state.with_extension("lock"));
     let lock = lock.map_err(|error| named(error.to_string()))?;
     lock.try_lock().map_err(|_| named("locked by another running guard".into()))?;
+    let _lock = Held(lock);
     let highest = read_state(&options.state).map_err(named)?;
     let at = |error: io::Error| format!("{}: {error}", options.listen);
     let listener = TcpListener::bind(options.listen).map_err(at)?;
@@ -227,7 +229,7 @@ mod tests {
             let tell = |text: &str| drop(told.lock().expect("no panic").send(text.to_owned()));
             run_guard(&options, &tell)
         });
-        let first = tells.recv().expect("it starts");
+        let Ok(first) = tells.recv() else { panic!("did not start: {:?}", running.join()) };
         let address = first.split([' ', ';']).find_map(|word| word.parse().ok());
         body(address.expect("it says where"));
         stop.store(true, Ordering::Release);

@@ -150,15 +150,25 @@ impl Drivers {
     /// Reads this host's file.
     pub(super) fn read(file: Option<&Path>) -> Result<Self, DriversError> {
         let file = file.ok_or(DriversError::NoFile)?;
-        read(file).map_err(|why| DriversError::File(file.into(), why))
+        read(file, Peer::own().user).map_err(|why| DriversError::File(file.into(), why))
     }
 }
 
+/// Validates a drivers file. Root may be checking it for the user who owns it.
+#[cfg(feature = "cli")]
+pub(crate) fn check_drivers(file: &Path) -> Result<(), String> {
+    let user = match Peer::own().user {
+        0 => fs::metadata(file).map_or(0, |found| found.uid()),
+        user => user,
+    };
+    read(file, user).map(drop).map_err(|why| DriversError::File(file.into(), why).to_string())
+}
+
 /// What a file says that nobody but its owner can have written.
-fn read(file: &Path) -> Result<Drivers, Defect> {
+fn read(file: &Path, user: u32) -> Result<Drivers, Defect> {
     let found = fs::metadata(file)?;
     let mode = found.mode() & 0o7777;
-    if mode & OTHERS_WRITE != 0 || ![0, Peer::own().user].contains(&found.uid()) {
+    if mode & OTHERS_WRITE != 0 || ![0, user].contains(&found.uid()) {
         return Err(Defect::Permissions { mode, user: found.uid() });
     }
     if found.len() > FILE_BYTES_MAX {

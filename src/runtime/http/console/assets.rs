@@ -1,13 +1,18 @@
 //! The console's files, embedded in the program.
 
+use std::sync::LazyLock;
+
+/// Its links are relative, so that a proxy can serve it under a path prefix.
+const PAGE: &str = include_str!("web/index.html");
+static PAGE_IN_FOLDER: LazyLock<String> = LazyLock::new(|| PAGE.replace("=\"console/", "=\""));
+const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The content type and the content of the file at a request path.
 pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
     Some(match path {
-        "/" | "/console" | "/console/" => {
-            ("text/html; charset=utf-8", include_str!("web/index.html"))
-        }
+        "/" | "/console" => (HTML, PAGE),
+        "/console/" => (HTML, PAGE_IN_FOLDER.as_str()),
         "/console/style.css" => ("text/css; charset=utf-8", include_str!("web/style.css")),
         "/console/icon.svg" => ("image/svg+xml", include_str!("web/icon.svg")),
         "/console/actions.js" => (SCRIPT, include_str!("web/actions.js")),
@@ -20,6 +25,8 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/history.js" => (SCRIPT, include_str!("web/history.js")),
         "/console/locations.js" => (SCRIPT, include_str!("web/locations.js")),
         "/console/main.js" => (SCRIPT, include_str!("web/main.js")),
+        "/console/sites.js" => (SCRIPT, include_str!("web/sites.js")),
+        "/console/streams.js" => (SCRIPT, include_str!("web/streams.js")),
         "/console/timeline.js" => (SCRIPT, include_str!("web/timeline.js")),
         _ => return None,
     })

@@ -2,8 +2,26 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use crate::runtime::http::context::Context;
 use crate::runtime::http::message::Request;
 use crate::text::escape;
+
+/// The names in `http.hosts`, in the node's member address and in its certificates, and the host's own name.
+pub(super) fn own_names(context: &Context) -> Vec<String> {
+    let Context { http, settings, bridge, certificates, .. } = context;
+    let mut names = http.hosts.clone();
+    names.extend(settings.own().host.clone());
+    names.extend(bridge.last_sample().and_then(|sample| {
+        let mut members = sample.members.members.iter().map(|located| &located.member);
+        let own = members.find(|member| member.node == settings.node.id.0)?;
+        Some(own.data.rsplit_once(':')?.0.to_owned())
+    }));
+    names.extend(bridge.credentials().into_iter().flat_map(|node| node.dns_names()));
+    names.extend(certificates.current().into_iter().flat_map(|web| web.dns_names()));
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    names.extend(host.ok().map(|name| name.trim().to_owned()));
+    names
+}
 
 /// Guards against DNS rebinding: a site can point its own name at the node, but the browser then sends that name as the host.
 pub(super) fn check_host(request: &Request, allowed: &[String]) -> Result<(), String> {
@@ -16,7 +34,9 @@ pub(super) fn check_host(request: &Request, allowed: &[String]) -> Result<(), St
     let is_address = name.parse::<Ipv4Addr>().is_ok()
         || bracketed.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok());
     let mut names = allowed.iter().map(String::as_str).chain(["localhost"]);
-    if is_address || names.any(|known| known.eq_ignore_ascii_case(name)) {
+    let is_named =
+        |known: &str| known.trim_end_matches('.').eq_ignore_ascii_case(name.trim_end_matches('.'));
+    if is_address || names.any(is_named) {
         return Ok(());
     }
     Err(format!(

@@ -4,6 +4,7 @@ mod assets;
 mod events;
 mod guard;
 mod state;
+mod streams;
 
 use hyper::header::{
     ALLOW, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, WWW_AUTHENTICATE,
@@ -45,7 +46,7 @@ impl From<BridgeError> for Failure {
 
 /// Serves `/` and all paths below `/console`.
 pub(super) async fn serve(context: &Context, request: &Request) -> Response {
-    let mut response = match guard::check_host(request, &context.http.hosts) {
+    let mut response = match guard::check_host(request, &guard::own_names(context)) {
         Ok(()) => route(context, request).await,
         Err(why) => text(StatusCode::FORBIDDEN, why),
     };
@@ -110,9 +111,7 @@ async fn log_in(context: &Context, request: &Request) -> Result<Operator, Failur
     if !request.tls && !request.peer.ip().is_loopback() {
         return Err(unauthorized("a login from another host needs HTTPS"));
     }
-    authenticate(context, request).await.ok_or_else(|| {
-        unauthorized("this node does not accept the secret; check `quorate operator list`")
-    })
+    authenticate(context, request).await.map_err(unauthorized)
 }
 
 fn describe(operator: &Operator) -> Value {

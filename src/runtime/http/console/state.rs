@@ -24,9 +24,11 @@ const STATUS_KEYS: &[&str] = &[
     "leader",
     "quorum",
     "generation",
+    "histories",
     "term",
     "since",
     "sequence",
+    "sites",
     "durability",
 ];
 const LOCATION_KEYS: &[&str] =
@@ -46,6 +48,7 @@ type Cache<T> = Mutex<Option<(Instant, Result<Rc<T>, BridgeError>)>>;
 pub(crate) struct ConsoleState {
     survey: Cache<Survey>,
     locations: Cache<Vec<Value>>,
+    output: Cache<Value>,
     events: Mutex<RecentEvents>,
 }
 
@@ -65,6 +68,8 @@ impl ConsoleState {
         state["members"] = json!(survey.members);
         let located = cached(&self.locations, locations(bridge)).await?;
         state["locations"] = json!(located.as_slice());
+        state["output"] =
+            Value::clone(&*cached(&self.output, super::streams::collect(bridge)).await?);
         let events = self.events.lock().await.read(data_dir.to_owned()).await;
         state["events"] = match events {
             Ok(events) => events.into(),

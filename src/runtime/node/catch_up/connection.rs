@@ -83,8 +83,6 @@ pub(crate) struct Connection {
     asked: Option<Nanos>,
     /// The next bytes to be read from files wait for the pace.
     paced: bool,
-    /// Whether the source serves output segments, once it has answered the probe.
-    pub(super) serves_output: Option<bool>,
 }
 
 impl Connection {
@@ -119,7 +117,6 @@ impl Connection {
             moved: now,
             asked: None,
             paced: false,
-            serves_output: None,
         }
     }
 

@@ -21,7 +21,7 @@ use crossbeam_channel::{Receiver, Sender};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use self::output::{OutputTransfer, PROBE};
+use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
@@ -485,10 +485,6 @@ impl<D: Disk> CatchUpTransport<D> {
             }
             LaneMessage::Order { number, text } => self.pass(Passed::Order { from, number, text }),
             LaneMessage::Said { number, text } => self.pass(Passed::Said { from, number, text }),
-            LaneMessage::Request(LaneRequest::Snapshot(PROBE)) => self.answer_probe(token, from),
-            LaneMessage::Answer(LaneAnswer::Part { number, piece }) if number == PROBE.number => {
-                self.probe_answered(token, from, &piece);
-            }
             LaneMessage::OutputRequest { number, body } => {
                 if let Some(connection) = self.connections.get_mut(&token) {
                     connection.queue(Wanted::Output { number, request: body })?;

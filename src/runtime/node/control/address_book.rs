@@ -24,19 +24,22 @@ use crate::types::{Nanos, NodeId};
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(super) const LEVEL_MARKERS: [&str; 3] = [
+pub(super) const LEVEL_MARKERS: [&str; 4] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
+    "needs-newer-quorate-feature-level-4",
 ];
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     crate::journal::output::OUTPUT_FOLDER,
+    crate::runtime::node::divergence::DIVERGED_MARKER,
     crate::runtime::node::forced_state::OVERWRITE_MARKER,
     READDRESS_MARKER,
     LEVEL_MARKERS[0],
     LEVEL_MARKERS[1],
     LEVEL_MARKERS[2],
+    LEVEL_MARKERS[3],
     UNAPPLIED_NAME,
     PAUSE_NAME,
     SKIPPED_NAME,
@@ -71,30 +74,29 @@ pub(crate) struct AddressBook {
 /// The member list of the configuration file.
 pub(crate) fn configured(settings: &Settings) -> MemberList {
     let member = |member: &MemberSettings| {
-        let role = if member.observer { MemberRole::Observer } else { MemberRole::Voter };
+        let role =
+            if settings.starts_as_voter(member) { MemberRole::Voter } else { MemberRole::Observer };
         let [data, control, catch_up] = settings.endpoints(member).map(|at| at.address());
         ListedMember::new(member.id, role, member.priority, &member.name)
             .at(data, control, catch_up)
     };
     let list = MemberList::of(settings.members.iter().map(member));
     let host = |node| settings.hosts().find(|(named, _)| *named == node).map(|(_, host)| host);
-    list.expect("validation limits the number of members").with_hosts(host)
+    list.expect("validation limits the number of members")
+        .with_hosts(host)
+        .with_sites(settings.sites())
 }
 
 /// The member list with usable addresses, for a node that is not running. Blocks for lookups.
 ///
-/// The error describes a name for which DNS gave no definite answer. Its address stays unspecified.
-pub(crate) fn reachable(settings: &Settings, list: &MemberList) -> (MemberList, io::Result<()>) {
+/// An address whose name does not resolve stays unspecified, and [`Names::unresolved`] says why.
+pub(crate) fn reachable(settings: &Settings, list: &MemberList) -> (MemberList, Names) {
     let readdressing = settings.node.data_dir.join(READDRESS_MARKER).exists();
     let list = if readdressing { list.with_addresses_of(&configured(settings)) } else { *list };
     let mut names = Names::new(settings.family(), None);
     names.set_hosts(list.hosts().filter(|(node, _)| *node != settings.node.id));
-    let unknown = names.wait_for_all().map(|(host, why)| {
-        io::Error::other(format!(
-            "cannot resolve {host}: {why}. Repair DNS, or add it to /etc/hosts"
-        ))
-    });
-    (locate(&list, &names), unknown.map_or(Ok(()), Err))
+    names.wait_for_all();
+    (locate(&list, &names), names)
 }
 
 fn locate(list: &MemberList, names: &Names) -> MemberList {
@@ -181,6 +183,10 @@ impl AddressBook {
     /// The member list with every known address filled in.
     pub(crate) const fn located(&self) -> &MemberList {
         &self.located
+    }
+
+    pub(crate) const fn names(&self) -> &Names {
+        &self.names
     }
 
     /// Recomputes all addresses. Returns the orders that bring the core up to date.

@@ -35,7 +35,7 @@ pub(crate) struct CertificateHandler {
     /// The members' DNS names, as the catch-up transport has them.
     hosts: MemberHosts,
     /// The certificate in use.
-    current: Option<Arc<Credentials>>,
+    pub(super) current: Option<Arc<Credentials>>,
     /// The connections still use an earlier certificate.
     renewed: bool,
     remind_at: Nanos,
@@ -122,7 +122,7 @@ impl CertificateHandler {
             } else if let Err(why) = current.check_name(self.hosts.clone(), self.of.1) {
                 format!("the certificate of this node does not match the member list: {why}")
             } else if until <= time + EXPIRY_WARNING {
-                format!("the certificate of this node expires at {}", date(until))
+                format!("{} of this node expires at {}", current.expiry.subject, date(until))
             } else {
                 return;
             };
@@ -141,7 +141,7 @@ impl CertificateHandler {
         self.current.as_ref().map(|current| current.trust_text(&self.hosts))
     }
 
-    /// When the node's certificate expires, if it has one.
+    /// When the node's certificate chain expires, if it has one.
     pub(crate) fn expiry(&self) -> Option<String> {
         self.current.as_ref().map(|current| date(current.until()))
     }
@@ -151,7 +151,8 @@ impl CertificateHandler {
 fn problem(credentials: &Credentials, now: SystemTime) -> Option<String> {
     if credentials.until() <= now {
         return Some(format!(
-            "the certificate of this node expired at {}",
+            "{} of this node expired at {}",
+            credentials.expiry.subject,
             date(credentials.until())
         ));
     }

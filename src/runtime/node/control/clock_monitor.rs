@@ -6,6 +6,7 @@ use crate::control::election::Member;
 use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
 use crate::runtime::admin::status::Clock;
+use crate::runtime::node::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Timestamp};
 
@@ -39,6 +40,7 @@ impl Problem {
 pub(crate) struct ClockMonitor {
     guard: ClockGuard,
     published: Anchoring,
+    checked: CheckedTime,
     /// The previous reading of the host's clocks.
     last: Anchor,
     skew: Problem,
@@ -46,11 +48,18 @@ pub(crate) struct ClockMonitor {
 }
 
 impl ClockMonitor {
-    pub(crate) fn new(own: NodeId) -> Self {
+    pub(crate) fn new(own: NodeId, checked: CheckedTime) -> Self {
         let last = Anchor::measure(HostClock);
         let (guard, published) =
             (ClockGuard::new(own, last.monotonic, last.wall), Anchoring::new(last));
-        Self { guard, published, last, skew: Problem::default(), ahead: Problem::default() }
+        Self {
+            guard,
+            published,
+            checked,
+            last,
+            skew: Problem::default(),
+            ahead: Problem::default(),
+        }
     }
 
     /// The source of timestamps for entries.
@@ -81,6 +90,9 @@ impl ClockMonitor {
         let skew = self.guard.update(now, host.wall, members);
         let time = self.guard.time(now);
         self.published.correct(Anchor { wall: time, monotonic: now });
+        if self.guard.is_checked(members) {
+            self.checked.set(time);
+        }
         if self.skew.update(now, skew) {
             match self.skew.size_ms {
                 Some(ms) => {

@@ -39,12 +39,26 @@ impl ClusterSettings {
         match parse(argument) {
             Ok((control, value)) => {
                 match controller.set(control, value, Who::new(who.as_bytes())) {
-                    Ok(()) => json!({"control": control.name(), "asked": control.text(value)}),
+                    Ok(()) => accepted(control, value),
                     Err(refusal) => refused(refusal),
                 }
             }
             Err((word, error)) => invalid(format!("{}: {error}", escape::quoted(word))),
         }
+    }
+
+    /// `set durability VALUE` of an operator who may not lower it.
+    pub(super) fn raise(controller: &mut Controller, argument: &str, who: &str) -> Value {
+        let Some(to) = requested_durability(argument) else {
+            return invalid("expected `set durability VALUE`");
+        };
+        let raised = controller.raise_durability(to, Who::new(who.as_bytes()));
+        raised.map_or_else(refused, |()| accepted(GroupControl::Durability, to.value()))
+    }
+
+    /// Whether an operator has set the durability since the group was bootstrapped.
+    pub(super) fn has_changed_durability(&self) -> bool {
+        self.logged[GroupControl::Durability.index()].is_some_and(|set| !set.by.bytes().is_empty())
     }
 
     pub(super) fn status(&self) -> Controls {
@@ -80,12 +94,12 @@ fn parse(argument: &str) -> Result<(GroupControl, u64), (&str, ControlError)> {
     Ok((control, control.parse(value.trim()).map_err(|error| (value, error))?))
 }
 
-/// Whether `set` with this argument lowers the durability of the leader or the followers.
-pub(super) fn weakens_durability(current: Durability, argument: &str) -> bool {
-    match parse(argument) {
-        Ok((GroupControl::Durability, value)) => {
-            Durability::of_value(value).is_some_and(|wanted| wanted.stricter(current) != wanted)
-        }
-        _ => false,
-    }
+/// The policy that `set` with this argument asks for, if it sets the durability.
+pub(super) fn requested_durability(argument: &str) -> Option<Durability> {
+    let Ok((GroupControl::Durability, value)) = parse(argument) else { return None };
+    Durability::of_value(value)
+}
+
+fn accepted(control: GroupControl, value: u64) -> Value {
+    json!({"control": control.name(), "asked": control.text(value)})
 }

@@ -4,17 +4,18 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use super::cluster_settings::{self, ClusterSettings};
+use super::cluster_settings::ClusterSettings;
 use super::thread::ControlThread;
-use super::{membership, service_version, skip};
+use super::{membership, service_version, sites, skip};
 use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
+use crate::frame::levels::LEVEL_4;
 use crate::io::peer::Peer;
 use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
-use crate::runtime::admin::authorization::is_on;
+use crate::runtime::admin::authorization::{Condition, Permission};
 use crate::runtime::admin::commands::{
-    Command, NOT_LEADER, Request, Role, answer, invalid, refused, short_name,
+    Command, NOT_LEADER, Request, answer, invalid, refused, short_name,
 };
 use crate::runtime::edge::leader::CorePort;
 use crate::runtime::environment::Storage;
@@ -26,7 +27,7 @@ use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
 impl<E: Storage> ControlThread<E> {
     /// Answers one line from the admin socket.
     pub(super) fn answer(&mut self, peer: &Peer, line: &str, now: Nanos) -> Value {
-        self.answer_as(&peer.name(), line, now, |node, request| node.missing_role(peer, request))
+        self.answer_as(&peer.name(), line, now, |node, request| node.permission(peer, request))
     }
 
     /// Runs at most one job of the HTTP thread.
@@ -37,8 +38,8 @@ impl<E: Storage> ControlThread<E> {
         match self.http.as_mut().and_then(|http| http.poll(now, &self.keys, &mut self.events)) {
             // A command whose caller was told of a timeout must not run later.
             Some(Job::Command { caller, line, reply }) if !reply.is_closed() => {
-                let answer = self.answer_as(&caller.name, &line, now, |node, request| {
-                    Some(node.needed_role(request)).filter(|needed| *needed > caller.role)
+                let answer = self.answer_as(&caller.name, &line, now, |_, request| {
+                    super::permissions::by_role(request, |role| role <= caller.role)
                 });
                 let _ = reply.send(answer);
             }
@@ -50,33 +51,42 @@ impl<E: Storage> ControlThread<E> {
                 let locations = records.map(|kept| kept.assigned).collect();
                 let _ = reply.send(Sample { status, members, locations });
             }
+            Some(Job::Streams { reply }) if !reply.is_closed() => {
+                let streams = self.http.as_ref().map(|http| http.output.streams());
+                let roster = self.subscribers.as_ref().map(|all| all.state().lock().roster.clone());
+                let _ = reply.send((streams.unwrap_or_default(), roster.unwrap_or_default()));
+            }
             _ => {}
         }
     }
 
-    /// `missing_role` returns the role that `who` lacks for a request, if any.
     fn answer_as(
         &mut self,
         who: &str,
         line: &str,
         now: Nanos,
-        missing_role: impl FnOnce(&Self, &Request<'_>) -> Option<Role>,
+        permission: impl FnOnce(&Self, &Request<'_>) -> Permission,
     ) -> Value {
         let for_leader = line.strip_prefix("lead ");
         let request = match Request::parse(for_leader.unwrap_or(line)) {
             Ok(request) => request,
             Err(answer) => return answer,
         };
-        if let Some(role) = missing_role(self, &request) {
-            return self.access.deny(now, who, request.name, role, &mut self.events);
+        let condition = match permission(self, &request) {
+            Ok(condition) => condition,
+            Err(role) => return self.access.deny(now, who, request.name, role, &mut self.events),
+        };
+        if for_leader.is_none() || !request.is_for_leader() || self.controller.election().leads() {
+            return self.decide(&request, condition.as_ref(), who, now);
         }
-        let answer = if for_leader.is_some()
-            && request.is_for_leader()
-            && !self.controller.election().leads()
-        {
-            self.forward_to_leader(who, request.line, now)
-        } else {
-            self.execute(&request, who, now)
+        let answer = match condition {
+            None => self.forward_to_leader(who, request.line, now),
+            Some(condition) if self.controller.levels().in_use() >= LEVEL_4 => {
+                self.forward_to_leader(who, &format!("{}\n{}", request.line, json!(condition)), now)
+            }
+            Some(_) => refused(format!(
+                "below feature level 4 only the leader can authorize this command, and {NOT_LEADER}"
+            )),
         };
         self.audit(&request, who, answer)
     }
@@ -99,40 +109,41 @@ impl<E: Storage> ControlThread<E> {
         }
     }
 
-    /// The forwarding node has already authorized `who`.
-    fn answer_forwarded(&mut self, who: &str, line: &str, now: Nanos) -> Value {
+    /// The forwarding node has already authorized `who`, apart from a condition on a second line.
+    fn answer_forwarded(&mut self, who: &str, text: &str, now: Nanos) -> Value {
+        let (line, condition) = text.split_once('\n').unwrap_or((text, "null"));
+        let condition: Option<Condition> = match serde_json::from_str(condition) {
+            Ok(condition) => condition,
+            Err(error) => return invalid(format!("invalid forwarded condition: {error}")),
+        };
         match Request::parse(line) {
             Ok(request) if request.command == Command::Stages => self.own_stages(request.argument),
             Ok(request) if request.is_for_leader() => {
-                let answer = self.execute(&request, who, now);
-                self.audit(&request, who, answer)
+                self.decide(&request, condition.as_ref(), who, now)
             }
             Ok(request) => invalid(format!("`{}` cannot be forwarded", request.name)),
             Err(answer) => answer,
         }
     }
 
-    fn needed_role(&self, request: &Request<'_>) -> Role {
-        let weakens = request.command == Command::Set
-            && cluster_settings::weakens_durability(
-                self.controller.election().durability(),
-                request.argument,
-            );
-        if weakens { Role::Unsafe } else { request.role }
-    }
-
-    /// The role that `peer` lacks for the request, if any. The admins of a location need no role to manage it.
-    fn missing_role(&self, peer: &Peer, request: &Request<'_>) -> Option<Role> {
-        let Request { command, argument, .. } = *request;
-        let role = self.needed_role(request);
-        let is_admin = |admins: &[&str]| is_on(peer, admins);
-        let allowed = self.access.allows(peer, role)
-            || match command {
-                Command::Location => self.locations.is_administered(argument, is_admin),
-                Command::Task | Command::Part => self.locations.may_ask(argument, is_admin),
-                _ => false,
-            };
-        (!allowed).then_some(role)
+    /// Checks the condition against this node's state, and runs the request.
+    fn decide(
+        &mut self,
+        request: &Request<'_>,
+        condition: Option<&Condition>,
+        who: &str,
+        now: Nanos,
+    ) -> Value {
+        if let Some(role) = condition.and_then(|condition| self.missing_role(request, condition)) {
+            return self.access.deny(now, who, request.name, role, &mut self.events);
+        }
+        let answer = match condition {
+            Some(Condition::KeepsDurability) => {
+                ClusterSettings::raise(&mut self.controller, request.argument, short_name(who))
+            }
+            _ => self.execute(request, who, now),
+        };
+        self.audit(request, who, answer)
     }
 
     fn audit(&mut self, request: &Request<'_>, who: &str, answer: Value) -> Value {
@@ -146,7 +157,10 @@ impl<E: Storage> ControlThread<E> {
         let Request { name, command, argument, .. } = *request;
         let who = short_name(who);
         match command {
-            Command::Status => answer(&self.status(now)),
+            Command::Status => {
+                self.group_stop.on_status(now, argument);
+                answer(&self.status(now))
+            }
             Command::Members => answer(&self.members.status(&self.controller)),
             Command::Group => {
                 let own = self.status(now);
@@ -154,6 +168,9 @@ impl<E: Storage> ControlThread<E> {
             }
             Command::Export => self.exports.answer(argument, &self.keys.certificates),
             Command::Member => membership::request(now, argument, &mut self.controller),
+            Command::Sites => sites::list(now, &self.controller),
+            Command::Site => sites::request(now, request.line, &mut self.controller)
+                .unwrap_or_else(|error| error),
             Command::Locations => self.locations.json(now, argument),
             Command::Location => {
                 let (link, waker) = (&self.core.channels, &*self.core.waker);
@@ -210,7 +227,8 @@ impl<E: Storage> ControlThread<E> {
         let astray = self.store.state().is_some_and(|state| state.is_astray(last));
         let answer =
             self.recovery.request(now, (argument, who), &mut self.controller, (words, astray));
-        answer.unwrap_or_else(|error| error)
+        let (answer, addresses) = (answer.unwrap_or_else(|error| error), &self.members.addresses);
+        self.recovery.check_silent(answer, addresses.names(), addresses.located())
     }
 
     fn request_stop(&mut self, argument: &str, who: &str, now: Nanos) -> Value {

@@ -1,16 +1,31 @@
 //! The disk's part of the status, and the events of the segment allocator.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use serde_json::json;
 
 use crate::control::disk::{DiskFacts, DiskWatch};
 use crate::journal::keeper::{KeeperEvent, KeeperStep};
 use crate::link::SharedWords;
 use crate::runtime::admin::status;
+use crate::runtime::node::disk_activity::DiskActivity;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
-pub(super) fn status(watch: &DiskWatch, words: &SharedWords) -> status::Disk {
+pub(super) fn status(
+    watch: &DiskWatch,
+    words: &SharedWords,
+    activity: &DiskActivity,
+) -> status::Disk {
     let DiskFacts { free_bytes, blocked, .. } = DiskFacts::of(words);
-    status::Disk { state: watch.state().name().to_owned(), free_bytes, segments_blocked: blocked }
+    status::Disk {
+        state: watch.state().name().to_owned(),
+        free_bytes,
+        segments_blocked: blocked,
+        recycled_segments: activity.recycled_segments.load(Relaxed),
+        write_mode: if activity.io_uring.load(Relaxed) { "io_uring" } else { "pwrite" }.to_owned(),
+        write_mode_reason: activity.fallback.get().cloned(),
+        io_uring_batches: activity.io_uring_batches.load(Relaxed),
+    }
 }
 
 pub(super) fn report_allocator(event: KeeperEvent, events: &mut EventSink) {

@@ -24,6 +24,7 @@ use crate::io::cpu::Refused;
 use crate::io::wake::Waker;
 use crate::journal::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl, ThreadOf};
+use crate::runtime::admin::vitals::Phase;
 use crate::runtime::doctor::NodeState;
 use crate::runtime::edge::leader::CorePort;
 use crate::runtime::environment::{ControlNetwork, Storage};
@@ -66,12 +67,14 @@ impl<E: Storage> ControlThread<E> {
         self.controller.handle(now, Input::Stopped);
         self.carry_out(&mut sources.network);
         self.overwrite.hand_over(&self.controller);
+        let restarts = matches!(ended, Ended::Renewed | Ended::Alone);
+        self.monitoring.vitals.enter(if restarts { Phase::Restarting } else { Phase::Stopping });
         let failed = matches!(ended, Ended::Unsynced | Ended::Halted);
         self.events.emit_as(
             if failed { Severity::Error } else { Severity::Info },
             EventCode::NODE_STOPPED,
             format!("stopped: {}", ended.text()),
-            json!({"synced": !failed, "restart": matches!(ended, Ended::Renewed | Ended::Alone)}),
+            json!({"synced": !failed, "restart": restarts}),
         );
         self.ended.store(true, Ordering::Release);
         self.sleepers.iter().for_each(Waker::wake);
@@ -105,6 +108,9 @@ impl<E: Storage> ControlThread<E> {
         self.receive_from_core(now);
         self.locations.take_locations(now, &self.core.channels, &mut self.events);
         self.monitor(now);
+        if self.settings.has_changed_durability() {
+            self.controller.ignore_configured_durability();
+        }
         while let Some(input) = self.catch_up.receive(now, &mut self.forwarded) {
             self.controller.handle(now, Input::CatchUp(input));
         }
@@ -116,6 +122,7 @@ impl<E: Storage> ControlThread<E> {
         self.identities.poll(self.keys.guard.keys(), &self.core, &mut self.events);
         let limit = self.snapshots.backlog.poll(now, &mut self.events);
         self.controller.handle(now, Input::Backlog(limit));
+        self.recovery.uses_ip = sources.network.has_tcp_catch_up();
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
         if sources.network.has_tcp_catch_up() {
             let members = self.members.addresses.located();
@@ -140,10 +147,11 @@ impl<E: Storage> ControlThread<E> {
         self.survey.poll(now, (&self.controller, &self.members), &mut self.catch_up);
         let verdict = self.currency(now);
         if let Some(subscribers) = &mut self.subscribers {
-            subscribers.look(now, &self.keys, verdict, &mut self.events);
+            let members = self.controller.members().list();
+            subscribers.look(now, (&self.keys, members), verdict, &mut self.events);
         }
         self.keys.certificates.look(now, &self.catch_up, &self.locations, &mut self.events);
-        self.end(now, stop)
+        self.end(now, stop.max(self.group_stop.due(now)))
     }
 
     /// Ends the node if the controller or an operator asks for it.
@@ -192,8 +200,9 @@ impl<E: Storage> ControlThread<E> {
     fn monitor(&mut self, now: Nanos) {
         let (words, election) = (self.shared.words(), self.controller.election());
         self.run_queue.look(now);
+        self.service.look(now, words, election, &mut self.events);
         self.view.look(words, &self.controller);
-        self.health.look(election.leads(), self.view.quorum(), words);
+        self.health.lag.look(election.leads(), self.view.quorum(), words);
         self.latency.look(now, election.leads(), words);
         self.network.look(now, words, &self.members.addresses, &mut self.events);
         NetworkMonitor::share_absent_voters(words, election, self.controller.members());
@@ -347,7 +356,8 @@ impl<E: Storage> ControlThread<E> {
                 && durable.0 >= tail.position
             {
                 let mark = CleanMark { tail, commit };
-                let Err(error) = self.store.update(|state| state.stop(mark, durable)) else {
+                let write = || self.store.update(|state| state.stop(mark, durable));
+                let Err(error) = self.monitoring.vitals.on_disk(write) else {
                     return Ended::Orderly;
                 };
                 self.report_state_failure("the clean-shutdown mark", &error);

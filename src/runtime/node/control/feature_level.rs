@@ -16,6 +16,7 @@ use crate::session::State;
 use crate::types::Nanos;
 
 const _: () = assert!(FeatureGate::LEVEL == SERVICE_LEVEL);
+const _: () = assert!(LEVEL_MARKERS.len() as u64 == FEATURE_LEVEL);
 
 #[derive(Debug)]
 pub(crate) struct LevelHandler {

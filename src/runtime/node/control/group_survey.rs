@@ -127,8 +127,7 @@ impl Running {
                 feature_level: if is_own { Some(FEATURE_LEVEL) } else { level },
             }
         };
-        let listed = Member::all(controller.members().list()).filter(|member| !member.is_removed());
-        let observed: Vec<_> = listed.map(observe).collect();
+        let observed: Vec<_> = Member::all(controller.members().list()).map(observe).collect();
         GroupStatus::new(&self.own, self.asks, &observed, Timestamp::now())
     }
 }

@@ -1,16 +1,10 @@
 //! Decides whether a node is alive and ready, for `/readyz` and `quorate health`.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
-
 use crate::link::SharedWords;
 use crate::runtime::admin::status::Health;
 use crate::runtime::telemetry::liveness::{core_age_ns, core_problem};
-use crate::subscription::currency::{Lag, Report, Verdict};
+use crate::subscription::currency::{Lag, Verdict};
 use crate::types::Nanos;
-
-/// An idle leader stretches its heartbeat interval by up to this factor.
-const IDLE_HEARTBEATS: u64 = 3;
 
 #[derive(Debug)]
 pub(crate) struct HealthHandler {
@@ -19,23 +13,7 @@ pub(crate) struct HealthHandler {
 
 impl HealthHandler {
     pub(crate) fn new(heartbeat_ns: u64) -> Self {
-        Self { lag: Lag::new(IDLE_HEARTBEATS * heartbeat_ns) }
-    }
-
-    /// A leader must apply its own log, and a follower what its leader has committed.
-    pub(super) fn look(&mut self, leads: bool, quorum: bool, words: &SharedWords) {
-        let load = |word: &AtomicU64| word.load(Relaxed);
-        let (at, commit) = if leads {
-            (&words.core_clock, &words.verified)
-        } else {
-            (&words.leader_heard, &words.leader_commit)
-        };
-        let report = Report { at: Nanos(load(at)), commit: load(commit) };
-        // Positions are comparable only once the log ends in the leader's term.
-        let matches = load(&words.last_generation) == load(&words.generation)
-            && load(&words.last_term) == load(&words.term);
-        let report = (quorum && matches && report.commit > 0).then_some(report);
-        self.lag.sample(load(&words.applied), report);
+        Self { lag: Lag::new(heartbeat_ns) }
     }
 
     pub(super) fn describe(&self, now: Nanos, words: &SharedWords, verdict: Verdict) -> Health {
@@ -54,6 +32,8 @@ impl HealthHandler {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering::Relaxed;
+
     use super::*;
 
     const SECOND: u64 = Nanos::SECOND;
@@ -70,7 +50,7 @@ mod tests {
     fn health(words: &SharedWords, core_at: u64, now: u64) -> Health {
         let (mut handler, now) = (HealthHandler::new(0), Nanos(now * SECOND));
         words.core_clock.store(core_at * SECOND, Relaxed);
-        handler.look(false, true, words);
+        handler.lag.look(false, true, words);
         handler.describe(now, words, handler.lag.judge(now, None))
     }
 

@@ -1,8 +1,12 @@
 //! The control thread's side of the HTTP server: hands out its jobs, passes it the certificate, and reports its problems.
 
+use std::sync::Arc;
+
 use serde_json::{Map, Value, json};
 
 use super::key_reload::KeyHandler;
+use crate::journal::output::OutputReader;
+use crate::link::Wake;
 use crate::runtime::http::bridge::{ControlEnd, Job};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
@@ -14,6 +18,8 @@ const LOGIN_REPORT_NS: u64 = Nanos::SECOND;
 
 pub(crate) struct HttpHandler {
     end: ControlEnd,
+    waker: Arc<dyn Wake>,
+    pub(super) output: OutputReader,
     /// The number of refusals at the last event.
     reported: u64,
     report_at: Nanos,
@@ -21,10 +27,10 @@ pub(crate) struct HttpHandler {
 }
 
 impl HttpHandler {
-    pub(crate) fn new(end: ControlEnd, keys: &KeyHandler) -> Self {
-        let handler = Self { end, reported: 0, report_at: Nanos(0), report_login_at: Nanos(0) };
-        handler.share_certificate(keys);
-        handler
+    /// `waker` wakes the control thread.
+    pub(crate) fn new(end: ControlEnd, waker: Arc<dyn Wake>, output: OutputReader) -> Self {
+        end.attach(Arc::clone(&waker));
+        Self { end, waker, output, reported: 0, report_at: Nanos(0), report_login_at: Nanos(0) }
     }
 
     /// Returns at most one job. If more wait, the control thread's next sleep ends at once.
@@ -38,22 +44,20 @@ impl HttpHandler {
         self.report(now, events);
         let job = self.end.jobs.try_recv().ok()?;
         if !self.end.jobs.is_empty() {
-            self.end.waker.wake();
+            self.waker.wake();
         }
         Some(job)
     }
 
     fn share_certificate(&self, keys: &KeyHandler) {
-        if let Ok(mut tls) = self.end.state.node_tls.try_lock() {
-            *tls = keys.certificates.tls();
+        if let Ok(mut credentials) = self.end.state.credentials.try_lock() {
+            credentials.clone_from(&keys.certificates.current);
         }
     }
 
     fn report(&mut self, now: Nanos, events: &mut EventSink) {
-        if let Ok(error) = self.end.certificate_errors.try_recv() {
-            let text =
-                format!("cannot reload http.certificate, so the old one stays in use: {error}");
-            events.emit(EventCode::HTTP_CERTIFICATE_UNUSABLE, text, json!({"error": error}));
+        if let Ok((code, text)) = self.end.certificate_events.try_recv() {
+            events.emit(code, &text, json!({"error": text}));
         }
         if now >= self.report_login_at
             && let Ok((address, why)) = self.end.login_failures.try_recv()

@@ -14,7 +14,7 @@ use crate::types::NodeId;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RequestError {
     #[error(
-        "unknown member change {}; expected add, promote, demote, remove, priority, address or solo",
+        "unknown member change {}; expected add, promote, demote, remove, priority, address, site or solo",
         escape::quoted(.0)
     )]
     Action(String),
@@ -61,6 +61,7 @@ pub(super) fn validate(
             return Ok((Wish::Move { node: node()?, to }, host));
         }
         "promote" => Wish::Promote { node: node()?, priority: priority(Some(1))? },
+        "site" => Wish::Sites(node()?),
         "demote" => Wish::Demote(node()?),
         "remove" => Wish::Remove(node()?),
         "priority" => Wish::Rank { priority: priority(None)?, node: node()? },

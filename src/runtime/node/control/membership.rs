@@ -10,9 +10,11 @@ use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
 use super::core_link::CoreLink;
 use super::member_request::validate;
-use crate::control::changes::{Changes, Fate};
+use super::sites::requested_name;
+use crate::control::changes::{Changes, Fate, Wish};
 use crate::control::cluster::feature_level::NAMES_LEVEL;
 use crate::control::controller::{Controller, Input};
+use crate::control::sites::edit::SiteEdit;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
@@ -158,6 +160,12 @@ pub(super) fn request(now: Nanos, argument: &str, controller: &mut Controller) -
         Ok(change) => change,
         Err(error) => return invalid(error),
     };
+    if let Some(node) = controller.follower_needed_as_leader(&wish) {
+        return refused(format!(
+            "this change relies on node {node} as leader, but it runs with \
+             DELTACONTROL_ALWAYS_SLAVE=YES; restart it without that first"
+        ));
+    }
     let first_name = host.is_some() && list.hosts().next().is_none();
     if let Some(node) = controller.member_below(NAMES_LEVEL).filter(|_| first_name) {
         return refused(format!(
@@ -165,11 +173,23 @@ pub(super) fn request(now: Nanos, argument: &str, controller: &mut Controller) -
              upgrade it first, or give an IP address"
         ));
     }
+    let site = match wish {
+        Wish::Add { .. } => request.site.as_deref(),
+        Wish::Sites(_) => Some(request.site.as_deref().unwrap_or_default()),
+        _ => None,
+    };
+    let site = match site.map(|text| requested_name(text, controller)).transpose() {
+        Ok(site) => site,
+        Err(answer) => return answer,
+    };
     let wait_ms = request.wait_ms.unwrap_or(0).min(WAIT_MS_MAX);
     let changes = controller.members_mut();
     match changes.ask(now, wish, wait_ms * Nanos::MILLISECOND) {
         Ok(number) => {
             changes.set_host(host);
+            if let Some(site) = site {
+                changes.set_site_edit(SiteEdit::Assign(wish.node(), site));
+            }
             answer(&ChangeAccepted { number, node: wish.node().0 })
         }
         Err(why) => refused(why),
@@ -178,7 +198,7 @@ pub(super) fn request(now: Nanos, argument: &str, controller: &mut Controller) -
 
 /// The members that have not been removed.
 fn current(list: &MemberList) -> impl Iterator<Item = Member> + '_ {
-    list.members().map(|member| Member::new(member, list.host(member.node())))
+    Member::all(list).filter(|member| !member.is_removed())
 }
 
 fn describe(member: &Member) -> String {

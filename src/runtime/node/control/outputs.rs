@@ -1,12 +1,13 @@
 //! Carries out the controller's outputs with sockets, files and events.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::json;
 use zerocopy::IntoBytes;
 
-use super::overwrite;
 use super::thread::ControlThread;
+use super::{overwrite, sites};
 use crate::control::controller::Input;
 use crate::control::event::Event;
 use crate::control::output::{Output, Record, Report, Stop};
@@ -47,11 +48,15 @@ impl<E: Storage> ControlThread<E> {
                 }
                 Output::DiscardSnapshot => self.catch_up.snapshot(TransferCommand::Discard),
                 Output::Store(record) => {
-                    let durable = self.store(record);
+                    let durable =
+                        Arc::clone(&self.monitoring.vitals).on_disk(|| self.store(record));
                     // A fresh time, so that the write does not shorten a timeout that starts now.
                     self.controller.handle(self.clock.now(), Input::Stored { record, durable });
                 }
                 Output::Report(report) => self.report(report),
+                Output::Stop(Stop::Cluster(position, entry)) => {
+                    self.group_stop.complete(position, entry);
+                }
                 Output::Stop(stop) => return Some(stop),
             }
         }
@@ -105,10 +110,23 @@ impl<E: Storage> ControlThread<E> {
             Report::FewVoters { voters, configured } => (
                 EventCode::FEW_VOTERS,
                 format!(
-                    "only {voters} of {configured} configured voters can vote, so committed entries \
+                    "only {voters} of {configured} voters can vote, so committed entries \
                      have fewer copies than intended; run `quorate member promote` for the others"
                 ),
                 json!({"voters": voters, "configured": configured}),
+            ),
+            Report::SplitBrain { node, generation } => (
+                EventCode::SPLIT_BRAIN,
+                format!(
+                    "split brain: node {node} is in generation {generation}, which has its own \
+                     leader; run `quorate stop --group` on one side, and choose a history"
+                ),
+                json!({"peer": node.0, "generation": generation.to_string()}),
+            ),
+            Report::SplitBrainEnded => (
+                EventCode::SPLIT_BRAIN_ENDED,
+                "this node no longer hears two leaders".to_owned(),
+                json!({}),
             ),
             Report::PeerExcluded { node, level, in_use } => (
                 EventCode::PEER_REJECTED,
@@ -121,10 +139,7 @@ impl<E: Storage> ControlThread<E> {
             ),
             Report::LevelRaised(level) => (
                 EventCode::FEATURE_LEVEL_RAISED,
-                format!(
-                    "feature level {level} is in force: output streams are enabled, and older \
-                     releases cannot join"
-                ),
+                format!("feature level {level} is in force: releases without it cannot join"),
                 json!({"level": level}),
             ),
             Report::EntrySkipped(entry) => (
@@ -154,6 +169,17 @@ impl<E: Storage> ControlThread<E> {
                 ),
                 json!({"peer": node.0, "bytes_per_second": bytes_per_second}),
             ),
+            Report::SiteSwitchBegun(site) => {
+                sites::event(EventCode::SITE_SWITCH_BEGUN, site, "has begun")
+            }
+            Report::SiteSwitchDone(site) => {
+                sites::event(EventCode::SITE_SWITCH_DONE, site, "is complete")
+            }
+            Report::SiteSwitchStalled(site) => sites::event(
+                EventCode::SITE_SWITCH_STALLED,
+                site,
+                "makes no progress; check `quorate site list`",
+            ),
             Report::IntakeRestored => {
                 (EventCode::INTAKE_RESTORED, "commands are no longer slowed".to_owned(), json!({}))
             }
@@ -163,7 +189,8 @@ impl<E: Storage> ControlThread<E> {
 
     fn report_event(&mut self, event: &Event) {
         self.view.note(event);
-        self.recording.on_event(event);
+        let agreed = self.controller.election().state_hashes().agreed();
+        self.recording.on_event(event, agreed, &mut self.events);
         let leader = match *event {
             Event::RoleChange { leadership, .. } => {
                 self.controller.election().leader_of(leadership)

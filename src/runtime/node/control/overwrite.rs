@@ -10,6 +10,7 @@ use super::address_book::write_marker;
 use crate::control::controller::Controller;
 use crate::control::forced_recovery::online::{Startup, startup};
 use crate::control::forced_recovery::overwrite::Modes;
+use crate::frame::members::MemberList;
 use crate::runtime::config::Settings;
 use crate::runtime::node::forced_state::{OVERWRITE_MARKER, SharedForced};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -22,10 +23,16 @@ pub(crate) struct OverwriteHandler {
 }
 
 impl OverwriteHandler {
-    /// The caller holds the lock of the data directory.
-    pub(crate) fn new(settings: &Settings, state: SharedForced, events: &mut EventSink) -> Self {
+    /// The caller holds the lock of the data directory. `logged` is the log's member list.
+    pub(crate) fn new(
+        settings: &Settings,
+        logged: &MemberList,
+        state: SharedForced,
+        events: &mut EventSink,
+    ) -> Self {
         let handler = Self { state, data_dir: settings.node.data_dir.clone() };
-        handler.start(settings.own().observer, events);
+        let own = logged.find(settings.node.id);
+        handler.start(own.map_or(settings.own().observer, |own| !own.is_voter()), events);
         handler
     }
 

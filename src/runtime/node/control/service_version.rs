@@ -60,6 +60,10 @@ pub(crate) fn report_stop(why: ApplyStop, events: &mut EventSink) {
             EventCode::REPLAY_MISMATCH,
             json!({"version": version, "first": first.0, "last": last.0}),
         ),
+        ApplyStop::Schema { entry, change } => {
+            (EventCode::SCHEMA_REFUSED, json!({"entry": entry.0, "change": change}))
+        }
+        ApplyStop::UnreadableTypes(types) => (EventCode::SCHEMA_REFUSED, json!({"types": types})),
     };
     events.emit(code, why.to_string(), fields);
 }

@@ -1,18 +1,30 @@
 //! The admin command `stop group`, which stops all members at the same entry.
+//!
+//! A leader that has crashed is as silent as one that has stopped its group. A caller who wants
+//! proof therefore polls `status stopping`. The leader then stays, and so do its followers, until
+//! the caller has read the result and sent `status stopped`.
 
 use serde_json::{Value, json};
 
 use crate::control::controller::{ClusterStopRefusal, Controller};
+use crate::control::output::Stop;
 use crate::frame::controls::Who;
 use crate::runtime::admin::commands::{NOT_LEADER, refused};
 use crate::runtime::admin::status;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::types::{Nanos, NodeId};
+use crate::types::{Nanos, NodeId, Position, Sequence};
+
+/// How long the leader waits for a caller, after the last poll before the stop was complete.
+const CALLER_NS: u64 = 5 * Nanos::SECOND;
 
 #[derive(Debug, Default)]
 pub(crate) struct GroupStop {
     /// Why the last group stop failed.
     failure: Option<String>,
+    /// The last entry, once the stop is complete.
+    end: Option<(Position, Sequence)>,
+    /// The node does not exit earlier.
+    awaited_until: Nanos,
 }
 
 impl GroupStop {
@@ -29,6 +41,25 @@ impl GroupStop {
         }
     }
 
+    /// Handles the argument of the admin command `status`.
+    pub(super) fn on_status(&mut self, now: Nanos, argument: &str) {
+        match (argument, self.end) {
+            ("stopping", None) => self.awaited_until = now.plus(CALLER_NS),
+            ("stopped", Some(_)) => self.awaited_until = now,
+            _ => {}
+        }
+    }
+
+    pub(super) fn complete(&mut self, position: Position, entry: Sequence) {
+        self.end.get_or_insert((position, entry));
+    }
+
+    /// The stop, once it is complete and no caller waits for it.
+    pub(super) fn due(&self, now: Nanos) -> Option<Stop> {
+        let (position, entry) = self.end.filter(|_| now >= self.awaited_until)?;
+        Some(Stop::Cluster(position, entry))
+    }
+
     pub(super) fn report_failure(&mut self, absent: &[NodeId], events: &mut EventSink) {
         let why = if absent.is_empty() {
             "not every node synced its log in time".to_owned()
@@ -42,8 +73,13 @@ impl GroupStop {
     }
 
     pub(super) fn status(&self, controller: &Controller) -> status::GroupStop {
-        let under_way = controller.is_stopping_cluster();
-        status::GroupStop { under_way, failure: self.failure.clone() }
+        let end = self.end.map(|(at, entry)| status::GroupEnd { position: at.0, entry: entry.0 });
+        status::GroupStop {
+            under_way: controller.is_stopping_cluster(),
+            failure: self.failure.clone(),
+            end,
+            left_out: controller.not_stopped().iter().map(|node| node.0).collect(),
+        }
     }
 }
 

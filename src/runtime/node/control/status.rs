@@ -4,12 +4,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
-use super::{disk_health, service_version};
+use super::{disk_health, service_version, sites};
 use crate::control::message;
+use crate::control::monitor::histories::Apart;
+use crate::frame::members::ListedMember;
 use crate::io::process::resident_bytes;
 use crate::link::{Layout, SharedWords};
 use crate::runtime::admin::status::{
-    Divergence, Durability, EventOutput, EventOutputs, Positions, Role, Standing, Status,
+    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Standing, Status,
 };
 use crate::runtime::environment::Storage;
 use crate::runtime::line_writer::LineWriter;
@@ -62,6 +64,7 @@ impl<E: Storage> ControlThread<E> {
             },
             state_hash: format!("{:016x}", load(&words.state_hash)),
             present: self.controller.election().present().map(|node| node.0).collect(),
+            sites: sites::status(now, &self.controller),
             counters: counters::describe(&layout, &words.values()),
             control_dropped: self.dropped.status(),
             leader: self.view.leader().map(|node| node.0),
@@ -70,12 +73,13 @@ impl<E: Storage> ControlThread<E> {
             since_ms: self.view.lasts_ms(now),
             last_transfer: self.view.last_transfer().map(str::to_owned),
             diverged,
+            histories: self.histories(now),
             paused_before: self.controller.skips().pause().map(|(entry, _)| entry.to_string()),
             snapshot: self.snapshots.status(self.controller.intake().slowed_by()),
             catch_up: self.catch_up.status(now, self.controller.catch_up()),
             retention: self.retention.status(),
             memory_bytes: resident_bytes(std::process::id()),
-            disk: disk_health::status(self.controller.disk(), words),
+            disk: disk_health::status(self.controller.disk(), words, &self.disk_activity),
             event_outputs: EventOutputs { file: output(file), stderr: stderr.map(output) },
             clock: self.wall.status(),
             controls: self.settings.status(),
@@ -95,13 +99,23 @@ impl<E: Storage> ControlThread<E> {
 
     /// Whether the node is current.
     pub(super) fn currency(&self, now: Nanos) -> Verdict {
-        let known = match self.standing() {
-            Standing::Removed => Some(Stale::Removed),
-            Standing::Diverged => Some(Stale::Diverged),
-            _ if !self.view.quorum() => Some(Stale::NoQuorum),
-            _ => self.controller.catch_up().is_behind().then_some(Stale::Behind),
+        self.health.lag.judge(now, Stale::of(&self.controller))
+    }
+
+    fn histories(&self, now: Nanos) -> Histories {
+        let histories = self.controller.histories();
+        let members = |why| {
+            let nodes = self.controller.members().list().members().map(ListedMember::node);
+            nodes
+                .filter(|node| histories.apart(now, *node) == Some(why))
+                .map(|node| node.0)
+                .collect()
         };
-        self.health.lag.judge(now, known)
+        Histories {
+            diverged: members(Apart::Diverged),
+            other_generation: members(Apart::OtherGeneration),
+            split_brain: histories.rival().map(|rival| rival.node.0),
+        }
     }
 
     fn standing(&self) -> Standing {

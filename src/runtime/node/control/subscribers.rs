@@ -1,14 +1,18 @@
-//! The control thread's side of the output server: passes it keys, and reports its problems.
+//! The control thread's side of the output server: passes it keys and members, and reports its problems.
 
 use serde_json::json;
 
 use super::key_reload::KeyHandler;
+use crate::frame::members::MemberList;
 use crate::runtime::admin::status::{Mold, Subscribers};
+use crate::runtime::config::Settings;
+use crate::runtime::config::inherit::output_addresses;
+use crate::runtime::names::{Endpoint, data_endpoints};
 use crate::runtime::subscription::access::KeyPasswords;
 use crate::runtime::subscription::state::SharedState;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::subscription::currency::{Stale, Verdict};
-use crate::types::Nanos;
+use crate::types::{Nanos, NodeId};
 
 const UPDATE_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The shortest time between two events of one code.
@@ -16,6 +20,9 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
 pub(crate) struct SubscriberHandler {
     state: SharedState,
+    settings: Settings,
+    /// The data addresses from which the server's list of outputs was derived.
+    members: Vec<(NodeId, Endpoint)>,
     update_at: Nanos,
     /// From the verdict that the server has.
     stale: Option<Stale>,
@@ -24,9 +31,16 @@ pub(crate) struct SubscriberHandler {
 }
 
 impl SubscriberHandler {
-    pub(crate) fn new(keys: &KeyHandler) -> Self {
+    pub(crate) fn new(settings: &Settings, keys: &KeyHandler) -> Self {
         let state = SharedState::new(KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
-        Self { state, update_at: Nanos(0), stale: None, reported: Default::default() }
+        Self {
+            state,
+            settings: settings.clone(),
+            members: Vec::new(),
+            update_at: Nanos(0),
+            stale: None,
+            reported: Default::default(),
+        }
     }
 
     pub(crate) fn state(&self) -> SharedState {
@@ -36,7 +50,7 @@ impl SubscriberHandler {
     pub(crate) fn look(
         &mut self,
         now: Nanos,
-        keys: &KeyHandler,
+        (keys, members): (&KeyHandler, &MemberList),
         verdict: Verdict,
         events: &mut EventSink,
     ) {
@@ -45,6 +59,7 @@ impl SubscriberHandler {
         }
         self.stale = verdict.stale;
         self.update_at = now.plus(UPDATE_NS);
+        self.set_members(data_endpoints(members));
         let (passwords, tls) = (KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
         let (counters, shortage) = {
             let mut state = self.state.lock();
@@ -74,6 +89,15 @@ impl SubscriberHandler {
                 let text = format!("{what}, {count} so far; the latest: {last}");
                 events.emit(code, text, json!({"count": count, "last": last}));
             }
+        }
+    }
+
+    fn set_members(&mut self, members: Vec<(NodeId, Endpoint)>) {
+        if members != self.members {
+            let outputs = output_addresses(&self.settings, &members);
+            let words: Vec<_> = outputs.iter().map(|(node, at)| format!("{node}={at}")).collect();
+            self.state.lock().outputs = words.join(" ");
+            self.members = members;
         }
     }
 

@@ -23,6 +23,7 @@ use super::network_monitor::NetworkMonitor;
 use super::overwrite::OverwriteHandler;
 use super::recovery::RecoveryHandler;
 use super::restart::Restart;
+use super::service_monitor::ServiceMonitor;
 use super::shutdown::GroupStop;
 use super::skip::SkipHandler;
 use super::subscribers::SubscriberHandler;
@@ -39,9 +40,11 @@ use crate::runtime::doctor::Responder;
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::environment::{FileOf, Storage};
 use crate::runtime::node::catch_up::CatchUpHandler;
+use crate::runtime::node::disk_activity::DiskActivity;
 use crate::runtime::node::maintenance::recording::RecordingHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
+use crate::runtime::node::monitoring::Monitoring;
 use crate::runtime::node::output::OutputHandler;
 use crate::runtime::node::panic_guard::PanicGuard;
 use crate::runtime::node::run_queue::RunQueueWatch;
@@ -57,6 +60,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) view: ClusterView,
     pub(crate) health: HealthHandler,
     pub(crate) latency: LatencyHandler,
+    pub(crate) disk_activity: Arc<DiskActivity>,
     pub(crate) members: Membership,
     pub(crate) settings: ClusterSettings,
     pub(crate) levels: LevelHandler,
@@ -64,6 +68,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) output: OutputHandler,
     pub(crate) skips: SkipHandler,
     pub(crate) guard: Arc<PanicGuard>,
+    pub(crate) service: ServiceMonitor,
     pub(crate) group_stop: GroupStop,
     pub(crate) restart: Restart<E::Disk>,
     pub(crate) recovery: RecoveryHandler,
@@ -82,6 +87,7 @@ pub(crate) struct ControlThread<E: Storage> {
     /// `None` if the node has no HTTP server.
     #[cfg(feature = "http")]
     pub(crate) http: Option<super::http::HttpHandler>,
+    pub(crate) monitoring: Arc<Monitoring>,
     pub(crate) identities: IdentityHandler,
     /// Answers `quorate doctor`.
     pub(crate) responder: Responder,

@@ -1,7 +1,6 @@
 //! Runs the recorder of replay hashes on the maintenance thread.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::json;
@@ -10,9 +9,11 @@ use crate::control::event::Event;
 use crate::journal::Disk;
 use crate::replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
 use crate::replica::snapshotter::Snapshotter;
+use crate::runtime::node::divergence;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::Checkpoint;
+use crate::types::Sequence;
 
 /// Reads a node's records. Those that cannot be read are reported, and do not prevent a start.
 pub(crate) fn read_records(disk: &impl Disk, events: &mut EventSink) -> Records {
@@ -33,25 +34,25 @@ pub(crate) struct Recording<D: Disk> {
     unshared: bool,
     failing: bool,
     failures: Sender<String>,
-    diverged: Arc<AtomicBool>,
 }
 
 /// The control thread's side.
 #[derive(Debug)]
 pub(crate) struct RecordingHandler {
     failures: Receiver<String>,
-    diverged: Arc<AtomicBool>,
+    data_dir: PathBuf,
 }
 
 /// Returns both sides, and the sender for the core.
 pub(crate) fn recording<D: Disk>(
     disk: D,
     records: Records,
+    data_dir: &Path,
 ) -> (Recording<D>, RecordingHandler, Sender<Checkpoint>) {
     let (recorder, for_core) = Recorder::new(disk, records);
-    let ((failures, reported), diverged) = (bounded(1), Arc::<AtomicBool>::default());
-    let handler = RecordingHandler { failures: reported, diverged: Arc::clone(&diverged) };
-    (Recording { recorder, unshared: true, failing: false, failures, diverged }, handler, for_core)
+    let (failures, reported) = bounded(1);
+    let handler = RecordingHandler { failures: reported, data_dir: data_dir.to_owned() };
+    (Recording { recorder, unshared: true, failing: false, failures }, handler, for_core)
 }
 
 impl<D: Disk> Recording<D> {
@@ -81,14 +82,18 @@ impl<D: Disk> Recording<D> {
 
     /// The control thread has ended, so a failure cannot be reported. It leaves a longer unchecked tail.
     pub(super) fn finish(&mut self) {
-        let _ = self.recorder.finish(self.diverged.load(Ordering::Acquire));
+        let _ = self.recorder.finish();
     }
 }
 
 impl RecordingHandler {
-    pub(crate) fn on_event(&self, event: &Event) {
-        if matches!(event, Event::StateHashMismatch { .. } | Event::NoMajorityState { .. }) {
-            self.diverged.store(true, Ordering::Release);
+    /// Marks the data directory of a node that halts because its state has diverged after `agreed`.
+    pub(crate) fn on_event(&self, event: &Event, agreed: Sequence, events: &mut EventSink) {
+        if matches!(event, Event::StateHashMismatch { .. } | Event::NoMajorityState { .. })
+            && let Err(error) = divergence::record(&self.data_dir, agreed)
+        {
+            let text = format!("cannot record the divergence: {error}; do not restart this node");
+            events.emit(EventCode::DISK_FAILED, text, json!({"error": error.to_string()}));
         }
     }
 

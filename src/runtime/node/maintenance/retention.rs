@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::json;
@@ -15,8 +14,9 @@ use crate::journal::Disk;
 use crate::journal::retention::Pin;
 use crate::replica::retainer::{Archive, Paced, Retainer, RetentionEvent, RetentionView};
 use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
+use crate::runtime::node::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::types::{Nanos, NodeId, Timestamp};
+use crate::types::{Nanos, NodeId};
 
 /// Events that wait for control, at most.
 const EVENTS_MAX: usize = 16;
@@ -37,6 +37,7 @@ fn lock(both: &Both) -> MutexGuard<'_, Seen> {
 /// The worker's side.
 pub(crate) struct RetentionWork<D> {
     machine: Retainer<D>,
+    time: CheckedTime,
     both: Both,
     events: Sender<RetentionEvent>,
 }
@@ -50,6 +51,7 @@ pub(crate) struct RetentionHandler {
 /// Both sides, in a group of these nodes.
 pub(crate) fn retention<D: Disk>(
     machine: Retainer<D>,
+    time: CheckedTime,
     own: NodeId,
     nodes: impl IntoIterator<Item = NodeId>,
 ) -> (RetentionWork<D>, RetentionHandler) {
@@ -57,7 +59,7 @@ pub(crate) fn retention<D: Disk>(
     let both = Arc::new(Mutex::new(Seen { holdings, view }));
     let (send, events) = bounded(EVENTS_MAX);
     let desk = RetentionHandler { both: Arc::clone(&both), events };
-    (RetentionWork { machine, both, events: send }, desk)
+    (RetentionWork { machine, time, both, events: send }, desk)
 }
 
 /// Copies segments into a folder before they leave.
@@ -80,9 +82,7 @@ impl<D: Disk> RetentionWork<D> {
         pace: &mut dyn FnMut(usize) -> io::Result<()>,
     ) -> (u64, bool) {
         let members: Vec<_> = lock(&self.both).holdings.iter().collect();
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let time = Timestamp(u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX));
-        let done = self.machine.step(now, time, &members, pace);
+        let done = self.machine.step(now, self.time.get(), &members, pace);
         lock(&self.both).view.clone_from(self.machine.view());
         let mut moved = false;
         while let Some(event) = self.machine.poll_event() {

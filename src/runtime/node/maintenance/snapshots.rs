@@ -15,6 +15,7 @@ use super::scrub::ScrubWorker;
 use crate::control::monitor::backlog::BacklogPolicy;
 use crate::io::background;
 use crate::io::clock::HostClock;
+use crate::io::heap::release_free_memory;
 use crate::io::wake::{Parker, Waker};
 use crate::journal::scrub::trouble_in;
 use crate::journal::snapshot::Stamp;
@@ -164,6 +165,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
                 SnapshotEvent::Taken { .. } => self.backlog.set_failing(false),
                 SnapshotEvent::Current { .. } | SnapshotEvent::Damaged { .. } => {}
             }
+            release_free_memory();
             // The control thread empties the channel every 50 ms.
             let _ = self.events.try_send(event);
         }

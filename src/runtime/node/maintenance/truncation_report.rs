@@ -77,6 +77,11 @@ impl<D: Disk> TruncationCounter<D> {
     fn count(&self, cut: Cut) -> io::Result<Option<Event>> {
         let Some(file) = loss::kept_file(&self.disk, cut.from, cut.to)? else { return Ok(None) };
         let loss = loss::count(&self.disk, &file, cut.to, cut.promised)?;
+        // The count ends at the first unreadable frame, so 0 does not prove that none was acknowledged.
+        if loss.promised_entries == 0 && cut.from.plus(loss.bytes) < cut.promised {
+            let text = format!("{file} is damaged. Some entries may have been acknowledged");
+            return Err(io::Error::other(text));
+        }
         Ok(Some(Event::Lost { loss, file }))
     }
 }
@@ -127,4 +132,34 @@ pub(crate) fn report_failure(
         format!("cannot count the entries truncated from {from} to {to}: {error}"),
         json!({"from": from.0, "to": to.0, "error": error.to_string()}),
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::Predecessor;
+    use crate::journal::DurableFile;
+    use crate::journal::memory_disk::MemoryDisk;
+    use crate::journal::segment_header::{Content, SegmentHeader};
+    use crate::types::{CutEpoch, Generation, GroupId};
+
+    #[test]
+    fn unreadable_entries_are_not_reported_as_unacknowledged() -> io::Result<()> {
+        let (disk, group, from, to) = (MemoryDisk::new(), GroupId(1), Position(0), Position(64));
+        let header = SegmentHeader {
+            content: Content::Quarantine,
+            group,
+            generation: Generation::default(),
+            segment_bytes: 65_536,
+            before: Predecessor::genesis(group),
+            cut_epoch: CutEpoch(0),
+        };
+        let mut file = disk.create(&format!("quarantine/0-{:016x}-{:016x}", from.0, to.0))?;
+        file.write_at(&[&header.encode()[..], &[0xEE; 64]].concat(), 0)?;
+        let (counter, _) = losses(disk);
+        assert!(counter.count(Cut { from, to, promised: from })?.is_some());
+        let error = counter.count(Cut { from, to, promised: to }).expect_err("it cannot count");
+        assert!(error.to_string().ends_with("may have been acknowledged"), "{error}");
+        Ok(())
+    }
 }

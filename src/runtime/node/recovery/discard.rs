@@ -5,7 +5,8 @@
 
 use serde_json::json;
 
-use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
+use super::force_new_cluster::{StoppedNode, SurvivorError};
+use super::poll::ask_peers;
 use crate::control::event::Event;
 use crate::control::rejoin::{OverrideRefusal, may_give_up};
 use crate::frame::Predecessor;
@@ -20,7 +21,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::{Environment, Host};
 use crate::runtime::node::open::{Handles, Opened, boot, recovery};
 use crate::runtime::node::settings::election_settings;
-use crate::runtime::node::{NodeError, host};
+use crate::runtime::node::{NodeError, divergence, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::types::{NodeId, Position};
@@ -57,7 +58,9 @@ pub fn look<S: Service>(
     let recovered = &stopped.opened.recovered;
     let promised = election_settings(settings, &recovered.state, recovered.stateless).promised;
     measure(settings, &stopped, all, || {
-        Ok(may_give_up(&ask_peers(&Host, settings, &name, &stopped.list, promised)?)?)
+        // Only an answer allows a discard, so it does not matter why a member gives none.
+        let all: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
+        Ok(may_give_up(&ask_peers(&Host, settings, &name, &stopped.list, promised, &all)?)?)
     })
 }
 
@@ -161,6 +164,8 @@ pub(super) fn discard<E: Environment>(
     let kept_at = if surplus.all {
         let given = give_up_all(disk, hot, &recovery, store, boot);
         given.map_err(|error| SurvivorError::Log(error.into()))?;
+        divergence::clear(&settings.node.data_dir, disk)
+            .map_err(host("removing the marker of a diverged state"))?;
         None
     } else {
         let cut = cut_by_hand(disk, hot, &recovery, store, boot, surplus.at);
@@ -172,6 +177,10 @@ pub(super) fn discard<E: Environment>(
     let text = format!("{by} discarded {what} of this node, after entry {behind}");
     let fields = json!({ "by": by, "all": surplus.all, "entry": behind.0 });
     events.emit(EventCode::LOG_DISCARDED, text, fields);
+    if surplus.loss.entries > 0 {
+        let (from, to) = (surplus.at.position, surplus.tail.position);
+        events.event(&Event::Discarded { from, to, entries: surplus.loss.entries });
+    }
     if surplus.promised_bytes > 0 {
         events.event(&Event::PossiblyCommitted { bytes: surplus.promised_bytes });
     }

@@ -4,18 +4,18 @@
 //! member list. The generation is recorded in the node state first. A crash in between leaves a
 //! node that cannot be elected, and the recovery can be run again.
 
-use std::time::{Duration, Instant};
-
 use serde_json::json;
-use zerocopy::IntoBytes;
 
 use super::dry_run::DryRun;
+use super::poll::ask_peers;
 use crate::control::disk::DiskState;
-use crate::control::message::{Envelope, Message, Opinion};
+use crate::control::forced_recovery::former_voters;
+use crate::control::message::Opinion;
 use crate::control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
 };
 use crate::frame::Predecessor;
+use crate::frame::levels::LEVEL_4;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::io::clock::{Anchor, HostClock};
 use crate::io::random::random_u64;
@@ -26,30 +26,17 @@ use crate::link::Recency;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{ControlNetwork, Environment, Host, MemoryOf, Transport};
-use crate::runtime::node::control::Bell;
-use crate::runtime::node::control::address_book::reachable;
-use crate::runtime::node::control::key_reload::KeyHandler;
+use crate::runtime::environment::{Environment, Host, MemoryOf};
+use crate::runtime::node::control::feature_level::LevelHandler;
 use crate::runtime::node::control::membership::configured;
 use crate::runtime::node::open::{Handles, Opened, Opener, boot, recovery};
-use crate::runtime::node::settings::{
-    election_settings, group_constants, hot_settings, state_limits,
-};
-use crate::runtime::node::{NodeError, NodeOptions, bring_up, host, own_address};
+use crate::runtime::node::settings::{election_settings, hot_settings, state_limits};
+use crate::runtime::node::{NodeError, NodeOptions, bring_up, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
 use crate::subscription::history::random_for_recovery;
-use crate::types::{
-    Commit, Generation, Leadership, Nanos, NodeId, Position, Tail, Term, Timestamp,
-};
-
-/// How long to wait for answers from the other members.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between requests to a member that has not answered.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// Interval between checks for answers.
-const POLL: Duration = Duration::from_millis(2);
+use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
 
 /// The facts that an operator confirms before a forced recovery.
 #[derive(Clone, Debug)]
@@ -78,6 +65,30 @@ pub enum SurvivorError {
     /// The node's data directory or sockets cannot be opened.
     #[error("{0}")]
     Node(#[source] Box<NodeError>),
+    /// A member's DNS name has no address, so the member cannot be polled.
+    #[error(
+        "cannot tell whether node {node} runs: cannot resolve {host}: {why}. Repair DNS or, if \
+         that node is certainly down, pass --assume-down {node}"
+    )]
+    Unresolved {
+        /// The member.
+        node: NodeId,
+        /// Its DNS name.
+        host: String,
+        /// The resolver's message.
+        why: String,
+    },
+    /// This host cannot send to a member, so the member cannot be polled.
+    #[error(
+        "cannot tell whether node {node} runs: this host cannot send to it: {why}. Repair this \
+         host's network or, if that node is certainly down, pass --assume-down {node}"
+    )]
+    NoRoute {
+        /// The member.
+        node: NodeId,
+        /// The kernel's error.
+        why: std::io::Error,
+    },
     /// The log has changed since it was inspected.
     #[error(
         "the log has changed since it was inspected, and now ends at position {tail}; run the command again"
@@ -114,15 +125,24 @@ pub fn survey<S: Service>(
     service: S,
     overwrite: bool,
 ) -> Result<Survey, SurvivorError> {
+    survey_assuming(settings, service, overwrite, &[])
+}
+
+/// As [`survey`]. The operator states that the members in `down` are not running.
+pub(crate) fn survey_assuming<S: Service>(
+    settings: &Settings,
+    service: S,
+    overwrite: bool,
+    down: &[u16],
+) -> Result<Survey, SurvivorError> {
     let name = service.name().to_owned();
-    require_voter(settings)?;
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let own = election_settings(settings, &recovered.state, recovered.stateless);
     let astray = recovered.state.is_astray(recovered.last);
     let opinion = stopped.opinion(settings);
     let Opinion { standing, recency, .. } = opinion;
-    let said = ask_peers(&Host, settings, &name, &stopped.list, own.promised)?;
+    let said = ask_peers(&Host, settings, &name, &stopped.list, own.promised, down)?;
     let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
     let (commit, list) = (recovered.known_commit, stopped.list);
     alone(&list, own.node)?;
@@ -146,7 +166,18 @@ pub fn go_on_alone<S: Service>(
     survey: &Survey,
     by: &str,
 ) -> Result<Generation, SurvivorError> {
-    require_voter(settings)?;
+    force_stopped(settings, service, survey, by, false)
+}
+
+/// As [`go_on_alone`]. With `overwrite`, the generation also supersedes one that the other members
+/// have forced without this node.
+pub(crate) fn force_stopped<S: Service>(
+    settings: &Settings,
+    service: S,
+    survey: &Survey,
+    by: &str,
+    overwrite: bool,
+) -> Result<Generation, SurvivorError> {
     let stopped = StoppedNode::open(&Host, settings, service, &Handles::new(), false)?;
     let recovered = &stopped.opened.recovered;
     if recovered.tail != survey.tail {
@@ -157,7 +188,7 @@ pub fn go_on_alone<S: Service>(
     let list = alone(&stopped.list, settings.node.id)?;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
         .map_err(host("cannot open events.jsonl"))?;
-    Ok(stopped.force(settings, &list, by, &mut events)?)
+    Ok(stopped.force(settings, &list, by, overwrite, &mut events)?)
 }
 
 /// Starts a generation with this node as the only voter, if its log shows it as the designated
@@ -176,7 +207,6 @@ pub(in crate::runtime::node) fn take_over<E: Environment, S: Service>(
     service: S,
     handles: &Handles,
 ) -> Result<bool, SurvivorError> {
-    require_voter(settings)?;
     let stopped = StoppedNode::open(environment, settings, service, handles, false)?;
     let recovered = &stopped.opened.recovered;
     let (node_state, last) = (&recovered.state, recovered.last);
@@ -224,10 +254,8 @@ pub(in crate::runtime::node) struct StoppedNode<E: Environment> {
     written: Timestamp,
     /// For the first entry of a new term.
     service_version: u32,
-}
-
-fn require_voter(settings: &Settings) -> Result<(), OverrideRefusal> {
-    if settings.own().observer { Err(OverrideRefusal::Observer(settings.node.id)) } else { Ok(()) }
+    /// The feature level in use.
+    level: u64,
 }
 
 impl StoppedNode<(Host, DryRun)> {
@@ -273,7 +301,17 @@ impl<E: Environment> StoppedNode<E> {
         let newest = log.frames(applied, recovered.tail.position).last();
         let written = newest.map_or(state.time(), |(_, header, _)| header.timestamp());
         let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
-        Ok(Self { opened, log, list, agreed, written, service_version })
+        let level = LevelHandler::new(settings, &state).1.in_use().max(state.feature_level());
+        Ok(Self { opened, log, list, agreed, written, service_version, level })
+    }
+
+    /// The member list with the voters from before any forced recovery.
+    pub(super) fn intended(&self, settings: &Settings) -> MemberList {
+        if self.level < LEVEL_4 {
+            configured(settings)
+        } else {
+            former_voters::restored(&self.list)
+        }
     }
 
     /// What this node would answer to a pre-vote.
@@ -292,12 +330,18 @@ impl<E: Environment> StoppedNode<E> {
         settings: &Settings,
         list: &MemberList,
         by: &str,
+        supersedes: bool,
         events: &mut EventSink,
     ) -> Result<Generation, NodeError> {
         let recovered = &self.opened.recovered;
-        let leadership = next_leadership(settings.node.id, &recovered.state, recovered.last);
+        let mut leadership = next_leadership(settings.node.id, &recovered.state, recovered.last);
+        if supersedes {
+            // The other side of a split brain has the next counter, and joins only a higher one.
+            leadership.generation.counter += 1;
+        }
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
-        self.append(settings, leadership, list)?;
+        let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };
+        self.append(settings, leadership, &list)?;
         let text = format!(
             "{by} forced a new cluster: this node is the only voter of generation {generation}, which continues after entry {entry}"
         );
@@ -321,73 +365,16 @@ impl<E: Environment> StoppedNode<E> {
         leadership: Leadership,
         list: &MemberList,
     ) -> Result<(), NodeError> {
+        let known_commit = self.agreed.is_none().then_some(self.opened.recovered.known_commit);
         let Self { opened, log, written, service_version, .. } = self;
         let Opened { disk, mut hot, store, lock: _lock, .. } = opened;
         let time = Anchor::measure(HostClock).wall.max(written);
         let leader = settings.node.id;
         let opening = Opening { leadership, leader, service_version, list, time };
-        let ended = opening.append(log, &disk, &mut hot, &recovery(settings), &store, boot()?);
+        let log = (log, known_commit);
+        let ended =
+            opening.append_after(log, &disk, &mut hot, &recovery(settings), &store, boot()?);
         let directory = settings.node.data_dir.clone();
         ended.map(drop).map_err(|error| NodeError::Recovery { directory, error })
-    }
-}
-
-/// Polls the other members with a pre-vote. A member that sends only invalid answers, because its
-/// keys or version differ, is an error: it must not be taken for dead.
-pub(in crate::runtime::node) fn ask_peers(
-    transport: &impl Transport,
-    settings: &Settings,
-    service: &str,
-    list: &MemberList,
-    promised: Leadership,
-) -> Result<Vec<(NodeId, Opinion)>, SurvivorError> {
-    let settings = &own_address::resolve(settings, &NodeOptions::default())?;
-    // A member that cannot be asked must not be taken for dead.
-    let (list, resolved) = reachable(settings, list);
-    resolved.map_err(host("cannot poll the other members"))?;
-    let bell = Bell::new().map_err(NodeError::Control)?;
-    let mut network = transport.control(settings, bell.waker())?;
-    let mut keys = KeyHandler::for_probe(settings)?;
-    let (own, group) = (settings.node.id, settings.group.id);
-    let constants = group_constants(settings, service).listed_by_log();
-    let round = random_u64();
-    let canvass = Envelope { from: own, leadership: promised, message: Message::Canvass { round } };
-    let question = canvass.encode(group, &constants);
-    let others: Vec<_> = list.members().filter(|member| member.node() != own).collect();
-    let (mut heard, mut there): (Vec<(NodeId, Opinion)>, Vec<NodeId>) = Default::default();
-    let (begin, mut ask_at) = (Instant::now(), Instant::now());
-    let mut buffer = [0; 2048];
-    while heard.len() < others.len() && begin.elapsed() < ASK_TIMEOUT {
-        let silent = |member: &&&ListedMember| heard.iter().all(|(node, _)| *node != member.node());
-        if Instant::now() >= ask_at {
-            ask_at = Instant::now() + ASK_AGAIN;
-            for member in others.iter().filter(silent) {
-                let mut datagram = question.as_bytes().to_vec();
-                keys.protect(own, &mut datagram);
-                network.send(member.control.into(), &datagram);
-            }
-        }
-        while let Some((length, from)) = network.receive(&mut buffer) {
-            let is_at = |node| others.iter().any(|m| m.node() == node && from == m.control.into());
-            let sender = others.iter().find(|member| from == member.control.into());
-            there.extend(sender.map(|member| member.node()).filter(|node| !there.contains(node)));
-            let now = Nanos(begin.elapsed().as_nanos() as u64);
-            let bytes = keys.admit(now, &mut buffer[..length], |node| !is_at(node), is_at);
-            let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
-                continue;
-            };
-            if let Message::Opinion(opinion) = said.message
-                && is_at(said.from)
-                && opinion.round == round
-                && heard.iter().all(|(node, _)| *node != said.from)
-            {
-                heard.push((said.from, opinion));
-            }
-        }
-        std::thread::sleep(POLL);
-    }
-    match there.into_iter().find(|node| heard.iter().all(|(from, _)| from != node)) {
-        Some(node) => Err(OverrideRefusal::Mute(node).into()),
-        None => Ok(heard),
     }
 }

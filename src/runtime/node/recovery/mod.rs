@@ -4,4 +4,7 @@ pub mod discard;
 mod dry_run;
 pub mod force_new_cluster;
 pub(super) mod ordered;
+pub(super) mod poll;
+#[cfg(feature = "cli")]
+pub(crate) mod rebuild;
 pub(crate) mod startup_repair;

@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::discard::{NeedsAll, discard, measure};
-use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
+use super::force_new_cluster::{StoppedNode, SurvivorError};
+use super::poll::ask_peers;
 use crate::control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
@@ -11,7 +12,6 @@ use crate::frame::members::MemberList;
 use crate::runtime::admin::recovery::Progress;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Environment;
-use crate::runtime::node::control::membership::configured;
 use crate::runtime::node::open::Handles;
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -51,9 +51,9 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
                 ("the confirmed recovery", result.map(drop))
             }
             Order::Overwrite => {
-                let (configured, own) = (configured(self.settings), self.settings.node.id);
                 let result = self.force("DELTACONTROL_SLAVE_STARTUPOVERWRITE", |node| {
-                    Ok(overwrite_list(&node.list, &configured, own).map_err(Refusal::Other)?)
+                    let (intended, own) = (node.intended(self.settings), self.settings.node.id);
+                    Ok(overwrite_list(&node.list, &intended, own).map_err(Refusal::Other)?)
                 });
                 ("the start-up overwrite", result.map(drop))
             }
@@ -88,7 +88,7 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
         let mut events = self.events()?;
         let node = self.open()?;
         match decide(&node) {
-            Ok(list) => Ok(node.force(self.settings, &list, by, &mut events)?),
+            Ok(list) => Ok(node.force(self.settings, &list, by, false, &mut events)?),
             Err(error) => {
                 node.close()?;
                 Err(error)
@@ -109,7 +109,8 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
             return Err(SurvivorError::Changed { tail }.into());
         }
         let (name, promised) = (self.service.name(), recovered.state.leadership);
-        let said = ask_peers(self.environment, self.settings, name, &node.list, promised)?;
+        let down = core::mem::take(&mut self.handles.forced.lock().assumed_down);
+        let said = ask_peers(self.environment, self.settings, name, &node.list, promised, &down)?;
         let survivor = Survivor {
             node: self.settings.node.id,
             opinion: node.opinion(self.settings),
@@ -124,14 +125,14 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
     fn give_way(&self, leader: NodeId, conflict: Conflict) -> Result<(), OrderError> {
         let mut events = self.events()?;
         let text = format!(
-            "another node's start-up overwrite replaces this node's history: it discards the \
+            "a start-up overwrite or `site rejoin` replaces this node's history: it discards the \
              entries that the leader, node {leader}, lacks"
         );
         events.emit(EventCode::LOG_OVERWRITTEN, text, json!({"peer": leader.0}));
         let mut attempt = |all| -> Result<(), SurvivorError> {
             let node = self.open()?;
             let surplus = measure(self.settings, &node, all, || Ok(leader))?;
-            discard(self.settings, node, &surplus, "a start-up overwrite", &mut events)
+            discard(self.settings, node, &surplus, "an overwrite", &mut events)
         };
         match attempt(conflict == Conflict::UnknownPoint) {
             Err(SurvivorError::Log(error)) if error.is::<NeedsAll>() => Ok(attempt(true)?),

@@ -25,7 +25,8 @@ type Pair<'a> = (&'a str, &'a str);
 /// The configuration of a node of a group with these data addresses; small, and with some keys set.
 fn layers(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> Layers {
     let member = |(place, data): (usize, &SocketAddr)| {
-        let control = 50_001 + place;
+        // Below the ephemeral ports, from which the data addresses come.
+        let control = 5001 + place;
         format!("[[members]]\ndata = \"{data}\"\ncontrol = \"127.0.0.1:{control}\"\n")
     };
     let group = format!("[group]\nid = \"{:016x}\"\n", GROUP.0);
@@ -188,6 +189,7 @@ const NOT_COMPARED: &[&str] = &[
     "group.name",
     "members.*.id",
     "members.*.name",
+    "members.*.site",
     "members.*.catch_up",
     "members.*.output",
 ];

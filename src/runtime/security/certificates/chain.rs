@@ -8,9 +8,6 @@ use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 use super::provider;
 
-/// The end of the year 9999, after which no certificate is valid.
-const END_OF_TIME: Duration = Duration::from_secs(253_402_300_799);
-
 /// The explanation for a certificate of an unknown issuer.
 pub(super) const UNKNOWN_ISSUER: &str = "not issued by a trusted authority: the certificate belongs to another group, the authority was replaced, or an intermediate certificate is missing";
 
@@ -66,19 +63,34 @@ impl Chain {
         })
     }
 
-    /// When the node's own certificate expires.
-    pub(super) fn expiry(&self) -> SystemTime {
-        match self.verify(&[], END_OF_TIME, KeyUsage::server_auth()) {
-            Err(Error::CertExpired { not_after, .. }) => system_time(not_after),
-            _ => UNIX_EPOCH + END_OF_TIME,
-        }
+    /// Checks that TLS can parse the certificate.
+    #[cfg(feature = "http")]
+    pub(super) fn check_form(&self) -> Result<(), ChainError> {
+        let parsed = EndEntityCert::try_from(&self.leaf).map(drop);
+        parsed.map_err(|error| ChainError {
+            error,
+            subject: "the certificate",
+            lacking: SERVER_USE,
+        })
+    }
+
+    #[cfg(feature = "http")]
+    pub(super) fn excludes_servers(&self, now: SystemTime) -> bool {
+        let verified = self.verify(&[], since_epoch(now), KeyUsage::server_auth());
+        matches!(verified, Err(Error::RequiredEkuNotFoundContext(_)))
+    }
+
+    #[cfg(feature = "http")]
+    pub(super) fn dns_names(&self) -> Vec<String> {
+        let leaf = EndEntityCert::try_from(&self.leaf);
+        leaf.map(|leaf| leaf.valid_dns_names().map(str::to_owned).collect()).unwrap_or_default()
     }
 
     /// Checks what a node needs to start: an authority in the file issued the certificate, for
-    /// servers. The current time does not matter.
-    pub(super) fn check_issued(&self) -> Result<(), ChainError> {
+    /// servers. `at` is any time at which the certificate is valid.
+    pub(super) fn check_issued(&self, at: SystemTime) -> Result<(), ChainError> {
         let anchors = anchors(self.authorities.iter());
-        let verified = self.verify(&anchors, since_epoch(self.expiry()), KeyUsage::server_auth());
+        let verified = self.verify(&anchors, since_epoch(at), KeyUsage::server_auth());
         verified.map_err(|error| ChainError {
             error,
             subject: "the certificate",
@@ -153,6 +165,10 @@ fn describe(error: &Error, subject: &str, lacking: &str) -> String {
             "the first certificate in the file is an authority's; put the node's own first"
                 .to_owned()
         }
+        Error::UnsupportedCertVersion => {
+            format!("{subject} is not X.509 version 3; ask for one with a subjectAltName")
+        }
+        Error::InvalidCertValidity => format!("{subject} expired before it became valid"),
         error => format!("{subject} is invalid: {error}"),
     }
 }

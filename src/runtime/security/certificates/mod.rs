@@ -3,10 +3,15 @@
 //! A node has one file with its certificate, its private key, and the authorities that it trusts.
 //! The names in a certificate must identify one member: see [`names`].
 
+mod algorithms;
 mod chain;
 #[cfg(test)]
 mod company_tests;
+mod issuers;
 mod names;
+#[cfg(feature = "http")]
+mod web;
+mod x509;
 
 use core::fmt;
 use std::fs::File;
@@ -27,10 +32,14 @@ use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientV
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
+use self::algorithms::SUPPORTED;
 pub(crate) use self::chain::date;
 use self::chain::{Chain, ChainError, UNKNOWN_ISSUER, system_time};
+use self::issuers::{Expiry, Issuers};
 pub(crate) use self::names::MemberHosts;
 use self::names::{MemberNames, MemberVerifier, NameMismatch, node_name};
+#[cfg(feature = "http")]
+pub(crate) use self::web::WebCertificate;
 use super::key_file::{KeyFileError, read_secret, write_secret};
 use crate::runtime::config::Settings;
 use crate::text;
@@ -79,6 +88,12 @@ pub(crate) enum ContentError {
     InvalidAuthority(#[source] rustls::Error),
     #[error("the file has no usable private key")]
     NoKey,
+    #[error("the private key is encrypted; decrypt it with `openssl pkey`")]
+    EncryptedKey,
+    #[error("the file has no valid PEM certificate")]
+    Malformed,
+    #[error("{0}")]
+    Unsupported(String),
     #[error("the private key does not match the certificate: {0}")]
     WrongKey(#[source] rustls::Error),
     #[error("line 1 is not `group ID`; create the file with `quorate cert trust`")]
@@ -101,8 +116,8 @@ pub struct Credentials {
     chain: Chain,
     /// The certificates of the file, as PEM.
     pem: String,
-    /// Until when the node's certificate is good.
-    until: SystemTime,
+    issuers: Issuers,
+    pub(crate) expiry: Expiry,
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
     /// For edges of locations, which show no certificate: they sign the connection.
@@ -111,7 +126,7 @@ pub struct Credentials {
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credentials until {:?}", self.until)
+        write!(f, "Credentials until {:?}", self.until())
     }
 }
 
@@ -168,15 +183,17 @@ impl Credentials {
         if authorities.is_empty() {
             return Err(ContentError::NoCertificate);
         }
+        let issuers = Issuers::new(&authorities).ok_or(ContentError::Malformed)?;
         let leaf = authorities.remove(0);
         if authorities.is_empty() {
             return Err(ContentError::OnlyLeaf);
         }
         let roots = root_store(&authorities)?;
-        let key =
-            PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| ContentError::NoKey)?;
+        let key = private_key(text, &issuers)?;
         let chain = Chain::new(leaf, authorities);
-        chain.check_issued()?;
+        chain.check_issued(issuers.leaf().not_after).map_err(|error| {
+            issuers.unsupported().map_or(ContentError::Chain(error), ContentError::Unsupported)
+        })?;
         names.check(&chain.leaf, node)?;
 
         let wrong = ContentError::WrongKey;
@@ -190,7 +207,8 @@ impl Credentials {
         let edges = edges.map_err(wrong)?;
         Ok(Self {
             names,
-            until: chain.expiry(),
+            expiry: issuers.expiry(),
+            issuers,
             chain,
             pem: certificates(text),
             client,
@@ -199,19 +217,27 @@ impl Credentials {
         })
     }
 
-    /// The expiry time of the node's certificate.
+    /// The earliest expiry among the node's certificate, its intermediates and its root.
     #[must_use]
     pub fn until(&self) -> SystemTime {
-        self.until
+        self.expiry.at
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn dns_names(&self) -> Vec<String> {
+        self.chain.dns_names()
     }
 
     /// Checks that other nodes accept the certificate at `now`, as a server and as a client.
     ///
     /// # Errors
-    /// The certificate or an intermediate is expired, not yet valid, or for one role only. The
+    /// A certificate of the chain is expired, not yet valid, or for one role only. The
     /// text says which, and what to do.
     pub fn check(&self, now: SystemTime) -> Result<(), String> {
-        self.chain.check_usable(now).map_err(|error| error.to_string())
+        let usable = self.chain.check_usable(now);
+        usable.map_err(|error| self.issuers.unsupported().unwrap_or_else(|| error.to_string()))?;
+        // Nodes ignore the dates of a root, but other TLS clients do not.
+        self.expiry.warning(now).filter(|_| self.expiry.at <= now).map_or(Ok(()), Err)
     }
 
     /// The name to dial a member by.
@@ -252,10 +278,24 @@ pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// When a certificate expires.
-#[cfg(feature = "http")]
-pub(crate) fn expiry(certificate: &CertificateDer<'static>) -> SystemTime {
-    Chain::new(certificate.clone(), Vec::new()).expiry()
+/// The file's private key, if it can sign.
+fn private_key(text: &str, issuers: &Issuers) -> Result<PrivateKeyDer<'static>, ContentError> {
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
+        if text.contains("ENCRYPTED PRIVATE KEY") {
+            ContentError::EncryptedKey
+        } else {
+            ContentError::NoKey
+        }
+    })?;
+    if provider().key_provider.load_private_key(key.clone_key()).is_ok() {
+        return Ok(key);
+    }
+    let name = issuers.leaf().key_name();
+    Err(ContentError::Unsupported(if issuers.leaf().has_supported_key(4096) {
+        format!("the private key is not a usable key of the certificate's type, {name}")
+    } else {
+        format!("the certificate's key has an unsupported algorithm ({name}); {SUPPORTED}")
+    }))
 }
 
 fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, ContentError> {
@@ -263,6 +303,7 @@ fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, Conten
     all.map_err(|error| {
         // The parser's message would quote a line of the file, which also holds the private key.
         let cause = match error {
+            _ if text.contains("Proc-Type: 4,ENCRYPTED") => return ContentError::EncryptedKey,
             pem::Error::MissingSectionEnd { .. } => "an END line is missing",
             pem::Error::IllegalSectionStart { .. } => "a BEGIN line is malformed",
             _ => "a section is not valid base64",
@@ -295,6 +336,17 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
         }
         CertificateError::InvalidPurposeContext { .. } => {
             "the certificate needs both extended key usages, serverAuth and clientAuth".to_owned()
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext {
+            signature_algorithm_id: id,
+            ..
+        }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            public_key_algorithm_id: id,
+            ..
+        } => {
+            let name = algorithms::name(id);
+            format!("the certificate chain has an unsupported algorithm ({name}); {SUPPORTED}")
         }
         CertificateError::Other(error) => error.to_string(),
         error => error.to_string(),

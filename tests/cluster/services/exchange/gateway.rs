@@ -12,6 +12,42 @@ use quorate::client::Credential;
 use super::{EXCHANGE, TIME_IN_FORCE, cancel, enter, python, replace, report, with};
 use crate::group::{Group, PATIENCE, err, out};
 
+/// Also returns the settings with the nodes' output addresses.
+pub(super) fn open_market(nodes: u16, set: &[&str]) -> (Group, Vec<String>) {
+    let mut group = Group::found_with(nodes, "", set, |init, folder| {
+        *init = EXCHANGE.command();
+        init.args(["init", "--nodes", &nodes.to_string(), "--dir"])
+            .arg(folder.path().join("group"));
+        Vec::new()
+    });
+    let settings: Vec<_> =
+        (0..nodes).map(|node| format!("members.{node}.output={}", group.free_address())).collect();
+    let outputs: Vec<_> = settings.iter().map(String::as_str).collect();
+    for node in 0..nodes.into() {
+        group.start_node_as(node, EXCHANGE.command(), &outputs);
+    }
+    group
+        .wait_until("there is a leader", |statuses| statuses.iter().any(|it| it["quorum"] == true));
+    let folder = group.path().to_str().unwrap();
+    let issue =
+        ["identity", "issue", "--replace", "--dir", folder, "operator", "alice", "a-long-name"];
+    let began = Instant::now();
+    while !EXCHANGE.run(&group, 0, &issue, "").status.success() {
+        assert!(began.elapsed() < PATIENCE, "{}", err(&EXCHANGE.run(&group, 0, &issue, "")));
+    }
+    let operator = format!("{folder}/operator.credential");
+    EXCHANGE.ok(&group, 0, &["send", "--credential", &operator], "{\"List\": \"ACME\"}\n");
+    let client: Vec<_> = ["config", "client"]
+        .into_iter()
+        .chain(outputs.iter().flat_map(|it| ["--set", it]))
+        .collect();
+    fs::write(group.path().join("client.toml"), EXCHANGE.ok(&group, 0, &client, "")).unwrap();
+    let key = group.path().join("client.key");
+    fs::write(&key, EXCHANGE.ok(&group, 0, &["key", "clients"], "")).unwrap();
+    fs::set_permissions(key, fs::Permissions::from_mode(0o600)).unwrap();
+    (group, settings)
+}
+
 /// An open market with a gateway beside each node.
 struct Venue {
     group: Group,
@@ -20,40 +56,7 @@ struct Venue {
 
 impl Venue {
     fn open(nodes: u16) -> Self {
-        let mut group = Group::found_with(nodes, "", &[], |init, folder| {
-            *init = EXCHANGE.command();
-            init.args(["init", "--nodes", &nodes.to_string(), "--dir"])
-                .arg(folder.path().join("group"));
-            Vec::new()
-        });
-        let outputs: Vec<_> = (0..nodes)
-            .map(|node| format!("members.{node}.output={}", group.free_address()))
-            .collect();
-        let outputs: Vec<_> = outputs.iter().map(String::as_str).collect();
-        for node in 0..nodes.into() {
-            group.start_node_as(node, EXCHANGE.command(), &outputs);
-        }
-        group.wait_until("there is a leader", |statuses| {
-            statuses.iter().any(|it| it["quorum"] == true)
-        });
-        let folder = group.path().to_str().unwrap();
-        let issue =
-            ["identity", "issue", "--replace", "--dir", folder, "operator", "alice", "a-long-name"];
-        let began = Instant::now();
-        while !EXCHANGE.run(&group, 0, &issue, "").status.success() {
-            assert!(began.elapsed() < PATIENCE, "{}", err(&EXCHANGE.run(&group, 0, &issue, "")));
-        }
-        let operator = format!("{folder}/operator.credential");
-        EXCHANGE.ok(&group, 0, &["send", "--credential", &operator], "{\"List\": \"ACME\"}\n");
-        let client: Vec<_> = ["config", "client"]
-            .into_iter()
-            .chain(outputs.iter().flat_map(|it| ["--set", it]))
-            .collect();
-        fs::write(group.path().join("client.toml"), EXCHANGE.ok(&group, 0, &client, "")).unwrap();
-        let key = group.path().join("client.key");
-        fs::write(&key, EXCHANGE.ok(&group, 0, &["key", "clients"], "")).unwrap();
-        fs::set_permissions(key, fs::Permissions::from_mode(0o600)).unwrap();
-
+        let (group, _) = open_market(nodes, &[]);
         let mut venue = Self { group, gateways: Vec::new() };
         for node in 0..nodes {
             let mut gateway = EXCHANGE.command();

@@ -3,6 +3,8 @@
 #[path = "../../../../tools/examples/exchange/audit.rs"]
 mod audit;
 mod demo;
+#[cfg(feature = "fix")]
+mod fix;
 mod gateway;
 #[allow(dead_code, clippy::similar_names)]
 #[path = "../../../../tools/examples/exchange/market/mod.rs"]

@@ -1,8 +1,11 @@
 //! The service's rules, without an engine.
 
-use quorate::service::{Context, OutputRecorder, Published, Reply, Service};
+use std::collections::BTreeMap;
+
+use quorate::SessionId;
+use quorate::service::Published;
+use quorate::testing::{Harness, Rejected};
 use quorate::typed::{Machine, Message};
-use quorate::types::{ClientSequence, Sequence, SessionId, Timestamp};
 
 use super::market::itch::Itch;
 use super::market::ouch::{Report, Request, Symbol};
@@ -13,18 +16,14 @@ use super::{DISPLAY, SYMBOL, TIME_IN_FORCE, audit, cancel, enter, number, replac
 const NOTHING: [&str; 0] = [];
 
 struct Market {
-    exchange: Exchange,
-    output: OutputRecorder,
-    published: Vec<Published>,
+    exchange: Harness<Exchange>,
+    sessions: BTreeMap<String, SessionId>,
 }
 
 impl Market {
     fn open() -> Self {
-        let mut market = Self {
-            exchange: Exchange::default(),
-            output: OutputRecorder::new(),
-            published: Vec::new(),
-        };
+        let mut market =
+            Self { exchange: Harness::new(Exchange::default()), sessions: BTreeMap::new() };
         for symbol in ["ACME", "BOLT"] {
             market.apply("operator", &Command::List(symbol.into())).unwrap();
         }
@@ -36,18 +35,14 @@ impl Market {
 
     /// Returns what the command published, as text.
     fn apply(&mut self, sender: &str, command: &Command) -> Result<Vec<String>, Error> {
-        let context = Context::alone(Sequence(1), Timestamp(5), SessionId(1), ClientSequence(1));
-        let context = context.with_identity(sender.parse().unwrap()).with_output(&self.output);
-        let mut buffer = [0; 64];
-        let mut reply = Reply::new(&mut buffer);
-        self.exchange.begin();
-        if Service::apply(&mut self.exchange, &context, &encode(command), &mut reply).is_err() {
-            self.exchange.roll_back();
-            self.output.roll_back();
-            return Err(Error::decode(reply.written()).unwrap());
-        }
-        let published = self.output.keep();
-        self.published.extend(published.clone());
+        let session = self.sessions.entry(sender.to_owned());
+        let session = *session.or_insert_with(|| self.exchange.open(Some(sender)));
+        let before = self.exchange.messages().len();
+        self.exchange.execute(session, command).map_err(|rejected| match rejected {
+            Rejected::Service(error) => error,
+            other => panic!("{other}"),
+        })?;
+        let published = &self.exchange.messages()[before..];
         let text = |it: &Published| {
             if it.stream == FEED {
                 feed(&it.bytes)
@@ -283,7 +278,7 @@ fn service_conforms() {
         };
         commands.push(encode(&Command::Ouch(Request::read(&message).unwrap())));
     }
-    let open = Market::open().exchange;
+    let open = Market::open().exchange.state().clone();
     let passed = quorate::conformance::service::check(|| open.clone(), &commands).unwrap();
     assert!(passed.applied >= 40 && passed.rejected > 0, "{passed:?}");
 }
@@ -293,7 +288,7 @@ fn audit_of_the_demo_notices_any_missing_or_repeated_trade_and_a_wrong_book() {
     let mut market = Market::open();
     market.send("alice", &enter("a", 'B', 500, 10));
     market.send("bob", &enter("s", 'S', 100, 10));
-    let quotes = Machine::query(&market.exchange, "ACME".into()).unwrap();
+    let quotes = Machine::query(market.exchange.state(), "ACME".into()).unwrap();
     let book: audit::Book =
         quotes.iter().map(|it| (it.reference, (Symbol::new("ACME").unwrap(), *it))).collect();
     market.apply("operator", &Command::Close).unwrap();
@@ -305,13 +300,19 @@ fn audit_of_the_demo_notices_any_missing_or_repeated_trade_and_a_wrong_book() {
         let feed: Vec<_> = of("itch").map(|it| Itch::parse(&it.bytes).unwrap()).collect();
         audit::check(&[&reports("@alice"), &reports("@bob")], &feed, book).ok()
     };
-    assert_eq!(check(&market.published, &book), Some(1));
-    assert_eq!(check(&market.published, &audit::Book::new()), None);
-    let executions: Vec<_> =
-        market.published.iter().enumerate().filter(|(_, it)| it.bytes[0] == b'E').collect();
+    assert_eq!(check(market.exchange.messages(), &book), Some(1));
+    assert_eq!(check(market.exchange.messages(), &audit::Book::new()), None);
+    let executions: Vec<_> = market
+        .exchange
+        .messages()
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| it.bytes[0] == b'E')
+        .collect();
     assert_eq!(executions.len(), 3);
     for (index, execution) in executions {
-        let (mut missing, mut repeated) = (market.published.clone(), market.published.clone());
+        let (mut missing, mut repeated) =
+            (market.exchange.messages().to_vec(), market.exchange.messages().to_vec());
         missing.remove(index);
         repeated.insert(index, execution.clone());
         assert_eq!((check(&missing, &book), check(&repeated, &book)), (None, None));

@@ -1,6 +1,9 @@
 //! The HTTP server, the health probes, and the files in `tools/deploy`.
 
+mod certificates;
+mod configuration;
 mod limits;
+mod outages;
 mod probes;
 mod prometheus;
 mod systemd;

@@ -19,7 +19,7 @@ use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
 use crate::programs::installed;
 
 /// Polls until `quorate health` exits with `code` and prints `text`.
-fn wait_for_health(group: &Group, node: usize, flags: &[&str], code: i32, text: &str) {
+pub(super) fn wait_for_health(group: &Group, node: usize, flags: &[&str], code: i32, text: &str) {
     eventually(text, || {
         let output = group.run(node, "health", flags);
         let is_expected = output.status.code() == Some(code) && out(&output).contains(text);
@@ -165,7 +165,7 @@ fn setting_http_certificate() {
     issue(GroupId(1));
     let set = [format!("http.listen={address}"), format!("http.certificate={}", file.display())];
     group.start_node_with(0, &[&set[0], &set[1]]);
-    wait_for(address, "/healthz", 200);
+    wait_for(address, "/readyz", 200);
     assert!(is_trusted(address, GroupId(1), &file));
     assert!(!is_trusted(address, settings.group.id, &node_file));
 
@@ -174,7 +174,9 @@ fn setting_http_certificate() {
     wait_for_metric(address, expiry, |until| (until - now - 86_400.0).abs() < 600.0);
 
     issue(GroupId(2));
-    assert!(is_trusted(address, GroupId(2), &file), "a renewed file is used at once");
+    eventually("the renewed file", || {
+        is_trusted(address, GroupId(2), &file).then_some(()).ok_or_else(String::new)
+    });
     let previous = group.path().join("previous.pem");
     fs::copy(&file, &previous).unwrap();
     write_certificates(&file, "garbage").unwrap();

@@ -134,7 +134,8 @@ fn prometheus_scrapes_a_group_and_alerts_when_two_nodes_die() {
     if !installed("prometheus") || !installed("promtool") {
         return;
     }
-    let (mut group, addresses) = start(3, &[STEADY, &["group.name=a \"b\" \\c"]].concat());
+    let (mut group, addresses) =
+        start(3, &[STEADY, &["group.name=a \"b\" \\c", "members.1.site=default"]].concat());
     let prometheus = Prometheus::start(&group, &addresses);
     let mut caller = group.client("load");
     caller.load(640, 32);

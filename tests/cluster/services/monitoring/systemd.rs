@@ -1,7 +1,8 @@
 //! The unit file, and the notifications that it relies on.
 
 use std::fs;
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 use std::time::Instant;
 
@@ -63,4 +64,16 @@ fn a_node_reports_readiness_without_a_quorum_and_feeds_the_watchdog() {
 #[test]
 fn a_custom_program_notifies_too() {
     notifies(LEDGER.command());
+}
+
+#[test]
+fn notify_socket_may_be_abstract() {
+    let mut group = Group::found(1, "echo", &[]);
+    let name = format!("quorate-test-notify-{}", group.nodes[0].settings.group.id.0);
+    let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut program = quorate();
+    program.env("NOTIFY_SOCKET", format!("@{name}"));
+    group.start_node_as(0, program, &[]);
+    expect(&socket, "READY=1");
 }

@@ -6,7 +6,7 @@ use quorate::subscribe::SubscribeError;
 use quorate::types::NodeId;
 
 use super::{Feed, expect, login, publish, rest};
-use crate::group::{PATIENCE, STEADY};
+use crate::group::{PATIENCE, SMALL, STEADY, err, out};
 
 #[test]
 fn purged_history_comes_from_another_node_or_gives_the_oldest_number() {
@@ -32,6 +32,92 @@ fn purged_history_comes_from_another_node_or_gives_the_oldest_number() {
     let oldest: u64 = error.trim().rsplit(' ').next().unwrap().parse().expect(&error);
     assert!(error.contains("message 1 is no longer kept") && oldest > 1, "{error}");
     expect(&mut feed.subscriber(0, 200), [200], 20_000);
+}
+
+#[test]
+fn a_subscription_from_the_oldest_message_does_not_skip_a_hole_that_is_being_filled() {
+    let trim = ["snapshot.interval_bytes=131072", "retention.size_bytes=262144"];
+    let mut feed = Feed::start(3, &[SMALL, &trim].concat());
+    let mut caller = feed.group.client("publisher");
+    for _ in 0..8 {
+        feed.group.load(&mut caller, 100, 1000);
+    }
+    for node in 0..3 {
+        feed.group.wait_for_event(node, "Q-1150");
+    }
+    feed.group.stop_all();
+    for node in [1, 2] {
+        std::fs::remove_dir_all(feed.group.data(node).join("output")).unwrap();
+        feed.group.start_node(node);
+    }
+    feed.group.settle();
+    let line = "subscribe --stream commands --from oldest -n 1 --timeout";
+    let error = err(&feed.run(2, &format!("{line} 0")));
+    assert!(error.contains("is restoring messages"), "{error}");
+    let output = feed.run(2, "subscribe --stream commands --from 1 --timeout 0");
+    assert!(err(&output).contains("is restoring missing messages"), "{output:?}");
+    assert_eq!(output.status.code(), Some(3), "it is unavailable, and not too old");
+    feed.group.start_node(0);
+    assert!(feed.stdout(2, &format!("{line} 60")).starts_with("1 "));
+}
+
+#[test]
+fn oldest_message_follows_the_gap_of_an_absence_longer_than_retention() {
+    let trim = [
+        "snapshot.interval_bytes=131072",
+        "retention.size_bytes=262144",
+        "retention.member_bytes=262144",
+    ];
+    let mut feed = Feed::found(3, &[SMALL, &trim].concat());
+    for node in 0..2 {
+        feed.group.start_node_with(node, &["output.retention_bytes=65536"]);
+    }
+    feed.group.start_node(2);
+    let mut caller = feed.group.client("publisher");
+    publish(&mut caller, 1..=10, 8);
+    feed.group.settle();
+    feed.group.stop(2);
+    for _ in 0..12 {
+        feed.group.load(&mut caller, 100, 1000);
+    }
+    for node in 0..2 {
+        feed.group.wait_for_event(node, "Q-1150");
+        feed.group.wait_for_event(node, "Q-1325");
+    }
+    feed.group.start_node(2);
+    feed.group.wait_for_event(2, "Q-1324");
+    feed.group.settle();
+    feed.group
+        .wait_until("the fill has ended", |all| all[2]["output_history"]["state"] == "complete");
+    feed.group.load(&mut caller, 1, 8);
+    feed.group.settle();
+    let lines =
+        feed.stdout(2, "subscribe --stream commands --from oldest --no-follow --timeout 60");
+    let numbers: Vec<_> = lines.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert!(numbers[0] != "1" && numbers.last() == Some(&"1211"), "{numbers:?}");
+    expect(&mut feed.subscriber(2, 1), 1..=10, 8);
+}
+
+#[test]
+fn stale_node_serves_nobody_who_may_know_of_a_later_history() {
+    let mut feed = Feed::start(3, STEADY);
+    publish(&mut feed.group.client("publisher"), 1..=10, 8);
+    feed.group.settle();
+    feed.group.stop_all();
+    feed.stdout(2, "recover --yes");
+    feed.group.start_node(2);
+    publish(&mut feed.group.client("publisher"), [11], 8);
+    let line = "subscribe --stream commands -n 1 --timeout";
+    let first = feed.stdout(2, &format!("{line} 60 --json"));
+    let first: serde_json::Value = serde_json::from_str(&first).unwrap();
+    let [after, generation] = ["after", "generation"].map(|key| first[key].as_str().unwrap());
+    feed.group.kill(2);
+    feed.group.start_node(0);
+    assert!(feed.stdout(0, &format!("{line} 60 --from 2")).starts_with("2 "));
+    for (flag, value) in [("generation", "current"), ("generation", generation), ("after", after)] {
+        let output = feed.run(0, &format!("{line} 0 --{flag} {value}"));
+        assert!(out(&output).is_empty() && err(&output).contains("is not current"), "{output:?}");
+    }
 }
 
 #[test]

@@ -4,7 +4,9 @@ mod access;
 mod capacity;
 mod following;
 mod history;
+mod positions;
 mod protocols;
+mod starting;
 
 use std::fs;
 use std::io::{Read, Write};

@@ -65,13 +65,18 @@ impl Exchange {
         }
     }
 
-    fn live(&self, account: u32, token: Token) -> Option<Order> {
+    pub(super) fn live(&self, account: u32, token: Token) -> Option<Order> {
         self.book.get(self.tokens.get(&(account, token))?)
     }
 
     /// Returns the symbol's locate code, or the reason for a rejection. `resting` counts the
     /// account's other orders.
-    fn check(&self, terms: &Terms, conditions: Conditions, resting: u32) -> Result<u16, u8> {
+    pub(super) fn check(
+        &self,
+        terms: &Terms,
+        conditions: Conditions,
+        resting: u32,
+    ) -> Result<u16, u8> {
         let require = |holds: bool, reason: u8| if holds { Ok(()) } else { Err(reason) };
         require(*self.phase.get() == Phase::Open, b'C')?;
         let locate = *self.locates.get(&terms.symbol).ok_or(b'S')?;

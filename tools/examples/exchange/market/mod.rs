@@ -1,12 +1,16 @@
 //! The replicated service: symbols, accounts and one trading day.
 //!
-//! An account is a client identity. Its OUCH reports are the identity's private stream, and the ITCH
+//! An account is a client identity. Its reports are the identity's private stream, and the ITCH
 //! feed is the public stream [`FEED`]. The engine numbers, stores and serves both.
 
 mod book;
+#[cfg(feature = "fix")]
+mod fix;
 pub(crate) mod itch;
 mod matching;
 pub(crate) mod ouch;
+#[cfg(test)]
+mod tests;
 pub(crate) mod wire;
 
 use quorate::service::IdentityName;
@@ -32,6 +36,7 @@ const TIMER: u64 = 0;
 const DAY_NS: u64 = 86_400_000_000_000;
 
 #[derive(Serialize, Deserialize, Debug)]
+#[allow(clippy::large_enum_variant)] // a box would allocate on the core thread
 pub(crate) enum Command {
     /// Opens the sender's account, unless it exists.
     Login,
@@ -42,6 +47,8 @@ pub(crate) enum Command {
     Close,
     /// Does nothing. `bench` measures it as the plain commit of an order's bytes.
     Ignore(Request),
+    #[cfg(feature = "fix")]
+    Fix(quorate::fix::Input),
 }
 
 /// Why a command had no effect. An invalid order is not an error: it gets an OUCH rejection.
@@ -57,6 +64,8 @@ pub(crate) enum Error {
     InvalidSymbol,
     AlreadyListed,
     MarketNotOpen,
+    /// An account uses either OUCH or FIX.
+    OtherProtocol,
 }
 
 /// A resting order, as the feed shows it.
@@ -84,25 +93,39 @@ struct Account {
     tokens: u32,
 }
 
-state! {
-    pub(crate) struct Exchange {
-        phase: Cell<Phase>,
-        locates: Map<Symbol, u16>,
-        account_ids: Map<[u8; 32], u32>,
-        accounts: OrderedMap<u32, Account>,
-        /// Every token used, with the place of its order. The order is dead unless the book has
-        /// that place. A B-tree grows without the pause of a rehash.
-        tokens: OrderedMap<(u32, Token), Place>,
-        book: Book,
-        last_reference: Cell<u64>,
-        last_trade: Cell<u64>,
-    }
+/// `state!` does not accept `#[cfg]` on a field.
+macro_rules! exchange {
+    ($($field:ident: $type:ty)?) => {
+        state! {
+            pub(crate) struct Exchange {
+                phase: Cell<Phase>,
+                locates: Map<Symbol, u16>,
+                account_ids: Map<[u8; 32], u32>,
+                accounts: OrderedMap<u32, Account>,
+                /// Every token used, with the place of its order. The order is dead unless the book has
+                /// that place. A B-tree grows without the pause of a rehash.
+                tokens: OrderedMap<(u32, Token), Place>,
+                book: Book,
+                last_reference: Cell<u64>,
+                last_trade: Cell<u64>,
+                $($field: $type,)?
+            }
+        }
+    };
 }
+
+#[cfg(feature = "fix")]
+exchange!(fix: fix::Fix);
+#[cfg(not(feature = "fix"))]
+exchange!();
 
 type Context<'a> = Cx<'a, Exchange>;
 
 impl Machine for Exchange {
     const NAME: &'static str = "exchange";
+    /// Version 2 adds FIX.
+    #[cfg(feature = "fix")]
+    const VERSIONS: RangeInclusive<u32> = 1..=2;
     type Command = Command;
     type Reply = ();
     type Error = Error;
@@ -115,11 +138,12 @@ impl Machine for Exchange {
     fn apply(&mut self, cx: &mut Context<'_>, command: Command) -> Result<(), Error> {
         let sender = cx.identity().ok_or(Error::CredentialRequired)?;
         match command {
-            Command::Login => self.login(cx, sender),
+            Command::Login => self.ouch_account(sender).and_then(|_| self.login(cx, sender)),
             Command::Ouch(request) => {
-                let account = self.account_ids.get(&sender.to_bytes());
-                self.handle(cx, *account.ok_or(Error::LoginRequired)?, &request)
+                self.handle(cx, self.ouch_account(sender)?.ok_or(Error::LoginRequired)?, &request)
             }
+            #[cfg(feature = "fix")]
+            Command::Fix(input) => self.apply_fix(cx, sender, &input),
             Command::Ignore(_) => Ok(()),
             _ if sender.as_str() != OPERATOR => Err(Error::OperatorRequired),
             Command::List(symbol) => self.list(cx, &symbol),
@@ -131,6 +155,16 @@ impl Machine for Exchange {
                 Ok(())
             }
         }
+    }
+
+    #[cfg(feature = "fix")]
+    fn introduced_in(command: &Command) -> u32 {
+        if matches!(command, Command::Fix(_)) { 2 } else { 1 }
+    }
+
+    #[cfg(feature = "fix")]
+    fn session_closed(&mut self, cx: &mut Context<'_>, _: CloseReason) {
+        quorate::fix::session_closed(self, cx);
     }
 
     fn timer(&mut self, cx: &mut Context<'_>, _: u64) {
@@ -150,6 +184,10 @@ impl Machine for Exchange {
     }
 
     fn message_text(stream: StreamName, message: &[u8]) -> Option<String> {
+        #[cfg(feature = "fix")]
+        if let Some(text) = quorate::fix::message_text(message) {
+            return Some(text);
+        }
         if stream == FEED {
             OnWire::<Itch>::decode(message)?.to_text()
         } else {
@@ -159,6 +197,19 @@ impl Machine for Exchange {
 }
 
 impl Exchange {
+    fn account(&self, name: IdentityName) -> Option<u32> {
+        self.account_ids.get(&name.to_bytes()).copied()
+    }
+
+    #[cfg_attr(not(feature = "fix"), allow(clippy::unnecessary_wraps))]
+    fn ouch_account(&self, name: IdentityName) -> Result<Option<u32>, Error> {
+        match self.account(name) {
+            #[cfg(feature = "fix")]
+            Some(account) if self.fix.serves(account) => Err(Error::OtherProtocol),
+            account => Ok(account),
+        }
+    }
+
     fn login(&mut self, cx: &mut Context<'_>, name: IdentityName) -> Result<(), Error> {
         let name = name.to_bytes();
         if self.account_ids.contains_key(&name) {
@@ -214,7 +265,7 @@ impl Exchange {
             cx.schedule(TIMER, Duration::from_nanos(due.saturating_sub(now)));
         } else if closing {
             self.phase.set(Phase::Closed);
-            for (&account, _) in self.accounts.range(..) {
+            for account in 0..self.accounts.len() as u32 {
                 self.report(cx, account, Report::SystemEvent { time: time(cx), event: code(b'E') });
             }
             announce(cx, b"EC");
@@ -231,7 +282,11 @@ impl Exchange {
         if used > Some(TOKENS_PER_ACCOUNT_MAX) { Err(Error::TooManyTokens) } else { Ok(()) }
     }
 
-    fn report(&self, cx: &mut Context<'_>, account: u32, report: Report) {
+    fn report(&mut self, cx: &mut Context<'_>, account: u32, report: Report) {
+        #[cfg(feature = "fix")]
+        if self.fix.serves(account) {
+            return self.fix.report(cx, account, &report);
+        }
         let name = self.accounts.get(&account).and_then(|it| IdentityName::from_bytes(it.name));
         cx.publish(StreamName::private(name.expect("accounts are never removed")), &OnWire(report));
     }

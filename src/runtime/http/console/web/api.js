@@ -17,10 +17,24 @@
  * @property {number | null} leader
  * @property {boolean} quorum
  * @property {string} generation
+ * @property {{split_brain: number | null}} histories
  * @property {number} term
  * @property {string} since
  * @property {number} sequence
  * @property {{leader: string, follower: string}} durability
+ * @property {Site[]} sites
+ */
+
+/**
+ * @typedef {object} Site
+ * @property {string} name
+ * @property {"active" | "activating" | "standby"} state
+ * @property {number[]} members
+ * @property {number[]} reachable
+ * @property {number[]} other_history
+ * @property {boolean} ready
+ * @property {number | null} lag_entries
+ * @property {number | null} lag_seconds
  */
 
 /**
@@ -36,6 +50,7 @@
  * @property {number | null} lag_bytes
  * @property {string | null} transport
  * @property {string | null} version
+ * @property {number | null} subscribers
  * @property {string[]} problems
  */
 
@@ -84,11 +99,14 @@
  * @property {Status} status
  * @property {Member[]} members
  * @property {Load} load
+ * @property {import("./streams.js").Output} [output] Present after a login.
  * @property {NodeEvent[] | string} [events] Newest first.
  * @property {Location[] | string} [locations]
  */
 
-const SECRET_KEY = "quorate-secret";
+const API = new URL("api/", import.meta.url);
+/** A proxy may serve several clusters under one origin, and each has its own secrets. */
+const SECRET_KEY = `quorate-secret ${API.pathname}`;
 const TIMEOUT_MS = 10_000;
 
 /** The node did not answer, so a command may or may not have run. */
@@ -109,7 +127,7 @@ async function request(path, body, secret = sessionStorage.getItem(SECRET_KEY)) 
   const options = { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body) };
   let response, text;
   try {
-    response = await fetch(`/console/api/${path}`, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    response = await fetch(`${API}${path}`, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) });
     text = await response.text();
   } catch {
     throw new Unreachable("The node did not answer.");

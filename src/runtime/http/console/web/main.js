@@ -9,6 +9,8 @@ import { clock, duration, shortCount } from "./format.js";
 import { health, membersView, nameOf, summaryView } from "./group.js";
 import { History } from "./history.js";
 import { locationsView } from "./locations.js";
+import { sitesView } from "./sites.js";
+import { streamsView, subscribersView } from "./streams.js";
 import { timelineView } from "./timeline.js";
 
 /** @typedef {import("./dom.js").Tone} Tone */
@@ -111,7 +113,11 @@ function draw() {
     operator ? actionButton("logout", "Log out") : actionButton("login", "Log in"),
   );
   render(byId("summary"), ...summaryView(shown));
+  byId("sites-panel").hidden = shown.status.sites.length === 0;
+  render(byId("sites"), sitesView(shown.status.sites, (node) => nameOf(shown, node)));
   render(byId("members"), membersView(shown));
+  render(byId("streams"), ...streamsView(shown));
+  render(byId("subscribers"), ...subscribersView(shown));
   drawPrivate("locations", shown.locations, (locations) => [locationsView(locations)]);
   drawPrivate("timeline", shown.events, (events) => timelineView(events, filter.value, (node) => nameOf(shown, node)));
 }
@@ -119,7 +125,7 @@ function draw() {
 /** @returns {void} */
 function forgetLogin() {
   logOut();
-  if (state) state = { ...state, operator: undefined, events: undefined, locations: undefined };
+  if (state) state = { ...state, operator: undefined, events: undefined, locations: undefined, output: undefined };
 }
 
 /** @returns {Promise<void>} */

@@ -1,0 +1,96 @@
+//! The builder for a node program with a service of its own.
+
+use std::fmt::{self, Display};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use super::cluster::service_events::{Handler, NewHandler};
+use super::data::codec::Codec;
+use crate::Client;
+use crate::client::ClientConfig;
+use crate::link::ServiceEvent;
+use crate::runtime::config::GroupSettings;
+use crate::service::Service;
+use crate::typed::{Machine, Message};
+
+/// Like [`main`](crate::main), with a handler for the service's events. `tools/examples/credit.rs` is
+/// a complete program.
+#[must_use = "call `main`"]
+pub struct Program<F> {
+    factory: F,
+    handler: Option<NewHandler>,
+    credential_file: Option<PathBuf>,
+}
+
+impl<F> fmt::Debug for Program<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Program").finish_non_exhaustive()
+    }
+}
+
+impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
+    /// `factory` creates the service in its initial state.
+    pub fn new(factory: F) -> Self {
+        Self { factory, handler: None, credential_file: None }
+    }
+
+    /// Passes the service's events to `handler` instead of printing them. It runs on the leader, in
+    /// its own thread, and gets each event's number, the event, and a client of the group.
+    ///
+    /// An event is acknowledged after `Ok`. After an error or a panic it is retried, with a delay of
+    /// up to 5 seconds, and later events wait. After a restart or a change of leader an event may be
+    /// handled again, even on two nodes at once, so make its effect idempotent.
+    pub fn on_event<T, E: Display>(
+        self,
+        mut handler: impl FnMut(u64, S::Event, &Client<S>) -> Result<T, E> + Send + 'static,
+    ) -> Self
+    where
+        S: Machine,
+    {
+        self.with_handler(move |number, bytes: &[u8], client: &Client<S>| {
+            let event = S::Event::decode(bytes).ok_or("this build cannot decode it")?;
+            handler(number, event, client).map_err(|error| error.to_string())
+        })
+    }
+
+    /// Like [`Program::on_event`], for a service of raw bytes.
+    pub fn on_raw_event<T, E: Display>(
+        self,
+        handler: impl FnMut(u64, &[u8], &Client) -> Result<T, E> + Send + 'static,
+    ) -> Self {
+        self.with_handler(handler)
+    }
+
+    /// Gives the handler's client an identity. It is anonymous otherwise.
+    pub fn credential_file(self, path: impl Into<PathBuf>) -> Self {
+        Self { credential_file: Some(path.into()), ..self }
+    }
+
+    /// Runs the command line, and returns the exit code.
+    #[must_use = "return it from `main`"]
+    pub fn main(self) -> ExitCode {
+        let Self { factory, handler, credential_file } = self;
+        let handler = handler.map(|new| -> NewHandler {
+            Box::new(move |mut config: ClientConfig| {
+                (config.name, config.credential_file) = ("events".to_owned(), credential_file);
+                new(config)
+            })
+        });
+        super::program::set_custom();
+        super::run(&|_: &GroupSettings| factory(), handler, &|| Some(Codec::custom(factory())))
+    }
+
+    fn with_handler<M: 'static, T, E: Display>(
+        self,
+        mut handler: impl FnMut(u64, &[u8], &Client<M>) -> Result<T, E> + Send + 'static,
+    ) -> Self {
+        let new = move |config| -> std::io::Result<Handler> {
+            let client = Client::unconnected(config)?;
+            Ok(Box::new(move |event: &ServiceEvent| {
+                let result = handler(event.number(), event.bytes(), &client);
+                result.map(drop).map_err(|error| error.to_string())
+            }))
+        };
+        Self { handler: Some(Box::new(new)), ..self }
+    }
+}

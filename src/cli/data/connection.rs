@@ -1,0 +1,153 @@
+//! How a client subcommand reaches its group: through a node's configuration, or through a client file.
+
+use std::path::PathBuf;
+
+use quorate::client::{ClientConfig, ClientState, ConnectError};
+use quorate::limits::COMMAND_BYTES_MAX;
+use quorate::runtime::config::{GroupSettings, Layers, Settings};
+use quorate::runtime::{ConnectOptions, HostClient, HostReader};
+use quorate::text::escape;
+use quorate::types::{Nanos, NodeId};
+
+use crate::cli::failure::Failure;
+use crate::cli::flags::ConfigFlags;
+use crate::cli::security::credential::CredentialFlag;
+
+/// The keys without a default. Nothing uses these values.
+const REQUIRED_KEYS: [(&str, &str); 6] = [
+    ("group.id", "0000000000000001"),
+    ("node.id", "0"),
+    ("node.data_dir", "/unused"),
+    ("members.0.data", "127.0.0.1:7000"),
+    ("members.0.control", "127.0.0.1:7001"),
+    ("transport.kind", "unicast"),
+];
+
+// Not a doc comment: clap would use it as the help of the enclosing subcommand.
+#[derive(clap::Args)]
+pub(super) struct ClientFlags {
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Use this file from `quorate config client`
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    client: Option<PathBuf>,
+    #[command(flatten)]
+    credential: CredentialFlag,
+}
+
+pub(super) struct Connection {
+    /// With a client file: the defaults, and the file's service.
+    pub(super) group: GroupSettings,
+    credential: CredentialFlag,
+    source: Source,
+}
+
+enum Source {
+    Node(Box<Settings>),
+    Client(Box<ClientConfig>),
+}
+
+impl ClientFlags {
+    pub(super) fn load(&self) -> Result<Connection, Failure> {
+        let mut credential = self.credential.credential.clone();
+        let (group, source) = if let Some(path) = &self.client {
+            let mut client = ClientConfig::load(path).map_err(Failure::usage)?;
+            credential = credential.or(client.credential_file.take());
+            (self.assumed_group(&client)?, Source::Client(Box::new(client)))
+        } else {
+            let settings = self.config.settings()?;
+            (settings.group.clone(), Source::Node(Box::new(settings)))
+        };
+        Ok(Connection { group, credential: CredentialFlag { credential }, source })
+    }
+
+    fn assumed_group(&self, client: &ClientConfig) -> Result<GroupSettings, Failure> {
+        let set = &self.config.set;
+        if let Some((key, _)) = set.pairs().iter().find(|(key, _)| key != "group.service") {
+            let key = escape::quoted(key);
+            return Err(Failure::usage(format!(
+                "with --client, --set takes only group.service, not {key}"
+            )));
+        }
+        assumed_group(client, |layers| set.apply(layers))
+    }
+}
+
+fn assumed_group(
+    client: &ClientConfig,
+    adjust: impl FnOnce(Layers) -> Layers,
+) -> Result<GroupSettings, Failure> {
+    let layers = Layers::new().set("group.service", client.service.name());
+    let layers = REQUIRED_KEYS.iter().fold(layers, |layers, (key, text)| layers.set(key, text));
+    // The session learns the group's limit from the leader.
+    Ok(GroupSettings {
+        command_bytes_max: COMMAND_BYTES_MAX,
+        ..adjust(layers).check()?.group.clone()
+    })
+}
+
+impl Connection {
+    pub(super) fn of_client(client: &ClientConfig) -> Result<Self, Failure> {
+        let (group, mut client) = (assumed_group(client, |layers| layers)?, client.clone());
+        let credential = CredentialFlag { credential: client.credential_file.take() };
+        Ok(Self { group, credential, source: Source::Client(Box::new(client)) })
+    }
+
+    pub(super) fn has_credential(&self) -> bool {
+        self.credential.credential.is_some()
+    }
+
+    /// Opens a session, or returns the most specific reason why that failed. A client file has its own `name`.
+    pub(super) fn session(
+        &self,
+        name: &str,
+        timeout_ns: u64,
+        adjust: impl FnOnce(&mut ConnectOptions),
+    ) -> Result<HostClient, Failure> {
+        let credential = self.credential.load()?;
+        let mut client = match &self.source {
+            Source::Client(file) => file.polled_client_with(adjust).map_err(Failure::failed)?,
+            Source::Node(settings) => {
+                let mut options = options(settings, name);
+                adjust(&mut options);
+                let mut client = HostClient::new(options).map_err(Failure::failed)?;
+                client.configure(settings);
+                client
+            }
+        };
+        if let Some(credential) = &credential {
+            client.authenticate(credential).map_err(Failure::usage)?;
+        }
+        let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
+        if let ConnectError::Credential(refusal) = error {
+            return Err(Failure::failed(refusal));
+        }
+        let closed = matches!(client.client.state(), ClientState::Closed(_));
+        Err(Failure::failed(match client.diagnosis().filter(|_| !closed) {
+            Some(cause) => {
+                format!("no session after {} ms: {cause}", timeout_ns / Nanos::MILLISECOND)
+            }
+            None => error.to_string(),
+        }))
+    }
+
+    /// A reader, and the nodes to try in turn unless the user names one.
+    pub(super) fn reader(&self) -> Result<(HostReader, Vec<NodeId>), Failure> {
+        match &self.source {
+            Source::Client(file) => {
+                let (reader, members) = file.reader().map_err(Failure::failed)?;
+                Ok((reader, members.into_iter().map(|(node, _)| node).collect()))
+            }
+            Source::Node(settings) => {
+                let mut reader = HostReader::new(&options(settings, "quorate query"))
+                    .map_err(Failure::failed)?;
+                reader.configure(settings);
+                Ok((reader, vec![settings.node.id]))
+            }
+        }
+    }
+}
+
+fn options(settings: &Settings, name: &str) -> ConnectOptions {
+    ConnectOptions { faults: None, ..ConnectOptions::of(settings, name) }
+}

@@ -1,0 +1,152 @@
+//! Runs a user's code so that its panic ends only that call, even with `panic = "abort"`.
+//!
+//! Such a process aborts when the panic hook returns. There the code runs on a worker thread while
+//! the caller waits. After a panic the hook starts a new worker, and parks the old one for ever.
+
+#![allow(unsafe_code)] // each block with its proof
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
+use std::{fmt, io, thread};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+/// The longest panic message that is kept, in characters.
+const MESSAGE_CHARS_MAX: usize = 1000;
+/// The most workers that one shield leaves parked. The next panic aborts the process.
+const PARKED_MAX: usize = 1000;
+
+type Work<'a> = &'a mut (dyn FnMut() + Send);
+
+/// The message and source location of a panic.
+#[derive(Debug)]
+pub(crate) struct Panic {
+    pub(crate) message: String,
+    pub(crate) location: Option<String>,
+}
+
+impl Panic {
+    pub(crate) fn new(payload: &dyn Any, at: Option<&Location<'_>>) -> Self {
+        let message = payload.downcast_ref::<String>().map(String::as_str);
+        let message = message.or_else(|| payload.downcast_ref::<&str>().copied());
+        let message = message.unwrap_or("no message").chars().take(MESSAGE_CHARS_MAX).collect();
+        Self { message, location: at.map(ToString::to_string) }
+    }
+}
+
+impl fmt::Display for Panic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        self.location.as_ref().map_or(Ok(()), |at| write!(f, " (at {at})"))
+    }
+}
+
+thread_local! {
+    static CATCHING: Cell<bool> = const { Cell::new(false) };
+    static CAUGHT: Cell<Option<Panic>> = const { Cell::new(None) };
+    static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
+}
+
+/// Contains panics. The default relies on unwinding.
+#[derive(Default)]
+pub(crate) struct Shield(Option<WorkerLink>);
+
+struct WorkerLink {
+    jobs: Sender<Work<'static>>,
+    results: Receiver<Result<(), Panic>>,
+}
+
+impl Shield {
+    /// Creates a shield for this build's panic strategy. A worker inherits this thread's CPUs.
+    pub(crate) fn new() -> io::Result<Self> {
+        if cfg!(panic = "abort") { Self::with_worker() } else { Ok(Self::default()) }
+    }
+
+    fn with_worker() -> io::Result<Self> {
+        let ((jobs, inbox), (outbox, results)) = (bounded(1), bounded(1));
+        Worker { inbox, outbox, parked: 0 }.spawn()?;
+        Ok(Self(Some(WorkerLink { jobs, results })))
+    }
+
+    /// Runs `work`, and returns when it has finished or panicked.
+    pub(crate) fn run(&mut self, work: Work<'_>) -> Result<(), Panic> {
+        let Some(WorkerLink { jobs, results }) = &self.0 else { return catch(work) };
+        // SAFETY: only the lifetime changes. `&mut self` allows one job at a time, and this call
+        // waits for its result. By then the worker has left `work`, or will never resume it.
+        let work = unsafe { core::mem::transmute::<Work<'_>, Work<'static>>(work) };
+        let result = jobs.send(work).ok().and_then(|()| results.recv().ok());
+        result.expect("a worker runs until its shield is dropped")
+    }
+}
+
+fn catch(work: Work<'_>) -> Result<(), Panic> {
+    CATCHING.set(cfg!(panic = "unwind"));
+    let result = panic::catch_unwind(AssertUnwindSafe(work));
+    CATCHING.set(false);
+    // The program may have replaced the hook.
+    result.map_err(|payload| CAUGHT.take().unwrap_or_else(|| Panic::new(&*payload, None)))
+}
+
+#[derive(Clone)]
+struct Worker {
+    inbox: Receiver<Work<'static>>,
+    outbox: Sender<Result<(), Panic>>,
+    parked: usize,
+}
+
+impl Worker {
+    fn spawn(self) -> io::Result<()> {
+        let serve = move || {
+            WORKER.set(Some(self.clone()));
+            for work in &self.inbox {
+                let _ = self.outbox.send(catch(work));
+            }
+        };
+        thread::Builder::new().name("quorate-shield".to_owned()).spawn(serve).map(drop)
+    }
+}
+
+/// The panic hook must call this first. Returns whether a shield will catch the panic.
+pub(crate) fn intercept(info: &PanicHookInfo<'_>) -> bool {
+    let describe = || Panic::new(info.payload(), info.location());
+    if let Ok(Some(worker)) = WORKER.try_with(RefCell::take)
+        && worker.parked < PARKED_MAX
+        && (Worker { parked: worker.parked + 1, ..worker.clone() }).spawn().is_ok()
+    {
+        let _ = worker.outbox.send(Err(describe()));
+        loop {
+            thread::park();
+        }
+    }
+    if CATCHING.get() {
+        CAUGHT.set(Some(describe()));
+    }
+    CATCHING.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worker_contains_panics_in_a_process_that_aborts_after_its_hook() {
+        if std::env::var_os("SHIELD_TEST_CHILD").is_none() {
+            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+            child.arg("worker_contains_panics_in_a_process").env("SHIELD_TEST_CHILD", "1");
+            assert_eq!(child.output().unwrap().status.code(), Some(42));
+            return;
+        }
+        panic::set_hook(Box::new(|info| {
+            intercept(info);
+            std::process::exit(1);
+        }));
+        let (mut shield, mut calls) = (Shield::with_worker().unwrap(), 0);
+        for round in 0..3 {
+            let caught = shield.run(&mut || panic!("round {round}")).unwrap_err();
+            assert!(caught.to_string().starts_with(&format!("round {round} (at ")));
+            shield.run(&mut || calls += 14).unwrap();
+        }
+        std::process::exit(calls);
+    }
+}

@@ -1,0 +1,36 @@
+//! How much of a process's output has not reached its reader.
+
+#![allow(unsafe_code)] // each block with its proof
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileTypeExt;
+
+/// Returns an upper bound of the unread bytes in a pipe or socket. A regular file is synced
+/// instead. Fails if a socket's reader has left bytes unread.
+pub(crate) fn unread_bytes(out: &File) -> io::Result<u64> {
+    let kind = out.metadata()?.file_type();
+    if kind.is_file() {
+        out.sync_data()?;
+    }
+    if !kind.is_fifo() && !kind.is_socket() {
+        return Ok(0);
+    }
+    let request = if kind.is_fifo() { libc::FIONREAD } else { libc::TIOCOUTQ };
+    let mut bytes: libc::c_uint = 0;
+    // SAFETY: both requests write one integer to the live variable.
+    if unsafe { libc::ioctl(out.as_raw_fd(), request, &raw mut bytes) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // Unlike a pipe, a socket drops its unread bytes when the reader closes it.
+    if kind.is_socket() {
+        let mut state = libc::pollfd { fd: out.as_raw_fd(), events: 0, revents: 0 };
+        // SAFETY: the pointer is to one live structure.
+        unsafe { libc::poll(&raw mut state, 1, 0) };
+        if state.revents & libc::POLLERR != 0 {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
+    }
+    Ok(bytes.into())
+}

@@ -1,0 +1,136 @@
+//! Reports the faults of a service that do not halt its node.
+
+use std::mem::replace;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use serde_json::json;
+
+use crate::control::election::Election;
+use crate::control::monitor::lasting::Lasting;
+use crate::io::panic_shield::Panic;
+use crate::link::SharedWords;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::service::Rejection;
+use crate::types::Nanos;
+
+pub(crate) struct ServiceMonitor {
+    panics: (Sender<Panic>, Receiver<Panic>),
+    next_panic_at: Nanos,
+    timer_failures: u64,
+    failing_timer: Lasting,
+    hook_failures: u64,
+    next_hook_at: Nanos,
+    acknowledged: u64,
+    stalled_consumer: Lasting,
+    dispute: Lasting,
+}
+
+impl ServiceMonitor {
+    pub(crate) fn new() -> Self {
+        Self {
+            panics: bounded(1),
+            next_panic_at: Nanos(0),
+            timer_failures: 0,
+            failing_timer: Lasting::new(Nanos::SECOND, 10 * Nanos::SECOND),
+            hook_failures: 0,
+            next_hook_at: Nanos(0),
+            acknowledged: 0,
+            stalled_consumer: Lasting::new(5 * Nanos::SECOND, 0),
+            dispute: Lasting::new(2 * Nanos::SECOND, Nanos::SECOND),
+        }
+    }
+
+    /// Where the core sends the panics of queries.
+    pub(crate) fn query_panics(&self) -> Sender<Panic> {
+        self.panics.0.clone()
+    }
+
+    pub(super) fn look(
+        &mut self,
+        now: Nanos,
+        words: &SharedWords,
+        election: &Election,
+        events: &mut EventSink,
+    ) {
+        self.check_queries(now, events);
+        self.check_timers(now, words, events);
+        self.check_hooks(now, words, events);
+        self.check_consumer(now, words, election.leads(), events);
+        self.check_hashes(now, election, events);
+    }
+
+    fn check_queries(&mut self, now: Nanos, events: &mut EventSink) {
+        if now >= self.next_panic_at
+            && let Ok(cause) = self.panics.1.try_recv()
+        {
+            self.next_panic_at = now.plus(Nanos::SECOND);
+            let text = format!("the service panicked on a query, which was rejected: {cause}");
+            let fields = json!({"message": cause.message, "location": cause.location});
+            events.emit(EventCode::QUERY_PANICKED, text, fields);
+        }
+    }
+
+    fn check_timers(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
+        let failures = words.timer_failures.load(Acquire);
+        if self.failing_timer.observe(now, replace(&mut self.timer_failures, failures) != failures)
+        {
+            let id = words.failed_timer.load(Relaxed);
+            let why = Rejection(words.failed_timer_code.load(Relaxed) as u16);
+            let text =
+                format!("timers keep failing, {failures} times so far; timer {id} was {why}");
+            let fields = json!({"timer": id, "rejection": why.0, "failures": failures});
+            events.emit(EventCode::TIMER_FAILING, text, fields);
+        }
+    }
+
+    fn check_hooks(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
+        let failures = words.hook_failures.load(Acquire);
+        if now >= self.next_hook_at && replace(&mut self.hook_failures, failures) != failures {
+            self.next_hook_at = now.plus(Nanos::SECOND);
+            let why = Rejection(words.failed_hook_code.load(Relaxed) as u16);
+            let text = format!(
+                "a session or upgrade hook lost an event, a message or a timer, {failures} times so far; it was {why}"
+            );
+            events.emit(
+                EventCode::HOOK_FAILED,
+                text,
+                json!({"rejection": why.0, "failures": failures}),
+            );
+        }
+    }
+
+    fn check_consumer(
+        &mut self,
+        now: Nanos,
+        words: &SharedWords,
+        leads: bool,
+        events: &mut EventSink,
+    ) {
+        let acknowledged = words.events_acknowledged.load(Relaxed);
+        let waiting = words.events_emitted.load(Relaxed).saturating_sub(acknowledged);
+        let is_unchanged = replace(&mut self.acknowledged, acknowledged) == acknowledged;
+        if self.stalled_consumer.observe(now, leads && waiting > 0 && is_unchanged) {
+            let next = acknowledged + 1;
+            let text = format!("no consumer acknowledges service event {next}; {waiting} waiting");
+            events.emit(
+                EventCode::CONSUMER_STALLED,
+                text,
+                json!({"event": next, "waiting": waiting}),
+            );
+        }
+    }
+
+    fn check_hashes(&mut self, now: Nanos, election: &Election, events: &mut EventSink) {
+        let dispute = election.state_hashes().dispute();
+        if self.dispute.observe(now, dispute.is_some())
+            && let Some((entry, peer)) = dispute
+        {
+            let text = format!(
+                "the state has diverged from that of node {peer} by entry {entry}; start the \
+                 absent voters, so that a majority decides which is right"
+            );
+            events.emit(EventCode::STATE_DISPUTED, text, json!({"entry": entry.0, "peer": peer.0}));
+        }
+    }
+}

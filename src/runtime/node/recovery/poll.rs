@@ -1,0 +1,207 @@
+//! Polls the other members from a stopped node, before a forced recovery or a discard.
+//!
+//! A member counts as absent only if it could be asked and shows no sign of life.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::bounded;
+use zerocopy::IntoBytes;
+
+use super::force_new_cluster::SurvivorError;
+use crate::control::disk::DiskState;
+use crate::control::message::{Envelope, Message, Opinion, Standing};
+use crate::control::rejoin::OverrideRefusal;
+use crate::frame::members::{ListedMember, MemberList};
+use crate::io::interface::unplugged;
+use crate::io::random::random_u64;
+use crate::link::Recency;
+use crate::runtime::config::Settings;
+use crate::runtime::environment::{ControlNetwork, Transport};
+use crate::runtime::node::control::Bell;
+use crate::runtime::node::control::address_book::reachable;
+use crate::runtime::node::control::key_reload::KeyHandler;
+use crate::runtime::node::settings::group_constants;
+use crate::runtime::node::{NodeError, NodeOptions, host, own_address};
+use crate::types::{Leadership, Nanos, NodeId};
+
+/// How long to wait for answers from the other members.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between requests to a member that has not answered.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// Interval between checks for answers.
+const POLL: Duration = Duration::from_millis(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for a member's DNS lookup and the connections to all its addresses.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Default)]
+struct Responses {
+    opinions: Vec<(NodeId, Opinion)>,
+    /// The members from whose address any datagram came.
+    alive: Vec<NodeId>,
+}
+
+impl Responses {
+    fn has_answered(&self, node: NodeId) -> bool {
+        self.opinions.iter().any(|(from, _)| *from == node)
+    }
+}
+
+/// Returns the other members' pre-vote responses. Fails if a member without one may be running,
+/// unless the operator has named it in `down`.
+pub(super) fn ask_peers(
+    transport: &impl Transport,
+    settings: &Settings,
+    service: &str,
+    list: &MemberList,
+    promised: Leadership,
+    down: &[u16],
+) -> Result<Vec<(NodeId, Opinion)>, SurvivorError> {
+    let settings = &own_address::resolve(settings, &NodeOptions::default())?;
+    let (list, names) = reachable(settings, list);
+    let bell = Bell::new().map_err(NodeError::Control)?;
+    let mut network = transport.control(settings, bell.waker())?;
+    let mut others: Vec<_> = list.members().filter(|it| it.node() != settings.node.id).collect();
+    let responses = canvass(&mut network, settings, service, &others, promised)?;
+    // A leader forbids a recovery and allows a discard, whatever the other members do.
+    if responses.opinions.iter().any(|(_, opinion)| opinion.hears) {
+        return Ok(responses.opinions);
+    }
+    if let Some(node) = responses.alive.iter().find(|node| !responses.has_answered(**node)) {
+        return Err(OverrideRefusal::Mute(*node).into());
+    }
+    others.retain(|it| !responses.has_answered(it.node()) && !down.contains(&it.node().0));
+    for node in others.iter().map(|member| member.node()) {
+        if let Some((host, why)) = names.unresolved(node) {
+            return Err(SurvivorError::Unresolved { node, host: host.into(), why: why.into() });
+        }
+        if network.has_tcp_catch_up() {
+            check_route(&list, settings.node.id, node)?;
+        }
+    }
+    if network.has_tcp_catch_up()
+        && let Some(node) = listening(&list, &others).map_err(host("probing the other members"))?
+    {
+        return Err(OverrideRefusal::Listening(node).into());
+    }
+    Ok(responses.opinions)
+}
+
+/// Fails if a datagram for `node` cannot leave this host: it has no route or no carrier, or its
+/// firewall drops it. Does not block, so a router's report that the member is gone does not count.
+pub(in crate::runtime::node) fn check_route(
+    list: &MemberList,
+    own: NodeId,
+    node: NodeId,
+) -> Result<(), SurvivorError> {
+    let address = |node| list.find(node).map(|member| SocketAddr::from(member.control));
+    let Some(to) = address(node) else { return Ok(()) };
+    let any: IpAddr =
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    // Routes may depend on the source. Behind NAT, the listed address is not on this host.
+    let source = address(own).map_or(any, |own| own.ip());
+    let socket = UdpSocket::bind((source, 0)).or_else(|_| UdpSocket::bind((any, 0)));
+    let sent = socket.and_then(|socket| {
+        socket.set_nonblocking(true)?;
+        socket.connect(to)?;
+        if let Some(name) = unplugged(socket.local_addr()?.ip(), to.ip())? {
+            return Err(io::Error::other(format!("{name} has no carrier")));
+        }
+        socket.send(&[]).map(drop).map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => io::Error::other("its firewall drops the datagrams"),
+            _ => error,
+        })
+    });
+    sent.map_err(|why| SurvivorError::NoRoute { node, why })
+}
+
+fn canvass(
+    network: &mut impl ControlNetwork,
+    settings: &Settings,
+    service: &str,
+    others: &[&ListedMember],
+    promised: Leadership,
+) -> Result<Responses, NodeError> {
+    let mut keys = KeyHandler::for_probe(settings)?;
+    let (own, group) = (settings.node.id, settings.group.id);
+    let constants = group_constants(settings, service).listed_by_log();
+    let round = random_u64();
+    let canvass = Envelope { from: own, leadership: promised, message: Message::Canvass { round } };
+    let question = canvass.encode(group, &constants);
+    let (begin, mut ask_at) = (Instant::now(), Instant::now());
+    let (mut responses, mut buffer) = (Responses::default(), [0; 2048]);
+    while responses.opinions.len() < others.len() && begin.elapsed() < ASK_TIMEOUT {
+        if Instant::now() >= ask_at {
+            ask_at = Instant::now() + ASK_AGAIN;
+            for member in others.iter().filter(|member| !responses.has_answered(member.node())) {
+                let mut datagram = question.as_bytes().to_vec();
+                keys.protect(own, &mut datagram);
+                network.send(member.control.into(), &datagram);
+            }
+        }
+        while let Some((length, from)) = network.receive(&mut buffer) {
+            let sender = others.iter().find(|it| from == it.control.into()).map(|it| it.node());
+            let is_new = sender.filter(|node| !responses.alive.contains(node));
+            responses.alive.extend(is_new);
+            let now = Nanos(begin.elapsed().as_nanos() as u64);
+            let is_listed = |node| sender == Some(node);
+            let bytes = keys.admit(now, &mut buffer[..length], |_| false, is_listed);
+            let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
+                continue;
+            };
+            let opinion = match said.message {
+                _ if responses.has_answered(said.from) => continue,
+                Message::Opinion(opinion) if is_listed(said.from) && opinion.round == round => {
+                    opinion
+                }
+                // A leader that was added or moved after this node's last member list.
+                Message::Lead { .. } if !is_listed(said.from) => Opinion {
+                    round,
+                    hears: true,
+                    seen_leader: true,
+                    standing: Standing::Clean,
+                    recency: Recency::default(),
+                    disk: DiskState::Good,
+                },
+                _ => continue,
+            };
+            responses.opinions.push((said.from, opinion));
+        }
+        thread::sleep(POLL);
+    }
+    Ok(responses)
+}
+
+/// One of `silent` whose catch-up port is open. Its kernel accepts the connection even if the
+/// process hangs or has other keys, or a firewall drops UDP.
+fn listening(list: &MemberList, silent: &[&ListedMember]) -> io::Result<Option<NodeId>> {
+    let (sender, results) = bounded(silent.len());
+    for member in silent {
+        let (node, address, sender) = (member.node(), member.catch_up.into(), sender.clone());
+        let name = list.host(node).map(str::to_owned);
+        thread::Builder::new().name("quorate-probe".to_owned()).spawn(move || {
+            // This fails only if another member has already decided the result.
+            let _ = sender.send((node, is_open(address, name.as_deref())));
+        })?;
+    }
+    let deadline = Instant::now() + PROBE_TIMEOUT;
+    for _ in silent {
+        let (node, open) = results.recv_deadline(deadline).map_err(|_| ErrorKind::TimedOut)?;
+        if open? {
+            return Ok(Some(node));
+        }
+    }
+    Ok(None)
+}
+
+/// Tries `address`, and the other addresses of the DNS name.
+fn is_open(address: SocketAddr, name: Option<&str>) -> io::Result<bool> {
+    let named = name.map(|name| (name, address.port()).to_socket_addrs()).transpose()?;
+    let others = named.into_iter().flatten();
+    let others = others.filter(|other| *other != address && other.is_ipv4() == address.is_ipv4());
+    let mut all = core::iter::once(address).chain(others);
+    Ok(all.any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok()))
+}

@@ -1,0 +1,20 @@
+//! Reads the member list in a data directory, without starting or locking the node.
+
+use super::open::recovery;
+use crate::io::beside::BesideDisk;
+use crate::journal::recovery::{RecoveryError, readable_members};
+use crate::runtime::admin::members::Member;
+use crate::runtime::config::Settings;
+use crate::runtime::node::control::address_book::{READDRESS_MARKER, configured};
+use crate::types::Position;
+
+/// The current members according to the node's log. Empty if the configured ones still apply.
+pub(crate) fn stored_members(settings: &Settings) -> Result<Vec<Member>, RecoveryError> {
+    let directory = &settings.node.data_dir;
+    let mut list =
+        readable_members(&BesideDisk::new(directory), &recovery(settings), Position(u64::MAX))?;
+    if directory.join(READDRESS_MARKER).exists() {
+        list = list.with_addresses_of(&configured(settings));
+    }
+    Ok(Member::all(&list).filter(|member| !member.is_removed()).collect())
+}

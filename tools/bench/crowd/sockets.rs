@@ -1,0 +1,138 @@
+//! Sessions that each have their own client and socket.
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
+use std::thread;
+
+use quorate::client::{Client, ClientState};
+use quorate::io::clock::HostClock;
+use quorate::io::udp::UdpNetwork;
+use quorate::runtime::config::Settings;
+use quorate::types::Nanos;
+
+use super::{
+    Batches, PATIENCE_NS, Sessions, Workload, datagrams, is_echo, keep_waiting, wrong_reply,
+};
+use crate::commit::connect;
+use crate::distribution::Distribution;
+use crate::failure::Failure;
+
+/// Most clients that connect at the same time.
+const OPENING_MAX: usize = 64;
+/// Delay before a client that has become inactive is polled once more, so that it acknowledges its
+/// replies. In nanoseconds.
+const SETTLE_NS: u64 = 100 * Nanos::MICROSECOND;
+
+struct Member {
+    client: Client<UdpNetwork>,
+    sent: Batches,
+}
+
+pub(super) struct Sockets {
+    all: Vec<Member>,
+    /// The active clients, and how many commands each keeps in flight.
+    active: Vec<usize>,
+    each: usize,
+    /// The inactive clients in rotation order, and those awaiting their last poll, with its due time.
+    waiting: VecDeque<usize>,
+    settling: VecDeque<(usize, Nanos)>,
+}
+
+impl Sockets {
+    pub(super) fn open(
+        node: &Settings,
+        load: Workload,
+        stop: &AtomicBool,
+    ) -> Result<Self, Failure> {
+        let Workload { sessions, active, in_flight: each, .. } = load;
+        let mut all: Vec<Member> = Vec::with_capacity(sessions);
+        while all.len() < sessions {
+            let (first, until) = (all.len(), HostClock.now().plus(PATIENCE_NS));
+            for _ in first..sessions.min(first + OPENING_MAX) {
+                all.push(Member { client: connect(node, each)?, sent: Batches::default() });
+            }
+            while all[first..].iter().any(|member| member.client.state() != ClientState::Open) {
+                let now = HostClock.now();
+                keep_waiting(until, stop, || {
+                    format!("only {first} of {sessions} sessions were opened")
+                })?;
+                // Also poll the connected clients when due, so that they send keep-alives.
+                let is_due = |client: &Client<_>| {
+                    client.state() != ClientState::Open || now >= client.deadline()
+                };
+                for member in all.iter_mut().filter(|member| is_due(&member.client)) {
+                    member.client.poll(now, |_| ());
+                }
+                thread::yield_now();
+            }
+        }
+        let (active, waiting) = ((0..active).collect(), (active..sessions).collect());
+        Ok(Self { all, active, each, waiting, settling: VecDeque::new() })
+    }
+
+    fn serve(
+        &mut self,
+        place: usize,
+        command: &[u8],
+        times: &mut Distribution,
+    ) -> Result<usize, Failure> {
+        let mut number = self.active[place];
+        let work = self.all[number].receive(command, times)?;
+        if let Some(&next) = self.waiting.front() {
+            if !self.all[number].sent.is_empty() {
+                return Ok(work);
+            }
+            self.settling.push_back((number, HostClock.now().plus(SETTLE_NS)));
+            self.waiting.pop_front();
+            self.waiting.push_back(number);
+            (self.active[place], number) = (next, next);
+        }
+        self.all[number].send(command, self.each)?;
+        Ok(work)
+    }
+}
+
+impl Sessions for Sockets {
+    fn turn(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+        let mut work = 0;
+        for place in 0..self.active.len() {
+            work += self.serve(place, command, times)?;
+        }
+        let now = HostClock.now();
+        while let Some(&(number, _)) = self.settling.front().filter(|(_, at)| now >= *at) {
+            self.settling.pop_front();
+            self.all[number].receive(command, times)?;
+        }
+        Ok(work)
+    }
+
+    fn wind_down(&mut self) -> bool {
+        self.each = 0;
+        self.all.iter().all(|member| member.sent.is_empty())
+    }
+
+    fn datagrams(&self) -> u64 {
+        self.all.iter().map(|member| datagrams(member.client.network())).sum()
+    }
+}
+
+impl Member {
+    fn receive(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+        let (mut answers, mut wrong) = (0_usize, None);
+        let work = self.client.poll(HostClock.now(), |answer| {
+            answers += 1;
+            if !is_echo(&answer, command) {
+                wrong = Some(answer.outcome);
+            }
+        });
+        self.sent.answer(HostClock.now(), answers, times);
+        wrong.map_or(Ok(work), |outcome| Err(wrong_reply(outcome)))
+    }
+
+    fn send(&mut self, command: &[u8], in_flight: usize) -> Result<(), Failure> {
+        let (now, room) = (HostClock.now(), in_flight.saturating_sub(self.client.unanswered()));
+        self.sent.fill(now, room, || self.client.send(command))?;
+        self.client.flush(now);
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! NewOrderSingle, OrderCancelRequest and OrderCancelReplaceRequest.
+
+use quorate::fix::{Message, tag};
+
+use super::super::ouch::{
+    Conditions, IMMEDIATE, Replacement, Request, Symbol, Terms, UNTIL_CLOSE, code,
+};
+use super::super::wire::Text;
+use super::super::{Context, Exchange, TOKENS_PER_ACCOUNT_MAX};
+use super::{ClientId, Order, PRICE_PLACES};
+
+/// The value of `OrdRejReason` or `CxlRejReason`, and a text.
+pub(super) type Refusal = (u32, &'static str);
+
+const OTHER: u32 = 99;
+const UNSUPPORTED: u32 = 11;
+const SYMBOL: Refusal = (1, "Unknown symbol");
+const QUANTITY: Refusal = (13, "OrderQty must be a whole number from 1 to 999999");
+const PRICE: Refusal = (OTHER, "Price must be from 0.0001 to 199999.99, with at most 4 decimals");
+const LIMIT: Refusal = (3, "The account has too many orders");
+const CONDITIONS: Conditions =
+    Conditions { capacity: code(b'P'), sweep: code(b'N'), minimum: 0, cross: code(b'N') };
+
+impl Exchange {
+    pub(super) fn enter(
+        &mut self,
+        cx: &mut Context<'_>,
+        account: u32,
+        message: Message<'_>,
+    ) -> Result<(), Refusal> {
+        let client_id = self.unused_id(account, message)?;
+        let (mut terms, side) = self.terms(account, message, self.book.count(account))?;
+        let order = Order {
+            id: self.fix.next_id(cx),
+            replacements: 0,
+            client_id,
+            previous_id: None,
+            symbol: terms.symbol,
+            side,
+            quantity: terms.shares,
+            price: terms.price,
+            executed: 0,
+            turnover: 0,
+        };
+        terms.token = order.token();
+        let request = Request::Enter { terms, conditions: CONDITIONS, customer: None };
+        self.submit(cx, account, &order, &request);
+        Ok(())
+    }
+
+    /// Cancels or replaces an order. Unlike in OUCH, an invalid replacement leaves it as it is.
+    pub(super) fn change(
+        &mut self,
+        cx: &mut Context<'_>,
+        account: u32,
+        message: Message<'_>,
+    ) -> Result<(), Refusal> {
+        let client_id = self.unused_id(account, message)?;
+        let id = self.fix.order_id(account, message).ok_or((1, "Unknown order"))?;
+        let old = *self.fix.open.get(&(account, id)).ok_or((0, "The order is no longer open"))?;
+        if ClientId::read(message, tag::ORIG_CL_ORD_ID) != Some(old.client_id) {
+            return Err((OTHER, "OrigClOrdID has been replaced"));
+        }
+        if symbol(message) != Some(old.symbol) || message.get(tag::SIDE) != Some(&[old.side as u8])
+        {
+            return Err((OTHER, "Symbol and Side must be those of the order"));
+        }
+        let mut order = Order { client_id, previous_id: Some(old.client_id), ..old };
+        let mut request = Request::Cancel { token: old.token(), shares: 0 };
+        if message.kind() == "G" {
+            let (terms, _) = self.terms(account, message, 0).map_err(|(_, text)| (OTHER, text))?;
+            let Terms { shares, price, time_in_force, display, .. } = terms;
+            if shares <= old.executed {
+                return Err((0, "OrderQty must exceed the executed quantity"));
+            }
+            order = Order { quantity: shares, price, replacements: old.replacements + 1, ..order };
+            let (token, Conditions { sweep, minimum, .. }) = (order.token(), CONDITIONS);
+            let new = Replacement { token, shares, price, time_in_force, display, sweep, minimum };
+            request = Request::Replace { old: old.token(), new };
+        }
+        self.submit(cx, account, &order, &request);
+        Ok(())
+    }
+
+    fn submit(&mut self, cx: &mut Context<'_>, account: u32, order: &Order, request: &Request) {
+        self.fix.ids.insert((account, order.client_id), order.id);
+        self.fix.open.insert((account, order.id), *order);
+        self.handle(cx, account, request).expect("`terms` has checked the limit of tokens");
+    }
+
+    fn unused_id(&self, account: u32, message: Message<'_>) -> Result<ClientId, Refusal> {
+        match ClientId::read(message, tag::CL_ORD_ID) {
+            None => Err((OTHER, "ClOrdID must have 1 to 40 characters")),
+            Some(id) if self.fix.ids.contains_key(&(account, id)) => Err((6, "Duplicate ClOrdID")),
+            Some(id) => Ok(id),
+        }
+    }
+
+    /// Returns valid terms without a token, and the value of `Side`.
+    fn terms(
+        &self,
+        account: u32,
+        message: Message<'_>,
+        resting: u32,
+    ) -> Result<(Terms, char), Refusal> {
+        if message.get(tag::ORD_TYPE) != Some(b"2") {
+            return Err((UNSUPPORTED, "OrdType must be 2"));
+        }
+        if let Some(text) = message.fields().find_map(|field| unsupported(field.tag)) {
+            return Err((UNSUPPORTED, text));
+        }
+        let (side, letter) = match message.get(tag::SIDE) {
+            Some(b"1") => ('1', b'B'),
+            Some(b"2") => ('2', b'S'),
+            Some(b"5") => ('5', b'T'),
+            Some(b"6") => ('6', b'E'),
+            _ => return Err((UNSUPPORTED, "Side must be 1, 2, 5 or 6")),
+        };
+        let time_in_force = match message.get(tag::TIME_IN_FORCE) {
+            None | Some(b"0") => UNTIL_CLOSE,
+            Some(b"3") => IMMEDIATE,
+            _ => return Err((UNSUPPORTED, "TimeInForce must be 0 or 3")),
+        };
+        let positive =
+            |tag, places| message.decimal(tag, places).filter(|&it| it > 0)?.try_into().ok();
+        let terms = Terms {
+            token: Text([0; 14]),
+            side: code(letter),
+            shares: positive(tag::ORDER_QTY, 0).ok_or(QUANTITY)?,
+            symbol: symbol(message).ok_or(SYMBOL)?,
+            price: positive(tag::PRICE, PRICE_PLACES).ok_or(PRICE)?,
+            time_in_force,
+            firm: Text(*b"    "),
+            display: code(b'Y'),
+        };
+        let tokens = self.accounts.get(&account).map_or(0, |account| account.tokens);
+        match self.check(&terms, CONDITIONS, resting) {
+            Ok(_) if tokens < TOKENS_PER_ACCOUNT_MAX => Ok((terms, side)),
+            Err(b'C') => Err((2, "The market is closed")),
+            Err(b'S') => Err(SYMBOL),
+            Err(b'X') => Err(PRICE),
+            Err(b'Z') => Err(QUANTITY),
+            _ => Err(LIMIT),
+        }
+    }
+}
+
+/// Ignoring one of these fields would trade on other terms than the order states.
+fn unsupported(tag: u32) -> Option<&'static str> {
+    Some(match tag {
+        tag::EXEC_INST => "ExecInst is not supported",
+        tag::MIN_QTY | 152 => "MinQty and CashOrderQty are not supported",
+        tag::MAX_FLOOR | 210 => "MaxFloor and MaxShow are not supported",
+        65 => "SymbolSfx is not supported",
+        99 | 211 | 388 | 389 => "Stop, pegged and discretionary prices are not supported",
+        126 | 168 | 432 => "ExpireTime, EffectiveTime and ExpireDate are not supported",
+        _ => return None,
+    })
+}
+
+fn symbol(message: Message<'_>) -> Option<Symbol> {
+    Symbol::new(message.text(tag::SYMBOL)?)
+}
