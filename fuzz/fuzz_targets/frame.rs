@@ -4,6 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::payload::batch_items;
+use quorate::frame::run::Unpacker;
 use quorate::frame::{FrameError, Kind, Predecessor, check_frame, crc};
 use quorate::journal::reader::{SliceBytes, Walker};
 use quorate::types::{Chain, GroupId, Position, Sequence, Term};
@@ -31,7 +32,13 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(found.header.span() >= 32);
         let padding = found.header.kind() == Some(Kind::Padding);
         let sequence = if padding { before.sequence } else { before.sequence.next() };
-        assert_eq!(found.header.sequence(), sequence);
+        assert_eq!(found.header.first_sequence(), sequence);
+        if found.header.is_run() {
+            let mut run = Unpacker::default();
+            run.load(found.position, &found.header, found.payload);
+            let sequences = std::iter::from_fn(|| Some(run.next_entry()?.1.sequence().0));
+            assert!(sequences.eq(sequence.0..=found.header.sequence().0));
+        }
         assert!(found.header.term() >= before.term);
         let _ = batch_items(found.payload).count();
         before = before.after(&found.header);

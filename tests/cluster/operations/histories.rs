@@ -1,0 +1,96 @@
+//! Split brains, diverged members, and the checks that prevent them.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
+use crate::services::forced::{SOON, commit, leader, refused, succeeds};
+
+fn wait_for_problem(group: &Group, asked: usize, member: usize, problem: &str) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let text = out(&group.run(asked, "status", &["--group", "--json"]));
+        let table: Value = serde_json::from_str(&text).unwrap();
+        if table["members"][member]["problems"].to_string().contains(problem) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "no {problem:?} in {table}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Stops the group of `node`, and returns the members that were left out.
+fn stop_group(group: &mut Group, node: usize) -> Value {
+    let output = group.run(node, "stop", &["--group", "--json"]);
+    assert!(output.status.success() && err(&output).contains("was not stopped"), "{output:?}");
+    assert!(group.wait_end(node).success());
+    serde_json::from_str::<Value>(&out(&output)).unwrap()["left_out"].clone()
+}
+
+#[test]
+fn both_leaders_of_a_split_brain_raise_the_alarm_even_if_one_has_removed_the_other() {
+    let mut group =
+        Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
+    commit(&group, 1);
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 1, "recover", &["--yes"]);
+    group.start_node(1);
+    leader(&mut group);
+    succeeds(&group, 1, "member", &["remove", "0"]);
+    let http = group.free_address();
+    group.start_node_with(0, &[&format!("http.listen={http}")]);
+    for node in 0..2 {
+        group.wait_for_event(node, "Q-1420");
+        let health = group.run(node, "health", &[]);
+        assert!(!health.status.success() && out(&health).contains("split brain"), "{health:?}");
+        wait_for_problem(&group, node, 0, "split brain");
+    }
+    wait_for_problem(&group, 0, 1, "another generation");
+    let (mut stream, mut page) = (TcpStream::connect(http).unwrap(), String::new());
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n").unwrap();
+    stream.read_to_string(&mut page).unwrap();
+    assert!(page.contains("\nquorate_split_brain 1"), "{page}");
+
+    assert_eq!(stop_group(&mut group, 0), json!([1]));
+    group.wait_for_event(1, "Q-1421");
+    group.wait_until("it is ready", |all| all[0]["health"]["ready"] == true);
+    wait_for_problem(&group, 1, 0, "the only voter");
+}
+
+/// Without certificates, the leader cannot ask the members for their status.
+#[test]
+fn diverged_member_is_shown_and_does_not_block_a_group_stop() {
+    let group = Group::found_with(3, "echo", SMALL, |init, _| {
+        init.args(["--nodes", "3", "--no-keys"]);
+        Vec::new()
+    });
+    let mut group = group.start_all();
+    group.settle();
+    group.stop(2);
+    commit(&group, 3);
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 2, "recover", &["--yes"]);
+    group.start_node(2);
+    leader(&mut group);
+    group.start_node_with(0, SOON);
+    wait_for_problem(&group, 2, 0, "diverged");
+    wait_for_problem(&group, 2, 2, "the only voter");
+    assert_eq!(group.events_with(2, "Q-1420"), 0, "only one generation has a leader");
+    assert_eq!(stop_group(&mut group, 2), json!([0, 1]));
+}
+
+#[test]
+fn hung_member_does_not_count_as_down() {
+    let mut group = Group::start(2, "echo", SMALL);
+    group.settle();
+    group.stop(1);
+    group.signal(0, "STOP");
+    refused(&group, 1, "recover", &["--yes"], "its catch-up port is open");
+    succeeds(&group, 1, "recover", &["--yes", "--assume-down", "0"]);
+    group.kill(0);
+}

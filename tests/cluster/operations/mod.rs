@@ -1,0 +1,4 @@
+//! Operators get true answers, even from a cluster that has changed, split or hangs.
+
+mod histories;
+mod logged;

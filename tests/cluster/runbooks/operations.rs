@@ -1,0 +1,101 @@
+//! Rotation, replacement, backups, quorum loss and upgrades.
+
+use super::Runbook;
+
+const BACKUP: &str = "how-to/back-up-and-restore.md";
+const KEYS: &str = "how-to/keys-and-certificates.md";
+const QUORUM_LOSS: &str = "how-to/recover-from-quorum-loss.md";
+
+#[test]
+fn keys_and_the_authority_rotate_and_all_nodes_restart() {
+    Runbook::start(3, &[])
+        .shell("cp group.key old.key")
+        .follow(KEYS, "Rotate keys")
+        .replace(
+            "# Restart every client with client.key.",
+            "unload; load --set keys.file=client.key; progress",
+        )
+        .shell("progress; if echo x | quorate send --set keys.file=old.key --timeout 1; then false; fi")
+        .follow(KEYS, "Replace the authority")
+        .follow("how-to/upgrade.md", "Rolling upgrade or restart")
+        // A follower forwards this over TLS.
+        .shell("settle 0 1 2; for n in 0 1 2; do quorate member priority $n high --config node-$n.toml; done")
+        .run();
+}
+
+#[test]
+fn dead_member_is_replaced() {
+    let runbook = Runbook::start(3, &[]);
+    let address = runbook.group.free_address();
+    runbook
+        .shell("crash 2; progress")
+        .follow("how-to/change-members.md", "Replace a member")
+        .replace("10.0.0.4:7000", &address)
+        // The quorum now needs the new member.
+        .shell("crash 1")
+        .run();
+}
+
+#[test]
+fn backup_restores_a_node_and_then_a_whole_cluster() {
+    let runbook = Runbook::start(3, &[]);
+    let address = runbook.group.free_address();
+    let port = address.rsplit(':').next().unwrap();
+    runbook
+        .shell("cp acknowledged backed-up; progress; quorate snapshot --config node-1.toml")
+        .follow(BACKUP, "Back up")
+        .shell("quorate stop --config node-1.toml; rm -r node-1/*")
+        .follow(BACKUP, "Restore one node")
+        .shell("settle 1; finish; crash 0 1 2; cp backed-up acknowledged")
+        .shell("export QUORATE_TIMING_LEADER_TIMEOUT_MS=800 QUORATE_TIMING_SESSION_TIMEOUT_MIN_MS=60000")
+        .follow(BACKUP, "Start a new cluster from a backup")
+        .replace("/backups/", "")
+        .replace("--dir new", &format!("--dir new --base-port {port}"))
+        .shell("cd new; settle 0 1 2; load")
+        .run();
+}
+
+#[test]
+fn survivor_continues_and_the_others_return() {
+    Runbook::start(3, &[])
+        .shell("unload; quorate stop --group --config node-0.toml; wait")
+        .shell("start 2; load; eventually quorate members --config node-2.toml")
+        .follow(QUORUM_LOSS, "Force a new cluster")
+        .replace("quorate recover", "quorate recover --yes")
+        .shell("progress; start 0 1")
+        .follow(QUORUM_LOSS, "Bring the other nodes back")
+        .shell("settle 0 1; crash 2")
+        .run();
+}
+
+/// Node 2 continues alone, and node 0 returns with other acknowledged commands, listed in `lost`.
+fn two_histories() -> Runbook {
+    Runbook::start(3, &[])
+        .shell("crash 2; progress; finish; crash 0 1; mv acknowledged lost")
+        .follow(QUORUM_LOSS, "Force a new cluster")
+        .shell("start 2; load; progress; start 0; reports 0 Q-1182")
+}
+
+#[test]
+fn diverged_node_adopts_the_history_of_the_cluster() {
+    two_histories()
+        .follow(QUORUM_LOSS, "Keep the cluster's history")
+        .replace("quorate recover", "quorate recover --yes")
+        .shell("settle 0")
+        .run();
+}
+
+#[test]
+fn cluster_adopts_the_history_of_a_diverged_node() {
+    two_histories()
+        .follow(QUORUM_LOSS, "Keep the node's history")
+        .replace("quorate recover", "quorate recover --yes")
+        .shell("abandon; mv lost acknowledged; settle 0; load")
+        .run();
+}
+
+#[test]
+#[should_panic(expected = "FAILED")]
+fn missing_command_is_noticed() {
+    Runbook::start(1, &[]).shell("finish; echo load-0-0. >> acknowledged; holds 0; load").run();
+}

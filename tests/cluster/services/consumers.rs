@@ -1,0 +1,58 @@
+//! Service events are acknowledged only after their consumer has them.
+
+use std::fs;
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+
+use crate::group::{Group, SMALL};
+use crate::services::example::{Example, LEDGER};
+
+fn wait_for_word(group: &mut Group, word: &str, value: u64) {
+    group.wait_until(word, |all| all.iter().all(|status| status["words"][word] == value));
+}
+
+#[test]
+fn handler_is_retried_until_it_succeeds_even_across_a_crash() {
+    let credit = Example("credit");
+    let mut group = credit.start(1, SMALL);
+    let requests = r#"{"Request":{"id":1,"amount":5}}
+{"Request":{"id":2,"amount":50}}"#;
+    credit.ok(&group, 0, &["send"], requests);
+    group.kill(0);
+    let (mut node, bank) = (credit.command(), group.path().join("bank"));
+    node.env("CREDIT_LIMIT_FILE", &bank);
+    group.start_node_as(0, node, &[]);
+    group.wait_for_event(0, "Q-1502");
+    assert!(group.told(0).contains("cannot handle service event 1: No such file"));
+    fs::write(bank, "10").unwrap();
+    wait_for_word(&mut group, "events_acknowledged", 2);
+    assert_eq!(credit.ok(&group, 0, &["query"], "1\n2\n"), "true\nfalse\n");
+}
+
+#[test]
+fn lines_that_the_reader_of_stdout_has_not_read_are_printed_again() {
+    let mut group = LEDGER.start(1, SMALL);
+    LEDGER.ok(&group, 0, &["send"], r#"{"Open":{"account":7,"balance":1}}"#);
+    let hold = concat!(r#"{"Hold":{"account":7,"amount":0,"millis":0}}"#, "\n");
+    // Each consumer reads one line and a byte of the next, and dies.
+    for number in 1..=3 {
+        group.stop(0);
+        let (reader, writer): (OwnedFd, OwnedFd) = if number == 2 {
+            UnixStream::pair().map(|(reader, writer)| (reader.into(), writer.into())).unwrap()
+        } else {
+            std::io::pipe().map(|(reader, writer)| (reader.into(), writer.into())).unwrap()
+        };
+        let mut node = Command::new("sh");
+        node.args(["-c", r#"exec "$0" "$@" >&0"#]).arg(LEDGER.path()).stdin(writer);
+        group.start_node_as(0, node, &[]);
+        LEDGER.ok(&group, 0, &["send", "--timeout", "40"], &hold.repeat(2));
+        let (mut reader, mut text) = (fs::File::from(reader), [0; 5]);
+        reader.read_exact(&mut text).unwrap();
+        // A socket's count of unread bytes includes overhead, so its line is repeated too.
+        let first = u64::min(number, 2);
+        assert_eq!(text, format!("{first} 7\n{}", first + 1).as_bytes());
+        wait_for_word(&mut group, "events_acknowledged", if number == 3 { 2 } else { 1 });
+    }
+}

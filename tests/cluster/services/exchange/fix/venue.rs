@@ -1,0 +1,118 @@
+//! An open market with FIX gateways for the counterparties `ALICE` and `BOB`.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use super::super::EXCHANGE;
+use super::super::gateway::open_market;
+use super::XML;
+use super::peer::{Peer, connect};
+use crate::group::{Group, PATIENCE};
+
+pub(super) const PATIENT: &str = "cluster_timeout_s = 60";
+
+pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Dropping it sends SIGKILL.
+pub(super) struct Process(pub(super) Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+pub(super) struct Venue {
+    pub(super) group: Group,
+    outputs: Vec<String>,
+}
+
+impl Venue {
+    pub(super) fn open(nodes: u16, set: &[&str]) -> Self {
+        let (group, outputs) = open_market(nodes, set);
+        fs::write(group.path().join("fix.xml"), XML).unwrap();
+        Self { group, outputs }
+    }
+
+    pub(super) fn start_node(&mut self, node: usize) {
+        let outputs: Vec<_> = self.outputs.iter().map(String::as_str).collect();
+        self.group.start_node_as(node, EXCHANGE.command(), &outputs);
+    }
+
+    /// The arguments are lines of the gateway file.
+    pub(super) fn command(&self, general: &str, alice: &str) -> Command {
+        let config = format!(
+            "client = 'client.toml'\ncomp_id = 'VENUE'\ndictionary = 'fix.xml'\n{general}\n\
+             [[counterparty]]\ncomp_id = 'BOB'\ncredential = 'a-long-name.credential'\npassword = 'secret'\n\
+             [[counterparty]]\ncomp_id = 'ALICE'\ncredential = 'alice.credential'\npassword = 'secret'\n{alice}"
+        );
+        let (file, mut gateway) = (self.group.path().join("fix.toml"), EXCHANGE.command());
+        fs::write(&file, config).unwrap();
+        gateway.args(["fix-gateway", "--metrics", "127.0.0.1:0", "--config"]).arg(file);
+        gateway.args(["--listen", &self.group.free_address()]);
+        gateway.env("EXCHANGE_PARENT", std::process::id().to_string());
+        gateway
+    }
+
+    pub(super) fn gateway(&self, general: &str, alice: &str) -> Gateway {
+        let log = File::options().create(true).append(true).open(self.group.path().join("fix.err"));
+        let spawned =
+            self.command(general, alice).stdout(Stdio::piped()).stderr(log.unwrap()).spawn();
+        let mut process = Process(spawned.unwrap());
+        let mut lines =
+            BufReader::new(process.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+        Gateway { process, address: lines.next().unwrap(), metrics: lines.next().unwrap() }
+    }
+
+    /// The stderr of all gateways.
+    pub(super) fn events(&self) -> String {
+        fs::read_to_string(self.group.path().join("fix.err")).unwrap_or_default()
+    }
+
+    pub(super) fn wait_for_event(&self, code: &str, text: &str) {
+        wait_until(text, || {
+            self.events().lines().any(|line| line.contains(code) && line.contains(text))
+        });
+    }
+}
+
+impl Drop for Venue {
+    fn drop(&mut self) {
+        println!("{}", self.events());
+    }
+}
+
+pub(super) struct Gateway {
+    pub(super) process: Process,
+    pub(super) address: String,
+    metrics: String,
+}
+
+impl Gateway {
+    pub(super) fn connect(&self, name: &'static str, next: u64) -> Peer {
+        Peer::new(connect(&self.address), name, next)
+    }
+
+    pub(super) fn log_on(&self, name: &'static str, next: u64, fields: &str) -> Peer {
+        let mut peer = self.connect(name, next);
+        peer.send("A", &format!("{fields}|554=secret"));
+        peer
+    }
+
+    /// A metric of `ALICE`.
+    pub(super) fn metric(&self, name: &str) -> u64 {
+        let (mut socket, mut page) = (connect(&self.metrics), String::new());
+        socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: gateway\r\n\r\n").unwrap();
+        socket.read_to_string(&mut page).unwrap();
+        let series = format!("quorate_fix_{name}{{counterparty=\"ALICE\"}} ");
+        page.lines().find_map(|line| line.strip_prefix(&series)).expect(&page).parse().unwrap()
+    }
+}

@@ -1,0 +1,322 @@
+//! A standby site: refusals, roles, monitoring, and clients and subscribers across the moves.
+
+use std::process::Output;
+
+use quorate::client::ClientConfig;
+use quorate::runtime::config::Layers;
+use quorate::service::Sequencer;
+use quorate::subscribe::{Start, Subscriber};
+use serde_json::{Value, json};
+
+use crate::browser::{Browser, http, poll};
+use crate::group::{Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
+use crate::services::forced::{
+    SOON, commit, leader, lost_commands, refused, succeeds, wait_without_quorum,
+};
+
+/// A group with one node for each letter of `sites`, which names its site.
+fn found(sites: &str, service: &str) -> Group {
+    let set: Vec<_> =
+        sites.char_indices().map(|(node, site)| format!("members.{node}.site={site}")).collect();
+    let set: Vec<_> = set.iter().map(String::as_str).chain(["threads.idle=park"]).collect();
+    Group::found(sites.len() as u16, service, &[STEADY, &set].concat())
+}
+
+/// Waits until every running node sees these voters at each site, and every site as ready.
+fn wait_for_voters(group: &mut Group, voters: &Value) {
+    let holds = |status: &Value| {
+        let sites = status["sites"].as_array().unwrap();
+        sites.iter().map(|site| &site["voters"]).eq(voters.as_array().unwrap())
+            && sites.iter().all(|site| site["ready"] == true)
+    };
+    group.wait_until("the sites are ready", |all| all.iter().all(holds));
+}
+
+#[test]
+fn setting_members_site() {
+    let mut group = found("ab", "echo").start_all();
+    wait_for_voters(&mut group, &json!([[0], []]));
+    succeeds(&group, 0, "site", &["switch", "b"]);
+    assert_eq!(leader(&mut group), 1);
+    refused(&group, 1, "site", &["switch", "c"], "there is no site c");
+    group.stop_all();
+
+    // The log decides, and the active site needs no other.
+    group.start_node_with(1, &["members.1.site=other"]);
+    commit(&group, 3);
+    assert!(
+        out(&group.run(1, "status", &[])).contains("site_b       active, ready, lag 0 entries")
+    );
+    assert!(
+        out(&group.run(1, "status", &["--group"]))
+            .contains("site a: standby, NOT READY, lag unknown")
+    );
+    refused(&group, 1, "site", &["switch", "a"], "site a lacks a majority");
+}
+
+#[test]
+fn invalid_sites_are_refused_with_their_key() {
+    for (set, key, why) in [
+        ("0.site=a", "members.1.site", "every member needs one"),
+        ("1.site=a/b", "members.1.site", "letters, digits"),
+        ("1.site=a 2.site=b 3.site=c 4.site=d", "members.4.site", "at most 4 sites"),
+        ("0.priority=0 1.site=b 2.site=b 3.site=b 4.site=b", "members.0.site", "may lead"),
+    ] {
+        let (mut init, folder) = (quorate(), Folder::new());
+        init.args(["init", "--nodes", "5", "--dir"]).arg(folder.path());
+        let output =
+            init.args(set.split(' ').map(|pair| format!("--set=members.{pair}"))).output().unwrap();
+        let text = err(&output);
+        assert!(
+            output.status.code() == Some(2) && text.contains(key) && text.contains(why),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn running_group_gains_a_standby_site() {
+    let mut group = Group::start(2, "echo", &["members.1.observer=true", "threads.idle=park"]);
+    commit(&group, 3);
+    refused(&group, 0, "site", &["take-over", "--yes"], "has no site");
+    let (data, dir) = (group.free_address(), group.path().join("group"));
+    succeeds(
+        &group,
+        0,
+        "member",
+        &["add", "--data", &data, "--site", "b", "--dir", dir.to_str().unwrap()],
+    );
+    succeeds(&group, 0, "member", &["site", "1", "b"]);
+    succeeds(&group, 0, "site", &["rename", "default", "a"]);
+    group.add_node(2);
+    group.start_node(2);
+    wait_for_voters(&mut group, &json!([[0], []]));
+    assert!(out(&group.run(0, "members", &[])).contains("node-0  site a"));
+    refused(&group, 0, "member", &["promote", "1"], "already votes whenever its site is active");
+    succeeds(&group, 1, "site", &["switch", "b"]);
+    wait_for_voters(&mut group, &json!([[], [1, 2]]));
+}
+
+#[test]
+fn client_and_subscriber_follow_a_switch_and_a_take_over() {
+    let mut group = found("ab", "sequencer");
+    let outputs = [0, 1].map(|node| (format!("members.{node}.output"), group.free_address()));
+    let layers = Layers::new().file(&group.nodes[0].file);
+    let layers = outputs.iter().fold(layers, |layers, (key, at)| layers.set(key, at));
+    for (node, (key, at)) in outputs.iter().enumerate() {
+        group.start_node_with(
+            node,
+            &[&format!("{key}={at}"), "timing.session_timeout_min_ms=60000"],
+        );
+    }
+    wait_for_voters(&mut group, &json!([[0], []]));
+    let mut config = ClientConfig::of(&layers.check().unwrap());
+    config.timeout = PATIENCE;
+    let subscriber = Subscriber::new(&config, Sequencer::STREAM, Start::At(1)).unwrap();
+    let mut subscriber = subscriber.prefer(quorate::types::NodeId(1));
+    let mut caller = group.client("one");
+    let mut exchange = |number: u8| {
+        caller.call(&[number]);
+        caller.assert_all_applied();
+        let message = subscriber.recv(PATIENCE).unwrap().expect("a message arrives");
+        assert_eq!((message.number, message.bytes.to_vec()), (number.into(), vec![number]));
+    };
+    exchange(1);
+    succeeds(&group, 0, "site", &["switch", "b"]);
+    exchange(2);
+    group.settle();
+    group.kill(1);
+    succeeds(&group, 0, "site", &["take-over", "--yes"]);
+    exchange(3);
+}
+
+#[test]
+fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
+    let mut group = found("abb", "echo");
+    let (address, home) = (group.free_address(), Folder::new());
+    for role in ["view", "operate", "unsafe"] {
+        succeeds(
+            &group,
+            0,
+            "operator",
+            &["issue", role, "--role", role, "--dir", home.path().to_str().unwrap()],
+        );
+    }
+    let remote = |role: &str, line: &str| -> Output {
+        let mut command = quorate();
+        command.arg("site").args(line.split(' ')).args(["--remote", &address, "--operator"]);
+        command.arg(home.path().join(format!("{role}.operator"))).output().unwrap()
+    };
+    let says = |role, line, code, text| {
+        let output = remote(role, line);
+        let all = out(&output) + &err(&output);
+        assert!(output.status.code() == Some(code) && all.contains(text), "{line}: {all}");
+    };
+    group.start_and_elect();
+    commit(&group, 5);
+    group.settle();
+    group.kill(1);
+    let kept = commit(&group, 7);
+    group.settle();
+    group.kill(2);
+    commit(&group, 4);
+    group.kill(0);
+    group.start_node_with(1, &[&format!("http.listen={address}")]);
+    group.start_node_with(2, SOON);
+    wait_without_quorum(&mut group);
+
+    says("view", "switch b", 1, "needs the role operate");
+    says("operate", "take-over --yes", 1, "needs the role unsafe");
+    says("unsafe", "take-over", 1, "lost      later entries");
+    assert_eq!(group.events_with(1, "Q-1180"), 0);
+    says("unsafe", "take-over --yes", 0, "site b: active, ready");
+
+    group.start_node_with(0, SOON);
+    group.wait_until("the old site answers", |all| {
+        all[1]["sites"][0]["other_history"] == json!([0])
+    });
+    says("operate", "switch a", 1, "quorate site rejoin a");
+    says("operate", "rejoin a --yes", 1, "needs the role unsafe");
+    says("unsafe", "rejoin a", 1, "nothing was changed");
+    assert_eq!(lost_commands(&group, 0), 0);
+    says("unsafe", "rejoin a --yes", 0, "site a: standby, ready");
+    assert_eq!(lost_commands(&group, 0), 4);
+    says("operate", "switch a", 0, "site a: active");
+    group.stop_all();
+    group.replay(0).assert_holds(&kept);
+}
+
+#[test]
+fn metrics_and_console_show_the_lag_of_a_lost_standby() {
+    let mut group = found("ab", "echo");
+    let address = group.free_address();
+    group.start_node_with(0, &[&format!("http.listen={address}")]);
+    group.start_node(1);
+    wait_for_voters(&mut group, &json!([[0], []]));
+    group.kill(1);
+    commit(&group, 20);
+    poll("the lag", || {
+        let page = http(&address, "GET /metrics", &[], "").unwrap().body;
+        let of = |name: &str| -> Option<f64> {
+            let series = format!("quorate_site_{name}{{site=\"b\"}} ");
+            page.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
+        };
+        let lags = of("lag_entries") >= Some(20.0) && of("lag_seconds") > Some(1.0);
+        if lags && of("ready") == Some(0.0) { Ok(()) } else { Err(page) }
+    });
+    let Some(browser) = Browser::start(group.free_address()) else { return };
+    browser.open(&format!("http://{address}/"));
+    browser.wait_for("#site-a", "active");
+    browser.wait_for("#site-b", "not ready");
+    browser.wait_for("#site-b", " entries");
+}
+
+#[test]
+fn site_that_took_over_rejoins_only_after_an_overwrite() {
+    let mut group = found("ab", "echo").start_all();
+    wait_for_voters(&mut group, &json!([[0], []]));
+    group.settle();
+    group.stop(0);
+    succeeds(&group, 1, "site", &["take-over", "--yes"]);
+    group.stop(1);
+    group.start_node(0);
+    leader(&mut group);
+    group.start_node(1);
+    group.wait_until("the sites meet", |all| all[0]["sites"][1]["other_history"] == json!([1]));
+    refused(&group, 0, "site", &["rejoin", "b", "--yes", "--wait", "5"], "site b has taken over");
+
+    group.stop_all();
+    succeeds(&group, 0, "recover", &["--overwrite", "--yes"]);
+    group.start_node(0);
+    leader(&mut group);
+    group.start_node(1);
+    succeeds(&group, 0, "site", &["rejoin", "b", "--yes"]);
+    wait_for_voters(&mut group, &json!([[0], []]));
+}
+
+#[test]
+fn diverged_node_does_not_report_its_site_as_ready() {
+    let mut group = found("abc", "echo").start_all();
+    wait_for_voters(&mut group, &json!([[0], [], []]));
+    group.stop(1);
+    commit(&group, 3);
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 1, "recover", &["--yes"]);
+    group.start_node(1);
+    group.start_node_with(2, SOON);
+    group.wait_for_event(2, "Q-1182");
+    group.wait_until("its site is not ready", |all| {
+        let site = &all[1]["sites"][2];
+        site["ready"] == false && site["lag_entries"].is_null()
+    });
+}
+
+#[test]
+fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
+    let mut old = found("ab", "sequencer").start_all();
+    wait_for_voters(&mut old, &json!([[0], []]));
+    succeeds(&old, 0, "site", &["switch", "b"]);
+    commit(&old, 30);
+    old.stop_all();
+    let path = old.path().join("backup");
+    let backup = path.to_str().unwrap();
+    succeeds(&old, 1, "backup", &["--to", backup]);
+    let warning = |group: &Group, node, flags: &[&str]| {
+        let output = group.run(node, "restore", &[&["--from", backup], flags].concat());
+        assert!(output.status.success(), "{output:?}");
+        err(&output)
+    };
+    std::fs::remove_dir_all(old.data(0)).unwrap();
+    assert!(warning(&old, 0, &[]).contains("the voters are {1} in the backup, but {0} in the"));
+
+    let mut new = found("aaab", "sequencer");
+    assert!(warning(&new, 3, &["--as-new-group"]).contains("node 3 does not vote"));
+    new.start_node(3);
+    new.wait_until("the restored node runs", |_| true);
+    (0..3).for_each(|node| new.start_node(node));
+    new.wait_for_event(1, "Q-1112");
+    new.kill(0);
+    std::fs::remove_dir_all(new.data(0)).unwrap();
+    assert_eq!(warning(&new, 0, &["--as-new-group"]), "");
+    new.start_node(0);
+    wait_for_voters(&mut new, &json!([[0, 1, 2], []]));
+    assert!(new.settle().iter().all(|status| status["sequence"].as_u64() > Some(30)));
+}
+
+#[test]
+fn site_that_started_empty_is_not_said_to_have_taken_over() {
+    let mut group = found("ab", "echo").start_all();
+    wait_for_voters(&mut group, &json!([[0], []]));
+    succeeds(&group, 0, "site", &["switch", "b"]);
+    group.stop_all();
+    std::fs::remove_dir_all(group.data(0)).unwrap();
+    group.start_node(0);
+    leader(&mut group);
+    group.start_node(1);
+    group.wait_until("the sites meet", |all| {
+        all[1]["sites"][0]["other_history"] == json!([0]) && all[1]["quorum"] == true
+    });
+    refused(&group, 1, "site", &["rejoin", "a", "--yes"], "site a has a separate history");
+}
+
+#[test]
+fn take_over_continues_after_installing_a_snapshot() {
+    let trim = [
+        "snapshot.interval_bytes=131072",
+        "retention.size_bytes=262144",
+        "retention.member_bytes=262144",
+    ];
+    let sites = ["members.0.site=a", "members.1.site=b", "members.2.site=b", "threads.idle=park"];
+    let mut group = Group::start(3, "echo", &[STEADY, SMALL, &trim, &sites].concat());
+    wait_for_voters(&mut group, &json!([[0], []]));
+    group.stop(1);
+    group.client("load").load(1500, 1000);
+    group.wait_for_event(2, "Q-1150");
+    group.settle();
+    group.kill(0);
+    group.start_node_with(1, SOON);
+    wait_without_quorum(&mut group);
+    succeeds(&group, 1, "site", &["take-over", "--yes"]);
+    assert_eq!(group.events_with(1, "Q-1154"), 1, "{}", group.told(1));
+}

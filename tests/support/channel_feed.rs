@@ -1,0 +1,159 @@
+//! Damages the messages between a leader, a client that sends runs, and a gateway. Used by the fuzz
+//! target `channel` and by a property test. Nothing may panic, and the log must stay valid.
+//!
+//! The input is a list of changes: an offset (2 bytes) among all channel bytes sent, and a mask.
+
+#[path = "../../benches/instructions/memory.rs"]
+mod memory;
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use quorate::client::{Client, ClientSettings, Gateway, SessionEvent, SessionOptions};
+use quorate::frame::levels::LEVEL_4;
+use quorate::frame::{Predecessor, check_frame};
+use quorate::limits::{SEGMENT_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT};
+use quorate::link::{
+    ControlToCore, CoreWakers, Durability, Identity, NoWake, Rung, SharedWords, link,
+};
+use quorate::mutants::Mutants;
+use quorate::replica::{Core, CoreSettings, Now, Peer, Start};
+use quorate::service::Echo;
+use quorate::session::{SessionLimits, State, StateLimits};
+use quorate::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::network::{Destination, Network};
+use quorate::types::{
+    Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term, Timestamp,
+};
+use zerocopy::IntoBytes;
+
+const GROUP: GroupId = GroupId(3);
+/// The offsets of changes are taken modulo this.
+const OFFSETS: usize = 4096;
+
+type Datagrams = Vec<(SocketAddr, Vec<u8>)>;
+
+struct Wire {
+    inboxes: [Datagrams; 3],
+    masks: std::vec::IntoIter<u8>,
+}
+
+struct End<'a> {
+    own: u16,
+    wire: &'a RefCell<Wire>,
+    batch: Datagrams,
+}
+
+fn address(end: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], end + 1))
+}
+
+impl Network for End<'_> {
+    fn poll(&mut self) -> usize {
+        self.batch = std::mem::take(&mut self.wire.borrow_mut().inboxes[usize::from(self.own)]);
+        self.batch.len()
+    }
+    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
+        (self.batch[index].0, &self.batch[index].1)
+    }
+    fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
+        let Destination::Address(to) = to else { return };
+        let (mut wire, mut bytes) = (self.wire.borrow_mut(), bytes.to_vec());
+        if header.kind == DatagramKind::Data as u8 {
+            bytes.iter_mut().zip(&mut wire.masks).for_each(|(byte, mask)| *byte ^= mask);
+        }
+        let datagram = [header.as_bytes(), prefix, &bytes].concat();
+        wire.inboxes[usize::from(to.port() - 1)].push((address(self.own), datagram));
+    }
+    fn body_bytes(&self, _: usize) -> usize {
+        60_000
+    }
+}
+
+fn settings() -> CoreSettings {
+    let sessions = SessionLimits {
+        sessions_max: 6,
+        in_flight_max: 8,
+        reply_bytes_total: 4096,
+        session_reply_bytes: 1024,
+    };
+    CoreSettings {
+        group: GROUP,
+        identity: Identity {
+            node: NodeId(0),
+            incarnation: Incarnation(0),
+            provisional: false,
+            stateless: false,
+            generation: Generation::default(),
+            fence: Term(0),
+        },
+        peers: vec![Peer { node: NodeId(0), address: address(0), voter: true }],
+        segment_bytes: SEGMENT_BYTES_DEFAULT,
+        window_bytes: WINDOW_BYTES_DEFAULT,
+        command_bytes_max: 64,
+        durability: Durability { leader: Rung::Memory, follower: Rung::Memory },
+        heartbeat_ns: 10 * Nanos::MILLISECOND,
+        leader_timeout_ns: 150 * Nanos::MILLISECOND,
+        multicast: false,
+        hash_interval: 4,
+        in_flight_max: 8,
+        session_timeout_ns: (Nanos::SECOND, Nanos::SECOND),
+        lane_pool_bytes: 1 << 20,
+        limits: StateLimits { sessions, reply_bytes_max: 256, timers_max: 4, events_max: 4 },
+        lanes_max: 6,
+        seed: 1,
+        mutants: Mutants::NONE,
+    }
+}
+
+/// Returns how many answers the client and the gateway got.
+pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
+    let mut masks = vec![0; OFFSETS];
+    for &[low, high, mask] in input.as_chunks().0 {
+        masks[usize::from(u16::from_le_bytes([low, high])) % OFFSETS] = mask;
+    }
+    let wire = &RefCell::new(Wire { inboxes: Default::default(), masks: masks.into_iter() });
+    let end = |own| End { own, wire, batch: Vec::new() };
+    let (core_link, control, _sync, _keeper) = link::<_, ()>();
+    let (state, mut before) =
+        (State::new(Echo::new(), settings().limits), Predecessor::genesis(GROUP));
+    let wakers = CoreWakers { control: Arc::new(NoWake), sync: Arc::new(NoWake) };
+    let (shared, start) =
+        (Arc::new(SharedWords::default()), Start { tail: before, ..Start::default() });
+    let mut core =
+        Core::new(settings(), end(0), memory::log(GROUP), state, core_link, shared, wakers, start);
+    let leadership = Leadership { generation: Generation { counter: 1, random: 5 }, term: Term(1) };
+    for order in [
+        ControlToCore::FoundingLevel(LEVEL_4),
+        ControlToCore::Fence(leadership),
+        ControlToCore::MayAckMemory(true),
+        ControlToCore::Lead(leadership),
+    ] {
+        control.to_core.try_send(order).expect("the mailbox is empty");
+    }
+    let client_settings = |seed| ClientSettings::new(GROUP, vec![address(0)], seed);
+    let mut client = Client::new(client_settings(1), end(1)).expect("the defaults");
+    let mut gateway = Gateway::new(client_settings(2), end(2)).expect("the defaults");
+    let keys = [(); 2].map(|()| gateway.open(SessionOptions::default()).expect("the defaults"));
+    let mut answers = [0; 2];
+    for turn in 1..30 {
+        let at = Nanos(turn * Nanos::MILLISECOND);
+        core.step(Now { at, time: Timestamp(at.0) });
+        control.from_core.try_iter().for_each(drop);
+        for command in [&b"one"[..], b"", b"three"] {
+            let _ = (client.send(command), gateway.send(keys[0], command));
+        }
+        let _ = gateway.query(keys[1], b"");
+        client.poll(at, |_| answers[0] += 1);
+        gateway.poll(at, |_, event| {
+            answers[1] += usize::from(matches!(event, SessionEvent::Answer(_)));
+        });
+    }
+    for (_, header, payload) in core.log().frames(Position(0), Position(u64::MAX)) {
+        let frame = [header.as_bytes(), payload, &[0; 32]].concat();
+        check_frame(before, SEGMENT_BYTES_DEFAULT, header.length(), &frame).expect("a valid frame");
+        before = before.after(&header);
+    }
+    answers
+}

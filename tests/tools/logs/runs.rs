@@ -1,0 +1,159 @@
+//! Readers and `quorate-log` show the commands of a run one by one.
+
+use std::fs;
+
+use quorate::io::log_reader::{LogReader, ReadOptions, Target};
+use quorate::types::Sequence;
+use zerocopy::IntoBytes;
+
+use crate::log_files::program::{code, err, json, log, out, sequences, shell};
+use crate::log_files::{Folder, Log};
+
+/// Commands 1 to 6,000 in two segments, in runs of 100. Command N is entry N + 2.
+fn packed_log() -> Log {
+    let mut made = Log::with_commands(0);
+    (0..60).for_each(|run| made.run(run * 100 + 1..=run * 100 + 100));
+    made
+}
+
+fn packed() -> (Folder, String) {
+    let (folder, made) = (Folder::new(), packed_log());
+    fs::create_dir(folder.0.join("node")).unwrap();
+    made.write(&folder.0.join("node"), made.tail.position);
+    let node = folder.file("node");
+    (folder, node)
+}
+
+#[test]
+fn reader_returns_and_finds_each_command() {
+    let (_folder, node) = packed();
+    let [mut reader, mut other] =
+        [(); 2].map(|()| LogReader::open(node.as_ref(), ReadOptions::default()).unwrap());
+    assert!(reader.seek_sequence(Sequence(3)).unwrap());
+    for number in 1..=201 {
+        assert_eq!(reader.held_frames().count(), 0);
+        let before = reader.before();
+        let found = reader.next_frame().unwrap().unwrap();
+        let (position, sequence) = (found.position, found.header.sequence());
+        assert_eq!((position, sequence.0, found.header.flags), (before.position, number + 2, 0));
+        assert_eq!(
+            found.payload,
+            [[2, number, 0].as_bytes(), format!("command {number}").as_bytes()].concat()
+        );
+        assert_eq!(found.header.length() as usize, 32 + found.payload.len());
+        for way in 0..4 {
+            match way {
+                0 => other.restart(before),
+                1 => assert!(other.seek_sequence(sequence).unwrap()),
+                2 => assert!(other.seek_position(position).unwrap()),
+                _ => assert!(other.go_to(Target::Position(position)).unwrap()),
+            }
+            assert_eq!(other.next_frame().unwrap(), Some(found), "{way}");
+        }
+        assert!(reader.before().position > position);
+    }
+}
+
+#[test]
+fn listings_start_and_end_inside_a_run() {
+    let (folder, node) = packed();
+    assert!(sequences(&["dump", &node]).into_iter().eq(1..=6002));
+    assert_eq!(sequences(&["get", &node, "5050"]), [5050]);
+    assert_eq!(sequences(&["grep", &node, "^command 4321$"]), [4323]);
+    assert_eq!(sequences(&["tail", &node, "-n", "2"]), [6001, 6002]);
+    let cursor = folder.file("cursor");
+    for first in [1, 4, 7] {
+        assert_eq!(
+            sequences(&["dump", &node, "-n", "3", "--cursor-file", &cursor]),
+            [first, first + 1, first + 2]
+        );
+    }
+    let (lines, status) = json(&["verify", &node]);
+    assert_eq!((status, lines.last().unwrap()["entries"].as_u64()), (0, Some(6002)));
+    assert!(out(&log(&["trace", &node, "6001"])).contains("durable here"));
+}
+
+#[test]
+fn copies_keep_runs_whole() {
+    let (folder, node) = packed();
+    let output = shell(&folder.0, "quorate-log export node | quorate-log import - again");
+    assert_eq!(code(&output), 0, "{}", err(&output));
+    assert_eq!(json(&["hash", &node]), json(&["hash", &folder.file("again")]));
+    let piece = folder.file("piece");
+    assert_eq!(code(&log(&["slice", &node, &piece, "--sequence", "150..250"])), 0);
+    assert!(sequences(&["dump", &piece]).into_iter().eq(103..=302));
+}
+
+#[test]
+fn slice_from_the_first_page_is_readable() {
+    let (folder, node) = packed();
+    let piece = folder.file("piece");
+    assert_eq!(code(&log(&["slice", &node, &piece, "--sequence", "5"])), 0);
+    let dumped = log(&["dump", &piece]);
+    assert_eq!(code(&dumped), 0, "{}", err(&dumped));
+}
+
+#[test]
+fn peer_with_the_same_runs_does_not_differ() {
+    let (_folder, node) = packed();
+    super::peer::serve(node.as_ref(), packed_log(), 0);
+    let (lines, status) = json(&["diff", &node, "--node", "1"]);
+    assert_eq!((status, lines[0]["sequence"].as_u64()), (0, Some(6002)), "{lines:?}");
+}
+
+#[test]
+fn each_position_selects_one_command() {
+    let (_folder, node) = packed();
+    let start = packed_log().position_of(3).0;
+    for (offset, sequence) in [(0, 3), (1, 4), (2, 4), (3, 5), (1000, 102)] {
+        let position = (start + offset).to_string();
+        for verb in ["get", "dump"] {
+            assert_eq!(sequences(&[verb, &node, "--position", &position]), [sequence], "{verb}");
+        }
+    }
+}
+
+#[test]
+fn capture_holds_the_run_of_a_selected_command() {
+    let (_folder, node) = packed();
+    let capture = |selection| log(&["export", &node, "--format=pcap", selection]).stdout;
+    let whole = capture("--sequence=103..203");
+    assert_eq!(String::from_utf8_lossy(&whole).matches("command ").count(), 100);
+    for selection in ["--sequence=150..153", "--client-sequence=150", "--text=^command 150$"] {
+        assert_eq!(capture(selection), whole, "{selection}");
+    }
+}
+
+#[test]
+fn import_checks_every_line_of_a_run() {
+    let (folder, _node) = packed();
+    for key in ["sequence", "term", "time_ns", "payload"] {
+        let change = format!(r#"10s/("{key}":"?)./\17/"#);
+        let line = format!(
+            "quorate-log export node -n 102 | sed -E '{change}' | quorate-log import - copy"
+        );
+        let output = shell(&folder.0, &line);
+        assert!(code(&output) == 3 && err(&output).contains("line 10"), "{key}: {}", err(&output));
+    }
+    let output = shell(&folder.0, "quorate-log export node -n 50 | quorate-log import - copy");
+    assert!(err(&output).contains("commands left out: 48"), "{}", err(&output));
+}
+
+#[test]
+fn tail_reports_damage_before_its_first_entry() {
+    let (folder, _node) = packed();
+    assert_eq!(code(&shell(&folder.0, "quorate init --nodes 1 --dir group")), 0);
+    let tail = "quorate tail --config group/node-0.toml --set node.data_dir=node --no-follow --from 500 -n 1";
+    assert!(out(&shell(&folder.0, tail)).starts_with("500 command"));
+    folder.change("node/0000000000000000.qlog", |bytes| bytes[5000] ^= 1);
+    let output = shell(&folder.0, tail);
+    assert!(code(&output) == 3 && err(&output).contains("checksum"), "{}", err(&output));
+}
+
+#[test]
+fn loss_counts_the_stored_bytes_of_runs() {
+    let (folder, _) = packed();
+    let file = folder.file("node/0000000000000000.qlog");
+    let (lines, _) = json(&["loss", &file]);
+    assert_eq!(lines[0]["bytes"], packed_log().starts[1].position.0, "{lines:?}");
+}
