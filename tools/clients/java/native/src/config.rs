@@ -1,0 +1,64 @@
+//! The client file, and the settings of a Java `Config`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
+
+use quorate::client::ClientConfig;
+
+use crate::failure::{Failure, Kind};
+use crate::jvm::{Array, Class, Env};
+
+/// Null and 0 keep the file's value.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_configNew(
+    env: Env<'_>,
+    class: Class,
+    file: Array,
+    name: Array,
+    credential_file: Array,
+    ticket: Array,
+    timeout_ns: u64,
+    session_timeout_ns: u64,
+    in_flight_max: usize,
+    shared_memory: i32,
+) -> Option<Box<ClientConfig>> {
+    env.call(class, || {
+        let loaded = ClientConfig::load(OsString::from_vec(env.bytes(file)));
+        let mut config = loaded.map_err(|error| Failure::new(Kind::Config, error))?;
+        config.timeout = Duration::from_nanos(timeout_ns);
+        if let Some(name) = env.text(name) {
+            config.name = name;
+        }
+        if let Some(path) = env.optional_bytes(credential_file) {
+            config.credential_file = Some(OsString::from_vec(path).into());
+        }
+        if let Some(text) = env.text(ticket) {
+            config.resume = Some(text.parse().map_err(|error| Failure::argument("ticket", error))?);
+        }
+        if session_timeout_ns > 0 {
+            config.session_timeout = Duration::from_nanos(session_timeout_ns);
+        }
+        if in_flight_max > 0 {
+            config.in_flight_max = in_flight_max;
+        }
+        if shared_memory != 0 {
+            config.shared_memory = shared_memory > 0;
+        }
+        Ok(Some(Box::new(config)))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_configFree(
+    env: Env<'_>,
+    class: Class,
+    config: Box<ClientConfig>,
+) {
+    env.free(class, config);
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_requestBytesMax(_: Env<'_>, _: Class) -> usize {
+    quorate::limits::COMMAND_BYTES_MAX
+}

@@ -1,0 +1,177 @@
+//! The methods behind Java's `PolledClient`.
+
+use std::time::Duration;
+
+use quorate::Outcome;
+use quorate::client::{ClientConfig, ClientState, ConnectError, PolledClient, Refusal, Request};
+use quorate::service::batch_items;
+
+use crate::delivery::{Delivery, NOTHING, Overflow};
+use crate::failure::{Failure, Kind};
+use crate::jvm::{Array, Class, Env};
+use crate::shared::{BATCH, COMMAND};
+
+/// Set in the ids of queries, which are numbered separately from commands.
+const QUERY_BIT: u64 = 1 << 62;
+/// -1 in Java: no id, or no rejection.
+const NONE: u64 = u64::MAX;
+
+struct Polled {
+    client: PolledClient,
+    overflow: Overflow,
+}
+
+fn id(request: Request) -> u64 {
+    match request {
+        Request::Command(number) => number.0,
+        Request::Query(number) => number | QUERY_BIT,
+    }
+}
+
+fn session_ended() -> Failure {
+    Failure::new(Kind::SessionEnded, "the session has expired or was closed; connect again")
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledNew(
+    env: Env<'_>,
+    class: Class,
+    config: &ClientConfig,
+) -> Option<Box<Polled>> {
+    env.call(class, || {
+        let client = PolledClient::new(config)?;
+        Ok(Some(Box::new(Polled { client, overflow: Overflow::default() })))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledAwaitOpen(
+    env: Env<'_>,
+    class: Class,
+    Polled { client, .. }: &mut Polled,
+    wait_ns: u64,
+) -> bool {
+    env.call(class, || {
+        let opened = client.wait_until_open(Duration::from_nanos(wait_ns));
+        opened.map_err(|error| match (error, client.diagnosis()) {
+            (ConnectError::NoLeader { state: ClientState::Closed(_), .. }, _) => session_ended(),
+            (ConnectError::NoLeader { .. }, Some(cause)) => Failure::new(Kind::Unavailable, cause),
+            (error, _) => error.into(),
+        })
+    })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "system" fn Java_io_quorate_Native_polledSend(
+    env: Env<'_>,
+    class: Class,
+    Polled { client, .. }: &mut Polled,
+    operation: i32,
+    data: *const u8,
+    length: usize,
+) -> u64 {
+    // SAFETY: Java passes a private direct buffer of at least `length` bytes, and keeps it reachable.
+    let bytes = unsafe { std::slice::from_raw_parts(data, length) };
+    env.call(class, || {
+        let queued = match operation {
+            COMMAND => client.send(bytes),
+            BATCH => client.send_batch(&batch_items(bytes).flatten().collect::<Vec<_>>()),
+            _ => client.query(bytes),
+        };
+        match queued {
+            Ok(request) => Ok(id(request)),
+            Err(refusal @ Refusal::TooLong { .. }) => Err(Failure::new(Kind::NotSent, refusal)),
+            Err(Refusal::Closed) => Err(session_ended()),
+            Err(_) => Ok(NONE),
+        }
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledPoll(
+    env: Env<'_>,
+    class: Class,
+    Polled { client, overflow }: &mut Polled,
+    delivery: &mut Delivery,
+    wait_ns: u64,
+) -> isize {
+    env.call(class, || {
+        if let Some(length) = delivery.put_again(overflow) {
+            return Ok(length);
+        }
+        let polled = client.poll(Duration::from_nanos(wait_ns)).map_err(|_| session_ended())?;
+        let Some(answer) = polled else { return Ok(NOTHING) };
+        let id = id(answer.request);
+        let failure = |kind, text| Failure::new(kind, format_args!("request {id} {text}"));
+        let rejection = match answer.outcome {
+            Outcome::Applied => NONE,
+            Outcome::Rejected { code } => code.into(),
+            Outcome::TooLong => return Err(failure(Kind::NotSent, "exceeds the size limit")),
+            Outcome::Forgotten | Outcome::Unknown => {
+                let text = "has no reply; a command may have been applied";
+                return Err(failure(Kind::Unknown, text).with_number(id));
+            }
+        };
+        delivery.fields = [id, answer.sequence.0, rejection, 0];
+        Ok(delivery.put(answer.reply, overflow))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledFlush(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+) {
+    env.call(class, || {
+        polled.client.flush();
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledProblem(
+    env: Env<'_>,
+    class: Class,
+    Polled { client, .. }: &mut Polled,
+) -> Array {
+    env.call(class, || {
+        let problem = match client.state() {
+            ClientState::Open => return Ok(Array::default()),
+            ClientState::Closed(_) => "the session has ended",
+            ClientState::NoQuorum => "the reachable nodes have no quorum",
+            _ => "no leader has answered",
+        };
+        Ok(env.array(client.diagnosis().as_deref().unwrap_or(problem)))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledTicket(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+) -> Array {
+    env.call(class, || Ok(env.array(polled.client.ticket().ok_or_else(session_ended)?.to_string())))
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledDetach(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+) {
+    env.call(class, || {
+        polled.client.detach();
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledFree(
+    env: Env<'_>,
+    class: Class,
+    polled: Box<Polled>,
+) {
+    env.free(class, polled);
+}

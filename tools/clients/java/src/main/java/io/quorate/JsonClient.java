@@ -1,0 +1,40 @@
+package io.quorate;
+
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * A {@link Client} that converts between JSON and a typed service's messages. {@link Reply#text} is
+ * the reply's JSON, in which 64-bit integers are exact.
+ *
+ * <p>A future can also fail with {@link EncodeException} for a wrong value, {@link
+ * ServiceException} for the service's own error, or {@link DecodeException}.
+ */
+public final class JsonClient {
+  private final Client client;
+
+  JsonClient(Client client) {
+    this.client = client;
+  }
+
+  /** Sends a command. */
+  public CompletableFuture<Reply> execute(String command) {
+    return client.submit(Native.COMMAND, Bytes.utf8(command), true, Demand.ANY);
+  }
+
+  /** Sends commands that are applied atomically. The reply is an array. */
+  public CompletableFuture<Reply> executeBatch(List<String> commands) {
+    byte[] batch = Bytes.join(commands.stream().map(Bytes::utf8).toList());
+    return client.submit(Native.BATCH, batch, true, Demand.ANY);
+  }
+
+  /** Makes a linearizable read, as {@link Client#query} does. */
+  public CompletableFuture<Reply> query(String query) {
+    return client.submit(Native.QUERY, Bytes.utf8(query), true, Demand.ANY);
+  }
+
+  /** Reads one node's own state, as {@link Client#queryLocal} does. */
+  public CompletableFuture<Reply> queryLocal(String query, Demand demand) {
+    return client.submit(Native.LOCAL_QUERY, Bytes.utf8(query), true, demand);
+  }
+}

@@ -1,0 +1,109 @@
+package io.quorate;
+
+import java.lang.ref.Cleaner;
+import java.nio.ByteBuffer;
+
+/** The functions in native/src. They trust the addresses that they get; see {@link Handle}. */
+final class Native {
+  static final int COMMAND = 0;
+  static final int BATCH = 1;
+  static final int QUERY = 2;
+  static final int LOCAL_QUERY = 3;
+  static final int OPEN = 4;
+  static final int TICKET = 5;
+  static final int SCHEMA = 6;
+  static final int CLOSE = 7;
+
+  static {
+    NativeLoader.load();
+  }
+
+  static final long REQUEST_BYTES_MAX = requestBytesMax();
+
+  /** Frees the native objects that a program has dropped without closing them. */
+  static final Cleaner CLEANER = Cleaner.create();
+
+  private Native() {}
+
+  /** The native library calls this to throw. The kinds are in failure.rs. */
+  private static void raise(int kind, byte[] text, byte[] payload, long first, long second) {
+    String message = Bytes.text(text);
+    switch (kind) {
+      case 1 -> throw new IllegalArgumentException(message);
+      case 2 -> throw new ConfigException(message);
+      case 3 -> throw new UnavailableException(message);
+      case 4 -> throw new DeniedException(message);
+      case 5 -> throw new NotSentException(message);
+      case 6 -> throw new RejectedException(message, (int) first, payload);
+      case 7 -> throw new UnknownOutcomeException(message, first);
+      case 8 -> throw new SessionEndedException(message);
+      case 9 -> throw new TooOldException(message, first);
+      case 10 -> throw new CutException(message, first, second);
+      case 11 -> throw new EncodeException(message, Bytes.text(payload));
+      case 12 -> throw new DecodeException(message, payload);
+      case 13 -> throw new NotSentException(new DeniedException(message));
+      default -> throw new QuorateException(message);
+    }
+  }
+
+  private static native long requestBytesMax();
+
+  static native long address(ByteBuffer direct);
+
+  static native long configNew(
+      byte[] file, byte[] name, byte[] credentialFile, byte[] ticket,
+      long timeoutNanos, long sessionTimeoutNanos, long inFlightMax, int sharedMemory);
+
+  static native void configFree(long config);
+
+  static native long polledNew(long config);
+
+  static native boolean polledAwaitOpen(long client, long waitNanos);
+
+  static native long polledSend(long client, int operation, long data, long length);
+
+  static native long polledPoll(long client, long delivery, long waitNanos);
+
+  static native void polledFlush(long client);
+
+  static native byte[] polledProblem(long client);
+
+  static native byte[] polledTicket(long client);
+
+  static native void polledDetach(long client);
+
+  static native void polledFree(long client);
+
+  static native long sharedNew(long config);
+
+  static native void sharedSubmit(
+      long client, long token, int operation, byte[] request, boolean isJson, long timeoutNanos,
+      long withinNanos, long atLeast, long waitNanos, int node);
+
+  static native long sharedAwait(long client, long waitNanos);
+
+  static native byte[] sharedTake(long client, long delivery);
+
+  static native void sharedFree(long client);
+
+  static native long subscriberNew(
+      long config, byte[] stream, long start, boolean hasGeneration, long generation, byte[] after);
+
+  static native boolean subscriberAwaitStart(long subscriber, long waitNanos);
+
+  static native long subscriberPoll(long subscriber, long delivery, long waitNanos);
+
+  static native byte[] subscriberPosition(long subscriber);
+
+  static native boolean subscriberIsCaughtUp(long subscriber);
+
+  static native void subscriberFree(long subscriber);
+
+  static native long schemaNew(byte[] answer);
+
+  static native byte[] schemaEncode(long schema, int part, byte[] json);
+
+  static native byte[] schemaDecode(long schema, int part, byte[] stream, byte[] bytes);
+
+  static native void schemaFree(long schema);
+}

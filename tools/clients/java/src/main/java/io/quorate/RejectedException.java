@@ -1,0 +1,25 @@
+package io.quorate;
+
+/** The service or the engine rejected the request. The state did not change. */
+public class RejectedException extends QuorateException {
+  private static final long serialVersionUID = 1;
+
+  private final int code;
+  private final byte[] payload;
+
+  RejectedException(String message, int code, byte[] payload) {
+    super(message);
+    this.code = code;
+    this.payload = payload;
+  }
+
+  /** Returns the service's code. Codes from 0xFF00 are the engine's. */
+  public int code() {
+    return code;
+  }
+
+  /** Returns the details that came with the code. */
+  public byte[] payload() {
+    return payload.clone();
+  }
+}

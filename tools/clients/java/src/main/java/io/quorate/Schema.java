@@ -1,0 +1,63 @@
+package io.quorate;
+
+import java.lang.ref.Reference;
+import java.util.Objects;
+
+/**
+ * Converts between JSON and the bytes of a typed service. Threads can share it. After a service
+ * upgrade, fetch it again with {@link Client#schema}.
+ */
+public final class Schema {
+  /** One of the service's message types. */
+  public enum Part {
+    /** A command. */
+    COMMAND,
+    /** The reply to a command. */
+    REPLY,
+    /** The payload of a rejection with the code {@link ServiceException#CODE}. */
+    ERROR,
+    /** A query. */
+    QUERY,
+    /** The answer to a query. */
+    ANSWER
+  }
+
+  private final long address;
+
+  Schema(byte[] answer) {
+    long created = Native.schemaNew(answer);
+    Native.CLEANER.register(this, () -> Native.schemaFree(created));
+    address = created;
+  }
+
+  /** Converts JSON to bytes, or throws {@link EncodeException}. */
+  public byte[] encode(Part part, String json) {
+    try {
+      return Native.schemaEncode(address, part.ordinal(), Bytes.utf8(json));
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+
+  /** Converts bytes to JSON, or throws {@link DecodeException}. */
+  public String decode(Part part, byte[] bytes) {
+    return decode(part.ordinal(), null, Objects.requireNonNull(bytes));
+  }
+
+  /**
+   * Converts a message to JSON, or throws {@link DecodeException}.
+   *
+   * @throws IllegalArgumentException if the service declares no type for the stream
+   */
+  public String decode(Message message) {
+    return decode(-1, Bytes.utf8(message.stream()), message.bytes());
+  }
+
+  private String decode(int part, byte[] stream, byte[] bytes) {
+    try {
+      return Bytes.text(Native.schemaDecode(address, part, stream, bytes));
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+}

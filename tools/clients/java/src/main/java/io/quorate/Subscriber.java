@@ -1,0 +1,86 @@
+package io.quorate;
+
+import java.time.Duration;
+import java.util.function.Function;
+
+/**
+ * Reads one output stream in order, without gaps or repeats, and moves to another node when its
+ * node fails. Polling allocates nothing. While the program does not poll, a native thread keeps the
+ * connection going.
+ *
+ * <p>One thread at a time may use the subscriber, and any thread may close it. A call that overlaps
+ * another, or finds the subscriber closed, throws {@link IllegalStateException}.
+ */
+public final class Subscriber implements AutoCloseable {
+  private final Handle handle;
+  private final Message message;
+  private final Waits.Step receive;
+
+  private Subscriber(long address, String stream) {
+    handle = new Handle("subscriber", address, Native::subscriberFree);
+    Delivery delivery = new Delivery();
+    message = new Message(handle, delivery, stream);
+    receive = (subscriber, nanos) -> delivery.receive(Native::subscriberPoll, subscriber, nanos);
+  }
+
+  /**
+   * Subscribes to a stream such as {@code trades} or {@code @alice}. It waits until the start is
+   * fixed, so that no later message is missed. If no node accepts the subscription within the
+   * timeout, the first poll throws.
+   *
+   * @throws ConfigException if the client file has no output address, or a file is unusable
+   * @throws IllegalArgumentException if the stream's name or the position is invalid
+   */
+  public static Subscriber open(Config config, String stream, Start start)
+      throws InterruptedException {
+    Function<Long, Subscriber> subscribe =
+        file -> new Subscriber(start.subscribe(file, stream), stream);
+    Subscriber subscriber = config.create(subscribe, Subscriber::close);
+    try {
+      Waits.await(subscriber.handle, Native::subscriberAwaitStart, Long.MAX_VALUE);
+      return subscriber;
+    } catch (InterruptedException | RuntimeException failure) {
+      subscriber.close();
+      throw failure;
+    }
+  }
+
+  /**
+   * Returns the next message, or null. Never blocks. An exception skips no message, and the next
+   * call tries again.
+   *
+   * @throws UnavailableException if no node has served the stream for the configured timeout
+   * @throws DeniedException if the credential does not allow reading the stream
+   * @throws TooOldException if retention has deleted the next message
+   * @throws CutException if the cluster has lost messages that were already read
+   */
+  public Message poll() {
+    long address = handle.enter();
+    try {
+      return receive.await(address, 0) ? message : null;
+    } finally {
+      handle.exit();
+    }
+  }
+
+  /** Like {@link #poll()}, but waits up to {@code timeout}. An interrupt loses no message. */
+  public Message poll(Duration timeout) throws InterruptedException {
+    return Waits.await(handle, receive, Waits.nanos(timeout)) ? message : null;
+  }
+
+  /** Returns whether all messages that existed at the first connection have been returned. */
+  public boolean isCaughtUp() {
+    long address = handle.enter();
+    try {
+      return Native.subscriberIsCaughtUp(address);
+    } finally {
+      handle.exit();
+    }
+  }
+
+  /** Disconnects. Later calls do nothing. */
+  @Override
+  public void close() {
+    handle.close(message::keepPosition);
+  }
+}

@@ -1,0 +1,109 @@
+"""Runs the JUnit tests and whole programs against the jar, on each JDK. Run them with .ci/java-test."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+from drivers import stored_stream
+from faults import QUORATE, SETTINGS, FaultyCluster
+
+from cluster import NODES, PATIENCE_S
+
+PACKAGE = Path(__file__).resolve().parents[1]
+JAR = os.environ["QUORATE_JAR"]
+TESTS = ["-cp", f"{JAR}:{PACKAGE}/target/test-classes:{PACKAGE}/target/dependency/*"]
+# Without the optimising compiler, no escape analysis hides an allocation.
+FLAGS = ["-Xcheck:jni", "-XX:TieredStopAtLevel=1", "--enable-native-access=ALL-UNNAMED"]
+
+
+@pytest.fixture(params=os.environ["QUORATE_JDKS"].split(":"), ids=os.path.basename)
+def java(request):
+    return [f"{request.param}/bin/java", *FLAGS]
+
+
+@pytest.fixture(scope="module")
+def sequencer(tmp_path_factory):
+    settings = ["output.tls=true", "timing.session_timeout_min_ms=4000"]
+    with FaultyCluster(tmp_path_factory.mktemp("sequencer"), *settings) as nodes:
+        nodes.administer("identity", "issue", "revoked", "--dir", str(nodes.directory))
+        nodes.administer("identity", "revoke", "revoked")
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def ledger(tmp_path_factory):
+    with FaultyCluster(tmp_path_factory.mktemp("ledger"), program=QUORATE.parent / "examples/ledger", service="") as nodes:
+        yield nodes
+
+
+def run(command, cluster, status=0):
+    """The programs find the client file in their directory, and the nodes to freeze in their environment."""
+    environment = {**os.environ, "NODE_PROCESSES": " ".join(str(node.pid) for node in cluster.processes)}
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    try:
+        done = subprocess.run(command, cwd=cluster.directory, env=environment, timeout=5 * PATIENCE_S, **pipes)
+    finally:
+        for node in NODES:
+            cluster.thaw(node)
+    print(done.stdout)
+    assert done.returncode == status
+    assert not re.search("WARNING in native|WARNING: JNI|handler modified", done.stdout)
+    return done.stdout
+
+
+def applied(cluster, prefix):
+    return [text.removeprefix(prefix) for _, _, text in stored_stream(cluster) if text and text.startswith(prefix)]
+
+
+@pytest.mark.parametrize("ending", ["return", "exit", "action", "hook", "polled"])
+def test_exit_without_close_sends_the_commands(java, sequencer, ending, tmp_path):
+    assert "may not have been applied" not in run([*java, *TESTS, "io.quorate.Program", ending, tmp_path.name], sequencer)
+    assert applied(sequencer, f"{tmp_path.name}-") == [str(number) for number in range(200)]
+
+
+@pytest.mark.parametrize("ending", ["failed", "unhandled", "unanswered"])
+def test_exit_reports_the_failures_that_the_program_has_not_seen(java, sequencer, ending):
+    assert "warning: 1 command(s) may not have been" in run([*java, *TESTS, "io.quorate.Program", ending, ""], sequencer)
+
+
+def test_polled_commands_are_applied_once_through_a_leader_crash(java, tmp_path):
+    with FaultyCluster(tmp_path) as cluster:
+        run([*java, *TESTS, "io.quorate.Program", "crash", "command", str(cluster.processes[cluster.leader()].pid)], cluster)
+        assert applied(cluster, "command-") == [str(number) for number in range(200)]
+
+
+def test_example_of_the_manual_needs_only_the_jar(java, sequencer, tmp_path):
+    page = (PACKAGE.parents[2] / "docs/how-to/use-from-java.md").read_text()
+    (tmp_path / "Example.java").write_text(re.search(r"^```java\n(.*?)^```$", page, re.M | re.S)[1])
+    output = run([*java, f"-Djava.io.tmpdir={tmp_path}", "-cp", JAR, tmp_path / "Example.java"], sequencer)
+    assert re.fullmatch(r"log entry \d+\n\d+: .*\n", output)
+    assert os.listdir(tmp_path) == ["Example.java"]
+
+
+def test_installed_library_replaces_an_unusable_temporary_directory(java, sequencer, tmp_path):
+    program = [f"-Djava.io.tmpdir={tmp_path}/missing", *TESTS, "io.quorate.Program", "return", ""]
+    assert "set -Dquorate.library" in run([*java, *program], sequencer, status=1)
+    with zipfile.ZipFile(JAR) as jar:
+        [library] = [jar.extract(name, tmp_path) for name in jar.namelist() if name.endswith(".so")]
+    run([*java, f"-Dquorate.library={library}", *program], sequencer)
+
+
+def test_junit(java, sequencer, ledger):
+    flags = [f"-Dledger={ledger.client_file}", "--add-opens=java.base/jdk.internal.misc=ALL-UNNAMED"]
+    # A virtual thread that waits in native code then stops all others.
+    flags += ["-Djdk.virtualThreadScheduler.maxPoolSize=1", "-Djunit.jupiter.execution.timeout.default=120s"]
+    selection = ["--select-package=io.quorate", "--include-classname=.*Checks", "--fail-if-no-tests"]
+    launcher = ["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-banner", "--disable-ansi-colors"]
+    run([*java, *flags, *TESTS, *launcher, *selection], sequencer)
+
+
+def test_benchmark_reports_both_clients(tmp_path):
+    flags = ["--quorate", QUORATE, "--profile=dev", "--rounds=1", "--seconds=0.01", "--window=4", "--dir", tmp_path]
+    flags += [f"--set={setting}" for setting in SETTINGS]
+    output = subprocess.check_output([sys.executable, PACKAGE / "bench/compare.py", *flags], timeout=5 * PATIENCE_S)
+    assert [row["rust"] > 0 and row["java"] > 0 for row in map(json.loads, output.splitlines())] == [True] * 4
