@@ -26,7 +26,7 @@ def reserve_ports() -> socket.socket:
 
 
 class Cluster:
-    """Runs a group in `directory`, and writes `client.toml` there."""
+    """Runs a group in `directory`, and writes `client.toml` there. An empty `service` is the program's own."""
 
     def __init__(self, program: Path, directory: Path, service: str, settings: Sequence[str] = ()) -> None:
         self.program, self.directory, self.service, self.settings = program, directory, service, settings
@@ -50,22 +50,26 @@ class Cluster:
         self._ports.close()
 
     def _start(self) -> None:
-        port = self._ports.getsockname()[1] + 1
+        self.port = port = self._ports.getsockname()[1] + 1
         outputs = [f"members.{node}.output=127.0.0.1:{port + 10 + node}" for node in NODES]
         flags = [f"--set={setting}" for setting in [*outputs, *self.settings]]
-        flags += ["--nodes=3", f"--service={self.service}", "--transport=unicast", f"--base-port={port}"]
+        flags += ["--nodes=3", "--transport=unicast", f"--base-port={port}"]
+        flags += [f"--service={self.service}"] if self.service else []
         subprocess.check_output([self.program, "init", "--dir", self.directory / "group", *flags])
         for node in NODES:
-            with open(self.directory / f"node-{node}.log", "wb") as log:
-                hot = f"--set=node.hot_dir={self._hot / str(node)}"
-                command = [str(self.program), "node", "--config", str(self.config(node)), hot]
-                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+            self.add_process(node)
         self.client_file.write_text(self.run("config", "client"))
         key = self.directory / "client.key"
         key.touch(0o600)
         key.write_text(self.run("key", "clients"))
         self.run("cert", "trust", "--to", str(self.directory / "trust.pem"))
         self.leader()
+
+    def add_process(self, node: int) -> None:
+        with open(self.directory / f"node-{node}.log", "wb") as log:
+            hot = f"--set=node.hot_dir={self._hot / str(node)}"
+            command = [str(self.program), "node", "--config", str(self.config(node)), hot]
+            self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
 
     def config(self, node: int) -> Path:
         return self.directory / "group" / f"node-{node}.toml"
@@ -84,7 +88,7 @@ class Cluster:
         """Waits until a running node is the leader."""
         deadline, answer = time.monotonic() + PATIENCE_S, ""
         while time.monotonic() < deadline:
-            for node in NODES:
+            for node in range(len(self.processes)):
                 try:
                     answer = self.run("status", "--json", node=node)
                 except RuntimeError as error:

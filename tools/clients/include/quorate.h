@@ -18,14 +18,17 @@
  *     QUORATE_INVALID, unless the function allows it. A pointer that is not NULL must be valid.
  *
  * Threads
- *   - Any number of threads may use a quorate_shared or a quorate_notifier at once, or pass the
- *     same const quorate_config.
+ *   - Any number of threads may use a quorate_shared, _gateway, _pending, _queue, _notifier or
+ *     _schema at once, or pass the same const quorate_config.
  *   - Other handles may move between threads, but serve one call at a time, even where the
  *     parameter is const. A call that overlaps another gives QUORATE_INVALID.
  *   - Never free a handle, or change a quorate_config, while another thread uses it.
- *   - Each quorate_shared has a thread, and DNS names are resolved on one. The library installs
- *     no signal handler and raises no SIGPIPE. No function is async-signal-safe.
- *   - After fork(), the child must neither use nor free the parent's handles.
+ *   - The library's threads block all signals. It installs no signal handler and raises no
+ *     SIGPIPE. A signal ends a wait only if its handler calls quorate_interrupt, which is the
+ *     only async-signal-safe function.
+ *   - After fork(), the parent's clients, subscribers, queues and pending requests give the child
+ *     QUORATE_INVALID, and freeing them does nothing. Load the configuration again, too.
+ *   - A normal exit waits for the commands that were accepted: see quorate_finish.
  *
  * Timeouts are in nanoseconds.
  */
@@ -39,11 +42,47 @@
 #include <stddef.h>
 #include <stdint.h>
 
+// The size of the longest ticket, with its NUL.
+#define QUORATE_TICKET_BYTES 72
+
+// A request's kind: one command.
+#define QUORATE_COMMAND 0
+
+// `count` separate commands, for quorate_queue_request. Their tokens count up from the given one.
+#define QUORATE_COMMANDS 1
+
+// `count` commands that are applied atomically. Split the reply with quorate_batch_next.
+#define QUORATE_BATCH 2
+
+// A linearizable read.
+#define QUORATE_QUERY 3
+
+// A read of one node's own state. It needs neither a session nor a leader.
+#define QUORATE_LOCAL_QUERY 4
+
+// Ends when the session is open.
+#define QUORATE_OPEN 5
+
+// Waits for the earlier requests. The reply is the text for quorate_config_set_ticket, without a NUL.
+#define QUORATE_TICKET 6
+
+// The reply is the input of quorate_schema_new.
+#define QUORATE_SCHEMA 7
+
+// As quorate_shared_close.
+#define QUORATE_CLOSE 8
+
+// The rejection code whose payload is a typed service's error.
+#define QUORATE_SERVICE_ERROR 1
+
 // Starts a subscription at the next message that is published.
 #define QUORATE_START_NEW 0
 
 // Starts a subscription at the oldest message that is still stored.
 #define QUORATE_START_OLDEST UINT64_MAX
+
+// The size of the longest position, with its NUL.
+#define QUORATE_POSITION_BYTES 128
 
 // The result of a call.
 typedef enum quorate_status {
@@ -57,7 +96,7 @@ typedef enum quorate_status {
   QUORATE_FILE = 3,
   // The operating system refused a socket, a thread or a DNS lookup.
   QUORATE_SYSTEM = 4,
-  // No node accepted the session or subscription within the configured timeout.
+  // No node accepted the session or subscription in time, or could answer a local read.
   QUORATE_UNAVAILABLE = 5,
   // The credential is unusable, was refused, or does not allow reading the stream.
   QUORATE_DENIED = 6,
@@ -73,20 +112,30 @@ typedef enum quorate_status {
   QUORATE_CLOSED = 11,
   // Retention has deleted the wanted message or entry.
   QUORATE_TOO_OLD = 12,
-  // A forced recovery discarded messages that the subscriber may have read.
+  // The group has lost messages that the subscriber may have read.
   QUORATE_CUT = 13,
   // A log entry is damaged.
   QUORATE_CORRUPT = 14,
   // A bug in the library. Free the handle.
   QUORATE_PANIC = 15,
+  // quorate_interrupt has ended the wait. Nothing was consumed.
+  QUORATE_INTERRUPTED = 16,
+  // The service has no schema, or does not declare the stream's messages. Nothing was sent.
+  QUORATE_UNTYPED = 17,
+  // The bytes do not match the schema. A request with this status was applied.
+  QUORATE_UNDECODABLE = 18,
 } quorate_status;
 
-// A session for the lowest latency. It has no thread: quorate_client_poll does all the work.
-// The group closes a session that is not polled for 10 s.
+// A session for the lowest latency: quorate_client_poll does the work on the caller's thread. When
+// it has not been called for 20 ms, the library's thread takes over, and stores the answers.
 typedef struct quorate_client quorate_client;
 
 // A group's addresses and keys, and a client's settings.
 typedef struct quorate_config quorate_config;
+
+// Carries many sessions on one socket and one thread. It needs feature level 4, and takes one of
+// `group.sessions_max` for itself. One quorate_queue can collect the results of all sessions.
+typedef struct quorate_gateway quorate_gateway;
 
 // Reads the committed entries of a running or stopped node, and verifies their checksums. It
 // takes no locks and writes nothing.
@@ -98,12 +147,20 @@ typedef struct quorate_notifier quorate_notifier;
 // A request of a quorate_shared, and later its result.
 typedef struct quorate_pending quorate_pending;
 
+// The results of requests, of any number of clients. They are numbered from 0 as they arrive.
+typedef struct quorate_queue quorate_queue;
+
+// The layout of a typed service's messages, for streams, logs and the polled client. Fetch it again
+// after an upgrade of the service.
+typedef struct quorate_schema quorate_schema;
+
 // A session that threads can share. Its own thread keeps it alive, queues up to 64 MiB of
 // requests, and opens a new session if the group has closed the old one.
 typedef struct quorate_shared quorate_shared;
 
 // Reads one stream in order, without gaps or repeats, and moves to another node when its node
-// fails. It has no thread: quorate_subscriber_next does all the work.
+// fails. quorate_subscriber_next does the work on the caller's thread. When it has not been called
+// for 100 ms, the library's thread keeps the connection up.
 typedef struct quorate_subscriber quorate_subscriber;
 
 // A range of bytes that belongs to someone else. It does not end in NUL.
@@ -139,6 +196,16 @@ typedef struct quorate_reply {
   uint16_t rejection;
 } quorate_reply;
 
+// Where a reply came from.
+typedef struct quorate_reply_info {
+  // The command's log entry, or the last entry that a local read reflects.
+  uint64_t sequence;
+  // An upper bound of a local read's staleness; UINT64_MAX if there is none.
+  uint64_t staleness_ns;
+  // The node that answered a local read; otherwise -1.
+  int32_t node;
+} quorate_reply_info;
+
 // The end of one request of a quorate_client.
 typedef struct quorate_answer {
   // The id from quorate_client_send or quorate_client_query.
@@ -153,15 +220,84 @@ typedef struct quorate_answer {
   uint16_t rejection;
 } quorate_answer;
 
+// The secret with which another client can resume a session.
+typedef struct quorate_ticket {
+  // The string for quorate_config_set_ticket.
+  char text[QUORATE_TICKET_BYTES];
+} quorate_ticket;
+
+// The consistency that a local read requires.
+typedef struct quorate_demand {
+  // The maximum staleness. 0 is linearizable, and UINT64_MAX accepts any state.
+  uint64_t within_ns;
+  // The log entry that the answer must reflect, such as that of your own command.
+  uint64_t at_least;
+  // How long a node may wait to meet these two.
+  uint64_t wait_ns;
+  // The only node that may answer, or -1 to try each.
+  int32_t node;
+} quorate_demand;
+
+// A request of a quorate_shared. Set unused fields to 0.
+typedef struct quorate_request {
+  // QUORATE_COMMAND, or one of the kinds after it.
+  uint32_t kind;
+  // For a typed service: each command or query, the reply and the payload of QUORATE_SERVICE_ERROR
+  // are JSON. The reply to a batch is an array. The library fetches the schema.
+  bool json;
+  // The command or query. Several commands follow each other.
+  const void *data;
+  size_t length;
+  // The length of each command of QUORATE_COMMANDS or QUORATE_BATCH.
+  const size_t *lengths;
+  size_t count;
+  // 0 selects the configured timeout.
+  uint64_t timeout_ns;
+  // For QUORATE_LOCAL_QUERY. NULL accepts any state of any node.
+  const struct quorate_demand *demand;
+} quorate_request;
+
+// One result in a quorate_queue.
+typedef struct quorate_result {
+  // What was passed with the request.
+  uint64_t token;
+  // As in quorate_reply_info; 0 after a failure.
+  uint64_t sequence;
+  // The length of the reply in the buffer; 0 unless the status is QUORATE_OK.
+  size_t length;
+  // As from quorate_pending_wait, but QUORATE_AGAIN means that the reply is larger than the buffer.
+  // quorate_queue_pending gives the rest.
+  enum quorate_status status;
+} quorate_result;
+
+// What quorate_queue_read has copied.
+typedef struct quorate_span {
+  // The number of the first result.
+  uint64_t first;
+  size_t count;
+  // The total length of the replies.
+  size_t bytes;
+} quorate_span;
+
 // One message of a stream.
 typedef struct quorate_message {
-  // The position in the stream, from 1.
+  // The number in the stream, from 1.
   uint64_t number;
-  // The history that the number belongs to. Save both to resume later.
+  // The history that the number belongs to.
   uint64_t generation;
   // What the service published.
   struct quorate_bytes bytes;
 } quorate_message;
+
+// Where a message came from, and how to resume after it.
+typedef struct quorate_message_info {
+  // The log entry that published the message; 0 if that was below feature level 4.
+  uint64_t sequence;
+  // The entry's cluster time in nanoseconds since 1970, or 0 likewise.
+  uint64_t timestamp_ns;
+  // The string to save for quorate_subscriber_resume.
+  char position[QUORATE_POSITION_BYTES];
+} quorate_message_info;
 
 #ifdef __cplusplus
 extern "C" {
@@ -182,16 +318,43 @@ enum quorate_status quorate_config_set_credential_file(struct quorate_config *co
 // Allows or forbids shared memory while the leader is on the same host.
 enum quorate_status quorate_config_set_shared_memory(struct quorate_config *config, bool enabled);
 
+// Sets how many requests of a session may be in flight: up to 8,192, and 256 by default. Their
+// replies must fit into `group.session_reply_bytes`. Connecting checks the range.
+enum quorate_status quorate_config_set_in_flight_max(struct quorate_config *config, size_t requests);
+
+// Sets how long the group keeps the session of a client that is gone: at least 2 s, and 10 s by
+// default. Connecting checks the range.
+enum quorate_status quorate_config_set_session_timeout(struct quorate_config *config, uint64_t timeout_ns);
+
+// Makes a client resume the ticket's session; NULL opens a new session again. First resend, in their
+// order, all commands after the last one that had a reply or a rejection when the ticket was taken,
+// except those that were not sent. None is applied twice.
+enum quorate_status quorate_config_set_ticket(struct quorate_config *config, const char *ticket);
+
 // Frees the configuration. Clients and subscribers that were created from it keep working.
 void quorate_config_free(struct quorate_config *config);
+
+// Creates a gateway, which connects when its first session does. Never blocks.
+enum quorate_status quorate_gateway_new(const struct quorate_config *config,
+                                        struct quorate_gateway **gateway);
+
+// Like quorate_shared_new, for a session of the gateway. It has the name, credential, timeouts and
+// ticket of `config`.
+enum quorate_status quorate_gateway_session(const struct quorate_gateway *gateway,
+                                            const struct quorate_config *config,
+                                            struct quorate_shared **shared);
+
+// Frees the gateway. Its sessions keep working, and the channel closes after the last one is freed.
+void quorate_gateway_free(struct quorate_gateway *gateway);
 
 // Opens a data directory, a directory of copied segments, or one segment file. Reading starts at
 // the sequence number `first`, or at the oldest entry if that is 0. A single file is read to its
 // end, which may include entries that were never committed.
 enum quorate_status quorate_log_open(const char *path, uint64_t first, struct quorate_log **log);
 
-// Returns the next entry. Skips padding, and second copies of a command, which version 0.1.0
-// could append. The log also holds the commands that the service rejected.
+// Returns the next entry. Skips padding, and commands that never reached the service: second
+// copies, and those after their session's close, which versions up to 0.1.1 could append.
+// The log also holds the commands that the service rejected.
 //
 // Returns QUORATE_AGAIN after the entries that were committed when reading began. Later calls
 // continue with the entries that were committed since.
@@ -221,10 +384,17 @@ void quorate_notifier_free(struct quorate_notifier *notifier);
 // result. The reply is valid until `pending` is freed.
 //
 // QUORATE_AGAIN: the request is still running. Otherwise it has ended with QUORATE_OK,
-// QUORATE_REJECTED, QUORATE_NOT_SENT or QUORATE_UNKNOWN.
+// QUORATE_REJECTED, QUORATE_NOT_SENT or QUORATE_UNKNOWN. A local read can also end with
+// QUORATE_UNAVAILABLE. A JSON request can also end with QUORATE_UNTYPED, QUORATE_UNDECODABLE, or
+// QUORATE_INVALID, where the reply is the path of the wrong field.
 enum quorate_status quorate_pending_wait(const struct quorate_pending *pending,
                                          uint64_t timeout_ns,
                                          struct quorate_reply *reply);
+
+// Describes the reply of a request that has succeeded. Otherwise it returns the status of
+// quorate_pending_wait. Never blocks.
+enum quorate_status quorate_pending_info(const struct quorate_pending *pending,
+                                         struct quorate_reply_info *info);
 
 // Queues `token` in `notifier` when the request ends, or at once if it has ended. A second call
 // replaces the first, if the request is still running.
@@ -246,12 +416,21 @@ enum quorate_status quorate_client_connect(const struct quorate_config *config,
 // After QUORATE_OK the client resends the command through failovers, and the group applies it
 // once. Commands are numbered from 1, and are applied and answered in that order.
 //
-// After any other status nothing was queued. QUORATE_AGAIN means that 256 requests are in flight,
+// After any other status nothing was queued. QUORATE_AGAIN means that too many requests are in flight,
 // the send buffer is full, or the group has no leader or no space: poll, then send again.
 enum quorate_status quorate_client_send(const struct quorate_client *client,
                                         const void *data,
                                         size_t length,
                                         uint64_t *request);
+
+// Like quorate_client_send, for `count` commands that are applied atomically. They follow each other
+// in `data`. Split the reply with quorate_batch_next.
+enum quorate_status quorate_client_send_batch(const struct quorate_client *client,
+                                              const void *data,
+                                              size_t length,
+                                              const size_t *lengths,
+                                              size_t count,
+                                              uint64_t *request);
 
 // Like quorate_client_send, for a linearizable read. It is not ordered with commands in flight,
 // and its id differs from every command's.
@@ -272,9 +451,98 @@ enum quorate_status quorate_client_poll(const struct quorate_client *client,
 // Transmits the queued requests now, without receiving. Never blocks.
 enum quorate_status quorate_client_flush(const struct quorate_client *client);
 
+// Stores the session's ticket, or returns QUORATE_CLOSED if the session has ended.
+enum quorate_status quorate_client_ticket(const struct quorate_client *client, struct quorate_ticket *ticket);
+
+// Ends the client but not its session, which its ticket can then resume. Unanswered requests end
+// with QUORATE_UNKNOWN. The client must still be freed.
+enum quorate_status quorate_client_detach(const struct quorate_client *client);
+
 // Closes the session and frees the client. Waits up to 1 s for the group, and discards the
-// answers that are outstanding.
+// answers that are outstanding. Commands that stay unanswered cause a warning on stderr.
 void quorate_client_free(struct quorate_client *client);
+
+// While `interrupted` is set, every call that waits, in any thread, returns QUORATE_INTERRUPTED
+// within 100 ms. Requests continue. Set it in a signal handler, and clear it to wait again.
+//
+// It does not shorten quorate_client_free, quorate_finish, or the DNS lookup of a _connect, which
+// takes at most 5 s.
+void quorate_interrupt(bool interrupted);
+
+// Waits for the commands that this process's clients have accepted, until none has ended for 10 s.
+// If some are unanswered, or failed without the program reading their result, it warns on stderr
+// and returns QUORATE_UNKNOWN. exit() calls it; call it yourself before _exit() or exec().
+enum quorate_status quorate_finish(void);
+
+// Creates an empty queue.
+enum quorate_status quorate_queue_new(struct quorate_queue **queue);
+
+// Like quorate_shared_request, but the result goes to `queue` with `token`. After any status but
+// QUORATE_OK nothing was queued. QUORATE_AGAIN means that the queue holds 4,194,304 results.
+enum quorate_status quorate_queue_request(const struct quorate_queue *queue,
+                                          const struct quorate_shared *shared,
+                                          const struct quorate_request *request,
+                                          uint64_t token);
+
+// The short form of quorate_queue_request for one command with the configured timeout.
+enum quorate_status quorate_queue_send(const struct quorate_queue *queue,
+                                       const struct quorate_shared *shared,
+                                       const void *data,
+                                       size_t length,
+                                       uint64_t token);
+
+// Releases the results before number `from`, and waits up to `timeout_ns` until that one has arrived;
+// otherwise it returns QUORATE_AGAIN. Then it copies up to `count_max` unreleased results, and their
+// replies one after another into `buffer`. Pass 0 at first, and then `span->first + span->count`.
+enum quorate_status quorate_queue_read(const struct quorate_queue *queue,
+                                       uint64_t from,
+                                       uint64_t timeout_ns,
+                                       struct quorate_result *results,
+                                       size_t count_max,
+                                       void *buffer,
+                                       size_t capacity,
+                                       struct quorate_span *span);
+
+// Creates a handle to the result with this number, for its message, rejection or large reply.
+// Returns QUORATE_AGAIN if the result has not arrived or was released.
+enum quorate_status quorate_queue_pending(const struct quorate_queue *queue,
+                                          uint64_t number,
+                                          struct quorate_pending **pending);
+
+// Stores a file descriptor that is readable while the queue holds results. Only wait for it, with
+// poll or epoll. Do not read or close it.
+enum quorate_status quorate_queue_descriptor(const struct quorate_queue *queue, int *descriptor);
+
+// Frees the queue. Its requests continue. Remove its descriptor from the event loop first.
+void quorate_queue_free(struct quorate_queue *queue);
+
+// Parses the reply to QUORATE_SCHEMA. A service without a schema rejects that request, or gives
+// QUORATE_UNTYPED here.
+enum quorate_status quorate_schema_new(struct quorate_bytes reply, struct quorate_schema **schema);
+
+// Converts JSON to a message. `part` is "command", "reply", "error", "query", "answer" or
+// "stream:NAME". A wrong value gives QUORATE_INVALID, with the path of its field in the error text.
+// If the result exceeds `capacity`, the status is QUORATE_TOO_LONG, and `length` is still set.
+enum quorate_status quorate_schema_encode(const struct quorate_schema *schema,
+                                          const char *part,
+                                          struct quorate_bytes json,
+                                          void *buffer,
+                                          size_t capacity,
+                                          size_t *length);
+
+// The inverse of quorate_schema_encode. The JSON does not end in NUL.
+enum quorate_status quorate_schema_decode(const struct quorate_schema *schema,
+                                          const char *part,
+                                          struct quorate_bytes message,
+                                          void *buffer,
+                                          size_t capacity,
+                                          size_t *length);
+
+// Frees the schema.
+void quorate_schema_free(struct quorate_schema *schema);
+
+// Creates a client whose first request, such as QUORATE_OPEN, opens the session. Never blocks.
+enum quorate_status quorate_shared_new(const struct quorate_config *config, struct quorate_shared **shared);
 
 // Finds the leader and opens a session. Blocks for at most the configured timeout. If the leader
 // refuses the credential, the status is QUORATE_UNAVAILABLE and the message says so.
@@ -297,13 +565,21 @@ enum quorate_status quorate_shared_query(const struct quorate_shared *shared,
                                          uint64_t timeout_ns,
                                          struct quorate_pending **pending);
 
+// Like quorate_shared_send, for any request but QUORATE_COMMANDS.
+enum quorate_status quorate_shared_request(const struct quorate_shared *shared,
+                                           const struct quorate_request *request,
+                                           struct quorate_pending **pending);
+
+// Stores the memory of the requests that wait to be sent. Each counts 256 bytes more than its length.
+enum quorate_status quorate_shared_queued_bytes(const struct quorate_shared *shared, size_t *bytes);
+
 // Closes the session after the requests that are already queued. Never blocks: wait for
 // `pending`, whose reply is empty. A later request opens a new session.
 enum quorate_status quorate_shared_close(const struct quorate_shared *shared,
                                          struct quorate_pending **pending);
 
-// Frees the client. Never blocks: its thread finishes the queued requests, closes the session and
-// exits. Before the process exits, use quorate_shared_close to wait for that.
+// Frees the client. Never blocks: its thread finishes the queued requests, and closes the session
+// unless a ticket was taken.
 void quorate_shared_free(struct quorate_shared *shared);
 
 // Describes this thread's last status other than QUORATE_OK, in at most 2,047 bytes of UTF-8.
@@ -313,8 +589,9 @@ const char *quorate_last_error(void);
 // Returns the library's version, such as "0.1.0". The text is static.
 const char *quorate_version(void);
 
-// Creates a subscriber to a stream such as "trades" or "@alice". It connects at the first
-// quorate_subscriber_next.
+// Creates a subscriber to a stream such as "trades" or "@alice". For QUORATE_START_NEW it waits until
+// a node has fixed the start; if that fails, the first read returns the error. For other starts it
+// connects at the first read.
 //
 // `start` is a message number, QUORATE_START_NEW or QUORATE_START_OLDEST. To resume, point
 // `generation` at the generation of the last message read; otherwise pass NULL.
@@ -324,6 +601,30 @@ enum quorate_status quorate_subscriber_new(const struct quorate_config *config,
                                            const uint64_t *generation,
                                            struct quorate_subscriber **subscriber);
 
+// Like quorate_subscriber_new, but never blocks. Call quorate_subscriber_wait_start next.
+enum quorate_status quorate_subscriber_begin(const struct quorate_config *config,
+                                             const char *stream,
+                                             uint64_t start,
+                                             const uint64_t *generation,
+                                             struct quorate_subscriber **subscriber);
+
+// Waits up to `timeout_ns`; 0 never blocks. Returns QUORATE_OK once the start is fixed, or the attempt
+// has failed with an error that the first read will return. Until then it returns QUORATE_AGAIN.
+enum quorate_status quorate_subscriber_wait_start(const struct quorate_subscriber *subscriber,
+                                                  uint64_t timeout_ns);
+
+// Queues `token` in `notifier` once: when a read would return a message or an error, or earlier if
+// the connection changes. A second call replaces the first.
+enum quorate_status quorate_subscriber_notify(const struct quorate_subscriber *subscriber,
+                                              const struct quorate_notifier *notifier,
+                                              uint64_t token);
+
+// Creates a subscriber that continues after a saved quorate_message_info.position. If the group
+// has lost any message up to there, reading gives QUORATE_CUT.
+enum quorate_status quorate_subscriber_resume(const struct quorate_config *config,
+                                              const char *position,
+                                              struct quorate_subscriber **subscriber);
+
 // Waits up to `timeout_ns` for the next message; 0 never blocks. Returns QUORATE_AGAIN if none
 // arrives. An error skips no message, and the next call tries again.
 //
@@ -332,6 +633,12 @@ enum quorate_status quorate_subscriber_new(const struct quorate_config *config,
 enum quorate_status quorate_subscriber_next(const struct quorate_subscriber *subscriber,
                                             uint64_t timeout_ns,
                                             struct quorate_message *message);
+
+// As quorate_subscriber_next, and also fills `info` unless it is NULL.
+enum quorate_status quorate_subscriber_next_with_info(const struct quorate_subscriber *subscriber,
+                                                      uint64_t timeout_ns,
+                                                      struct quorate_message *message,
+                                                      struct quorate_message_info *info);
 
 // Stores whether all messages that existed when the subscriber first connected have been returned.
 enum quorate_status quorate_subscriber_is_caught_up(const struct quorate_subscriber *subscriber,

@@ -9,6 +9,9 @@ use std::sync::{Mutex, MutexGuard, TryLockError};
 
 use crate::status::{Failure, Result, Status};
 
+/// The most commands in one call.
+const COMMANDS_MAX: usize = 1 << 20;
+
 /// A range of bytes that belongs to someone else. It does not end in NUL.
 #[repr(C)]
 #[derive(Clone, Copy)]
@@ -90,6 +93,58 @@ pub(crate) unsafe fn bytes<'a>(data: *const c_void, length: usize) -> Result<&'a
         // SAFETY: the pointer is not NULL, and the caller guarantees the range.
         Ok(unsafe { std::slice::from_raw_parts(data.cast(), length) })
     }
+}
+
+/// Cuts `data` into `count` commands. `lengths` must be NULL, or point to `count` numbers.
+pub(crate) unsafe fn split(
+    mut data: &[u8],
+    lengths: *const usize,
+    count: usize,
+) -> Result<Vec<&[u8]>> {
+    let lengths = match count {
+        0 => &[],
+        _ if lengths.is_null() || count > COMMANDS_MAX => {
+            return Err(Failure::invalid(format_args!(
+                "`count` is {count}; it needs `lengths`, and the limit is {COMMANDS_MAX}"
+            )));
+        }
+        // SAFETY: the pointer is not NULL, and the caller guarantees the range.
+        _ => unsafe { std::slice::from_raw_parts(lengths, count) },
+    };
+    let parts: Option<Vec<_>> = lengths.iter().map(|&length| data.split_off(..length)).collect();
+    let parts = parts.filter(|_| data.is_empty());
+    parts.ok_or_else(|| Failure::invalid("the sum of `lengths` differs from `length`"))
+}
+
+/// `start` must be NULL, or point to `count` elements that nothing else uses during `'a`.
+pub(crate) unsafe fn output<'a, T>(
+    start: *mut T,
+    count: usize,
+    name: &str,
+) -> Result<&'a mut [MaybeUninit<T>]> {
+    if count == 0 {
+        Ok(&mut [])
+    } else if start.is_null() || count > isize::MAX.unsigned_abs() / size_of::<T>() {
+        Err(Failure::invalid(format_args!("`{name}` is NULL, or cannot have the size {count}")))
+    } else {
+        // SAFETY: the pointer is not NULL, and the caller guarantees the range.
+        Ok(unsafe { std::slice::from_raw_parts_mut(start.cast(), count) })
+    }
+}
+
+pub(crate) fn copy(from: &[u8], to: &mut [MaybeUninit<u8>]) {
+    for (to, byte) in to.iter_mut().zip(from) {
+        to.write(*byte);
+    }
+}
+
+/// A text that is shorter than the array, with its NUL.
+pub(crate) fn text_array<const BYTES: usize>(text: &str) -> [c_char; BYTES] {
+    let mut array = [0; BYTES];
+    for (to, byte) in array.iter_mut().zip(text.bytes()) {
+        *to = c_char::from_ne_bytes([byte]);
+    }
+    array
 }
 
 /// `text` must be NULL, or a C string that does not change during `'a`.

@@ -87,6 +87,49 @@ pub extern "C" fn quorate_config_set_shared_memory(
     })
 }
 
+/// Sets how many requests of a session may be in flight: up to 8,192, and 256 by default. Their
+/// replies must fit into `group.session_reply_bytes`. Connecting checks the range.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_in_flight_max(
+    config: Option<&mut Config>,
+    requests: usize,
+) -> Status {
+    call(|| {
+        required(config, "config")?.0.in_flight_max = requests;
+        Ok(())
+    })
+}
+
+/// Sets how long the group keeps the session of a client that is gone: at least 2 s, and 10 s by
+/// default. Connecting checks the range.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_session_timeout(
+    config: Option<&mut Config>,
+    timeout_ns: u64,
+) -> Status {
+    call(|| {
+        required(config, "config")?.0.session_timeout = Duration::from_nanos(timeout_ns);
+        Ok(())
+    })
+}
+
+/// Makes a client resume the ticket's session; NULL opens a new session again. First resend, in their
+/// order, all commands after the last one that had a reply or a rejection when the ticket was taken,
+/// except those that were not sent. None is applied twice.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_config_set_ticket(
+    config: Option<&mut Config>,
+    ticket: *const c_char,
+) -> Status {
+    call(|| {
+        // SAFETY: the header requires a C string or NULL.
+        let text = unsafe { boundary::string(ticket, "ticket") }.ok().map(String::from_utf8_lossy);
+        let ticket = text.map(|text| text.trim_start_matches('\u{feff}').trim().parse());
+        required(config, "config")?.0.resume = ticket.transpose().map_err(Failure::invalid)?;
+        Ok(())
+    })
+}
+
 /// Frees the configuration. Clients and subscribers that were created from it keep working.
 #[no_mangle]
 pub extern "C" fn quorate_config_free(config: Option<Box<Config>>) {

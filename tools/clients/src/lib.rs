@@ -8,10 +8,15 @@ compile_error!("the C library needs panic = \"unwind\", or a panic would end the
 
 mod boundary;
 mod config;
+mod gateway;
 mod log;
 mod notifier;
 mod pending;
 mod polled;
+mod process;
+mod queue;
+mod request;
+mod schema;
 mod shared;
 mod status;
 mod subscriber;

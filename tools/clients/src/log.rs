@@ -7,7 +7,9 @@ use std::sync::Mutex;
 
 use quorate::frame::payload::{batch_items, CommandPrefix, SessionClose};
 use quorate::journal::reader::Cause;
-use quorate::log::{Found, Kind, LogReader, OpenError, ReadOptions, Repeats, Target, Trouble};
+use quorate::log::{
+    Found, IgnoredCommands, Kind, LogReader, OpenError, ReadOptions, Target, Trouble,
+};
 use quorate::Sequence;
 
 use crate::boundary::{self, call, create, exclusive, free, required, Bytes};
@@ -39,7 +41,7 @@ pub struct Entry {
 
 struct Reading {
     reader: LogReader,
-    repeats: Repeats,
+    ignored: IgnoredCommands,
     first: u64,
     at_end: bool,
     /// A failure that consumed an entry. It is repeated, so that a retry cannot skip the entry.
@@ -60,7 +62,7 @@ impl Reading {
                 end_of_file(&reader, trouble)?;
             }
         }
-        Ok(Self { repeats: reader.repeats(), reader, first, at_end: false, failure: None })
+        Ok(Self { ignored: reader.ignored_commands(), reader, first, at_end: false, failure: None })
     }
 
     fn next_entry(&mut self) -> Result<Entry> {
@@ -77,10 +79,10 @@ impl Reading {
                 Ok(Some(found)) => {
                     let is_padding = found.header.kind() == Some(Kind::Padding);
                     let wanted = !is_padding && found.header.sequence().0 >= self.first;
-                    match wanted.then(|| self.repeats.original(&found)) {
+                    match wanted.then(|| self.ignored.check(&found)) {
                         Some(Ok(None)) => return Ok(entry(&found)),
                         Some(Err(trouble)) => {
-                            return Err(self.failure.insert(trouble.into()).clone())
+                            return Err(self.failure.insert(trouble.into()).clone());
                         }
                         Some(Ok(Some(_))) | None => {}
                     }
@@ -163,8 +165,9 @@ pub unsafe extern "C" fn quorate_log_open(
     })
 }
 
-/// Returns the next entry. Skips padding, and second copies of a command, which version 0.1.0
-/// could append. The log also holds the commands that the service rejected.
+/// Returns the next entry. Skips padding, and commands that never reached the service: second
+/// copies, and those after their session's close, which versions up to 0.1.1 could append.
+/// The log also holds the commands that the service rejected.
 ///
 /// Returns QUORATE_AGAIN after the entries that were committed when reading began. Later calls
 /// continue with the entries that were committed since.

@@ -1,39 +1,68 @@
-//! Tells an event loop which requests of a shared client have ended.
+//! Tells an event loop which requests have ended, and which subscribers have news.
 
 use std::collections::VecDeque;
 use std::ffi::c_int;
-use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixDatagram;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Wake;
 
 use crate::boundary::{call, create, free, required};
-use crate::status::{Failure, Status};
+use crate::status::{Failure, Result, Status};
 
 /// A queue of tokens for an event loop: see quorate_pending_notify.
 pub struct Notifier(pub(crate) Arc<Tokens>);
 
-/// `reader` holds one datagram while the queue has tokens, and none otherwise.
-pub(crate) struct Tokens {
-    queue: Mutex<VecDeque<u64>>,
+/// A descriptor that is readable between `ring` and `silence`, which must alternate.
+pub(crate) struct Bell {
     reader: UnixDatagram,
     writer: UnixDatagram,
 }
 
-impl Tokens {
-    fn new() -> io::Result<Self> {
-        let (reader, writer) = UnixDatagram::pair()?;
-        reader.set_nonblocking(true)?;
-        writer.set_nonblocking(true)?;
-        Ok(Self { queue: Mutex::default(), reader, writer })
+impl Bell {
+    pub(crate) fn new() -> Result<Self> {
+        let bell = UnixDatagram::pair().and_then(|(reader, writer)| {
+            reader.set_nonblocking(true)?;
+            writer.set_nonblocking(true)?;
+            Ok(Self { reader, writer })
+        });
+        bell.map_err(|error| Failure::system(format_args!("cannot create sockets: {error}")))
     }
 
+    pub(crate) fn ring(&self) {
+        // Both ends are open and the socket is empty, so this succeeds.
+        let _ = self.writer.send(&[0]);
+    }
+
+    pub(crate) fn silence(&self) {
+        let _ = self.reader.recv(&mut [0]);
+    }
+
+    pub(crate) fn descriptor(&self) -> c_int {
+        self.reader.as_raw_fd()
+    }
+}
+
+pub(crate) struct Tokens {
+    queue: Mutex<VecDeque<u64>>,
+    bell: Bell,
+}
+
+/// Queues a token when it is woken.
+pub(crate) struct Listener(pub(crate) Arc<Tokens>, pub(crate) u64);
+
+impl Wake for Listener {
+    fn wake(self: Arc<Self>) {
+        self.0.push(self.1);
+    }
+}
+
+impl Tokens {
     pub(crate) fn push(&self, token: u64) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.is_empty() {
-            // Both ends are open and the socket is empty, so this succeeds.
-            let _ = self.writer.send(&[0]);
+            self.bell.ring();
         }
         queue.push_back(token);
     }
@@ -42,7 +71,7 @@ impl Tokens {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let token = queue.pop_front()?;
         if queue.is_empty() {
-            let _ = self.reader.recv(&mut [0]);
+            self.bell.silence();
         }
         Some(token)
     }
@@ -54,9 +83,7 @@ pub extern "C" fn quorate_notifier_new(
     notifier: Option<&mut MaybeUninit<*mut Notifier>>,
 ) -> Status {
     create(notifier, "notifier", || {
-        let tokens = Tokens::new().map_err(|error| {
-            Failure::new(Status::QUORATE_SYSTEM, format_args!("cannot create sockets: {error}"))
-        })?;
+        let tokens = Tokens { queue: Mutex::default(), bell: Bell::new()? };
         Ok(Notifier(Arc::new(tokens)))
     })
 }
@@ -69,8 +96,8 @@ pub extern "C" fn quorate_notifier_descriptor(
     descriptor: Option<&mut MaybeUninit<c_int>>,
 ) -> Status {
     call(|| {
-        let reader = &required(notifier, "notifier")?.0.reader;
-        required(descriptor, "descriptor")?.write(reader.as_raw_fd());
+        let bell = &required(notifier, "notifier")?.0.bell;
+        required(descriptor, "descriptor")?.write(bell.descriptor());
         Ok(())
     })
 }

@@ -1,24 +1,20 @@
-//! Waiting for the shared client's futures without an async runtime.
+//! The result of one request of a shared client.
 
-use std::future::Future;
 use std::mem::MaybeUninit;
-use std::pin::{pin, Pin};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use quorate::client::ClientError;
+use quorate::client::{yield_until, ClientError, Collector, Completion};
 
-use crate::boundary::{call, exclusive, free, required, Bytes};
-use crate::notifier::{Notifier, Tokens};
-use crate::status::{Failure, Status};
-
-type Ended = Result<Vec<u8>, ClientError>;
+use crate::boundary::{call, required, Bytes};
+use crate::notifier::{Listener, Notifier};
+use crate::process::{free_own, interruptible, Owner};
+use crate::status::{Failure, Result, Status};
 
 /// A request of a quorate_shared, and later its result.
+#[derive(Default)]
 pub struct Pending {
-    progress: Mutex<Progress>,
-    signal: Arc<Signal>,
+    pub(crate) slot: Arc<Slot>,
+    owner: Owner,
 }
 
 /// The reply to a request of a quorate_shared.
@@ -31,85 +27,87 @@ pub struct Reply {
     pub rejection: u16,
 }
 
-enum Progress {
-    Running(Pin<Box<dyn Future<Output = Ended> + Send>>),
-    Ended(Ended),
+/// Where a reply came from.
+#[repr(C)]
+pub struct ReplyInfo {
+    /// The command's log entry, or the last entry that a local read reflects.
+    pub sequence: u64,
+    /// An upper bound of a local read's staleness; UINT64_MAX if there is none.
+    pub staleness_ns: u64,
+    /// The node that answered a local read; otherwise -1.
+    pub node: i32,
 }
 
-/// A waker for a future that wakes once, when it is ready.
 #[derive(Default)]
-struct Signal {
-    state: Mutex<SignalState>,
-    raised: Condvar,
+pub(crate) struct Slot {
+    completion: OnceLock<Arc<Completion>>,
+    audience: Mutex<Audience>,
+    ended: Condvar,
 }
 
 #[derive(Default)]
-struct SignalState {
-    is_raised: bool,
-    listener: Option<(Arc<Tokens>, u64)>,
+struct Audience {
+    listener: Option<Listener>,
+    /// Waking costs a system call even if nobody sleeps.
+    has_sleepers: bool,
 }
 
-impl Signal {
-    fn state(&self) -> MutexGuard<'_, SignalState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+impl Slot {
+    fn audience(&self) -> MutexGuard<'_, Audience> {
+        self.audience.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wait(&self, timeout: Duration) {
-        drop(self.raised.wait_timeout_while(self.state(), timeout, |state| !state.is_raised));
-    }
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Self>) {
-        let mut state = self.state();
-        state.is_raised = true;
+    pub(crate) fn fill(&self, completion: Arc<Completion>) {
+        let mut audience = self.audience();
+        self.completion.get_or_init(|| completion);
         // Under the lock, so that no token is queued after `quorate_pending_free` has returned.
-        if let Some((tokens, token)) = state.listener.take() {
+        if let Some(Listener(tokens, token)) = audience.listener.take() {
             tokens.push(token);
         }
-        drop(state);
-        self.raised.notify_all();
+        if audience.has_sleepers {
+            drop(audience);
+            self.ended.notify_all();
+        }
     }
 }
 
-/// Blocks until a request of the shared client ends, which its timeout guarantees.
-///
-/// `Pending::wait` would allocate a Rust handle for the caller's thread, which leak checkers report.
-pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
-    let signal = Arc::<Signal>::default();
-    let waker = Waker::from(Arc::clone(&signal));
-    let mut future = pin!(future);
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => signal.wait(Duration::MAX),
-        }
+impl Collector for Slot {
+    fn collect(&self, _: u64, completion: Completion) {
+        self.fill(Arc::new(completion));
     }
 }
 
 impl Pending {
-    pub(crate) fn new(future: impl Future<Output = Ended> + Send + 'static) -> Self {
-        let (mut progress, signal) = (Progress::Running(Box::pin(future)), Arc::default());
-        // The first poll registers the waker.
-        progress.advance(&signal);
-        Self { progress: Mutex::new(progress), signal }
+    pub(crate) fn wait(&self, timeout_ns: u64) -> Result<&Completion> {
+        self.owner.check()?;
+        let slot = &*self.slot;
+        let has_ended = || slot.completion.get().is_some();
+        interruptible(timeout_ns, "the request is still running", |wait| {
+            if !wait.is_zero() && !yield_until(wait, has_ended) {
+                let mut audience = slot.audience();
+                audience.has_sleepers = true;
+                drop(slot.ended.wait_timeout_while(audience, wait, |_| !has_ended()));
+            }
+            Ok(slot.completion.get().map(Arc::as_ref))
+        })
     }
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.signal.state().listener = None;
+        self.slot.audience().listener = None;
     }
 }
 
-impl Progress {
-    fn advance(&mut self, signal: &Arc<Signal>) {
-        let Self::Running(future) = self else { return };
-        let waker = Waker::from(Arc::clone(signal));
-        if let Poll::Ready(ended) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            *self = Self::Ended(ended);
-            waker.wake();
-        }
+pub(crate) fn status_of(error: &ClientError) -> Status {
+    match error {
+        ClientError::Rejected(..) => Status::QUORATE_REJECTED,
+        ClientError::NotSent(_) => Status::QUORATE_NOT_SENT,
+        ClientError::Unanswered(_) => Status::QUORATE_UNAVAILABLE,
+        ClientError::Unencodable { .. } => Status::QUORATE_INVALID,
+        ClientError::Incompatible(_) => Status::QUORATE_UNTYPED,
+        ClientError::Undecodable(_) => Status::QUORATE_UNDECODABLE,
+        _ => Status::QUORATE_UNKNOWN,
     }
 }
 
@@ -117,7 +115,9 @@ impl Progress {
 /// result. The reply is valid until `pending` is freed.
 ///
 /// QUORATE_AGAIN: the request is still running. Otherwise it has ended with QUORATE_OK,
-/// QUORATE_REJECTED, QUORATE_NOT_SENT or QUORATE_UNKNOWN.
+/// QUORATE_REJECTED, QUORATE_NOT_SENT or QUORATE_UNKNOWN. A local read can also end with
+/// QUORATE_UNAVAILABLE. A JSON request can also end with QUORATE_UNTYPED, QUORATE_UNDECODABLE, or
+/// QUORATE_INVALID, where the reply is the path of the wrong field.
 #[no_mangle]
 pub extern "C" fn quorate_pending_wait(
     pending: Option<&Pending>,
@@ -126,28 +126,42 @@ pub extern "C" fn quorate_pending_wait(
 ) -> Status {
     call(|| {
         let reply = required(reply, "reply")?.write(Reply::default());
-        let pending = required(pending, "pending")?;
-        let mut progress = exclusive(&pending.progress)?;
-        pending.signal.wait(Duration::from_nanos(timeout_ns));
-        progress.advance(&pending.signal);
-        let Progress::Ended(ended) = &*progress else {
-            return Err(Failure::again("the request is still running"));
-        };
-        if let Ok(bytes) | Err(ClientError::Rejected(_, bytes)) = ended {
-            if !bytes.is_empty() {
-                reply.bytes = bytes.as_slice().into();
-            }
-        }
-        let Err(error) = ended else { return Ok(()) };
-        let status = match error {
-            ClientError::Rejected(rejection, _) => {
+        let result = required(pending, "pending")?.wait(timeout_ns)?.result();
+        let bytes: &[u8] = match result {
+            Ok(response) => &response.bytes,
+            Err(ClientError::Rejected(rejection, payload)) => {
                 reply.rejection = rejection.0;
-                Status::QUORATE_REJECTED
+                payload
             }
-            ClientError::NotSent(_) => Status::QUORATE_NOT_SENT,
-            _ => Status::QUORATE_UNKNOWN,
+            Err(ClientError::Undecodable(bytes)) => bytes,
+            Err(ClientError::Unencodable { path, .. }) => path.as_bytes(),
+            Err(_) => &[],
         };
-        Err(Failure::new(status, error))
+        if !bytes.is_empty() {
+            reply.bytes = bytes.into();
+        }
+        result.as_ref().map(drop).map_err(|error| Failure::new(status_of(error), error))
+    })
+}
+
+/// Describes the reply of a request that has succeeded. Otherwise it returns the status of
+/// quorate_pending_wait. Never blocks.
+#[no_mangle]
+pub extern "C" fn quorate_pending_info(
+    pending: Option<&Pending>,
+    info: Option<&mut MaybeUninit<ReplyInfo>>,
+) -> Status {
+    call(|| {
+        let info = required(info, "info")?;
+        let result = required(pending, "pending")?.wait(0)?.result().as_ref();
+        let response = result.map_err(|error| Failure::new(status_of(error), error))?;
+        let lag = response.lag.as_deref();
+        info.write(ReplyInfo {
+            sequence: response.sequence.0,
+            staleness_ns: lag.and_then(|lag| lag.lag_ns).unwrap_or(u64::MAX),
+            node: lag.and_then(|lag| lag.node).map_or(-1, |node| node.0.into()),
+        });
+        Ok(())
     })
 }
 
@@ -161,11 +175,13 @@ pub extern "C" fn quorate_pending_notify(
 ) -> Status {
     call(|| {
         let tokens = &required(notifier, "notifier")?.0;
-        let mut state = required(pending, "pending")?.signal.state();
-        if state.is_raised {
+        let pending = required(pending, "pending")?;
+        pending.owner.check()?;
+        let mut audience = pending.slot.audience();
+        if pending.slot.completion.get().is_some() {
             tokens.push(token);
         } else {
-            state.listener = Some((Arc::clone(tokens), token));
+            audience.listener = Some(Listener(Arc::clone(tokens), token));
         }
         Ok(())
     })
@@ -175,5 +191,5 @@ pub extern "C" fn quorate_pending_notify(
 /// notification unless the token is already queued.
 #[no_mangle]
 pub extern "C" fn quorate_pending_free(pending: Option<Box<Pending>>) {
-    free(pending);
+    free_own(pending, |pending| pending.owner);
 }

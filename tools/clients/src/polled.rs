@@ -1,26 +1,33 @@
-//! The polled client: `HostClient`, with its answers queued so that the caller needs no callback.
+//! The polled client: `PolledClient`.
 
-use std::collections::VecDeque;
-use std::ffi::c_void;
+use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
-use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 
-use quorate::client::{ClientState, CloseCause, ConnectError, Refusal, Request};
-use quorate::{HostClient, Nanos, Outcome};
+use quorate::client::{CloseCause, ConnectError, PolledClient, Refusal, Request};
+use quorate::Outcome;
 
-use crate::boundary::{self, call, create, exclusive, free, required, Bytes};
+use crate::boundary::{self, call, create, exclusive, required, Bytes};
 use crate::config::Config;
+use crate::process::{free_own, interruptible, Owner};
 use crate::status::{Failure, Result, Status};
 
 /// Set in the ids of queries, which the Rust client numbers separately from commands.
 const QUERY_BIT: u64 = 1 << 63;
-/// The longest sleep between two polls.
-const SLEEP_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
+/// The size of the longest ticket, with its NUL.
+pub const QUORATE_TICKET_BYTES: usize = 72;
+const NO_ANSWER: &str = "no answer has arrived";
 
-/// A session for the lowest latency. It has no thread: quorate_client_poll does all the work.
-/// The group closes a session that is not polled for 10 s.
-pub struct Client(Mutex<Session>);
+/// A session for the lowest latency: quorate_client_poll does the work on the caller's thread. When
+/// it has not been called for 20 ms, the library's thread takes over, and stores the answers.
+pub struct Client(Mutex<PolledClient>, Owner);
+
+/// The secret with which another client can resume a session.
+#[repr(C)]
+pub struct Ticket {
+    /// The string for quorate_config_set_ticket.
+    pub text: [c_char; QUORATE_TICKET_BYTES],
+}
 
 /// The end of one request of a quorate_client.
 #[repr(C)]
@@ -37,67 +44,23 @@ pub struct Answer {
     pub rejection: u16,
 }
 
-struct Session {
-    host: HostClient,
-    /// The answers of one poll, so at most as many as were in flight.
-    answers: VecDeque<Queued>,
-    replies: Vec<u8>,
-}
-
-struct Queued {
-    request: Request,
-    outcome: Outcome,
-    sequence: u64,
-    reply: Range<usize>,
-}
-
-impl Session {
-    fn next_answer(&mut self, timeout_ns: u64) -> Result<Answer> {
-        if self.answers.is_empty() {
-            self.receive(timeout_ns)?;
-        }
-        let queued = self.answers.pop_front().ok_or(Failure::again("no answer has arrived"))?;
-        let (status, rejection) = match queued.outcome {
+impl From<quorate::client::Answer<'_>> for Answer {
+    fn from(answer: quorate::client::Answer<'_>) -> Self {
+        let (status, rejection) = match answer.outcome {
             Outcome::Applied => (Status::QUORATE_OK, 0),
             Outcome::Rejected { code } => (Status::QUORATE_REJECTED, code),
             Outcome::TooLong => (Status::QUORATE_TOO_LONG, 0),
             Outcome::Forgotten | Outcome::Unknown => (Status::QUORATE_UNKNOWN, 0),
         };
-        let (request, sequence) = (id(queued.request), queued.sequence);
-        let reply = self.replies[queued.reply].into();
-        Ok(Answer { request, sequence, reply, status, rejection })
+        let (request, sequence) = (id(answer.request), answer.sequence.0);
+        Self { request, sequence, reply: answer.reply.into(), status, rejection }
     }
+}
 
-    /// Polls until an answer arrives, the client has reconnected, or the time is up.
-    fn receive(&mut self, timeout_ns: u64) -> Result {
-        let Self { host, answers, replies } = self;
-        replies.clear();
-        let deadline = host.now().plus(timeout_ns);
-        let mut left_ns = timeout_ns;
-        loop {
-            let before = host.client.state();
-            if let ClientState::Closed(cause) = before {
-                return Err(closed(cause));
-            }
-            let queue = |answer: quorate::client::Answer<'_>| {
-                let reply = replies.len()..replies.len() + answer.reply.len();
-                replies.extend_from_slice(answer.reply);
-                let (request, outcome) = (answer.request, answer.outcome);
-                answers.push_back(Queued { request, outcome, sequence: answer.sequence.0, reply });
-            };
-            if left_ns == 0 {
-                host.poll(queue);
-                return Ok(());
-            }
-            host.turn_within(left_ns.min(SLEEP_NS_MAX), queue);
-            let reconnected =
-                before != ClientState::Open && host.client.state() == ClientState::Open;
-            if !answers.is_empty() || reconnected {
-                return Ok(());
-            }
-            left_ns = deadline.since(host.now());
-        }
-    }
+fn session(client: Option<&Client>) -> Result<MutexGuard<'_, PolledClient>> {
+    let client = required(client, "client")?;
+    client.1.check()?;
+    exclusive(&client.0)
 }
 
 fn id(request: Request) -> u64 {
@@ -119,10 +82,9 @@ fn closed(cause: CloseCause) -> Failure {
 fn submit(
     client: Option<&Client>,
     request: Option<&mut MaybeUninit<u64>>,
-    queue: impl FnOnce(&mut HostClient) -> std::result::Result<Request, Refusal>,
+    queue: impl FnOnce(&mut PolledClient) -> std::result::Result<Request, Refusal>,
 ) -> Result {
-    let mut session = exclusive(&required(client, "client")?.0)?;
-    let queued = queue(&mut session.host).map_err(|refusal| match refusal {
+    let queued = queue(&mut *session(client)?).map_err(|refusal| match refusal {
         Refusal::BackPressured => Failure::again("too many requests are in flight"),
         Refusal::NotConnected | Refusal::NoQuorum | Refusal::NoSpace => {
             Failure::new(Status::QUORATE_AGAIN, refusal)
@@ -143,18 +105,17 @@ pub extern "C" fn quorate_client_connect(
     client: Option<&mut MaybeUninit<*mut Client>>,
 ) -> Status {
     create(client, "client", || {
-        let config = &required(config, "config")?.0;
-        let mut host = config.polled_client()?;
-        let timeout_ns = config.timeout.as_nanos().try_into().unwrap_or(u64::MAX);
-        host.connect(timeout_ns).map_err(|error| match host.diagnosis() {
-            Some(cause) if matches!(error, ConnectError::NoLeader { .. }) => {
-                Failure::new(Status::QUORATE_UNAVAILABLE, format_args!("timed out: {cause}"))
-            }
-            _ => error.into(),
+        let mut client = PolledClient::new(&required(config, "config")?.0)?;
+        interruptible(u64::MAX, NO_ANSWER, |wait| match client.wait_until_open(wait) {
+            Ok(is_open) => Ok(is_open.then_some(())),
+            Err(error) => Err(match client.diagnosis() {
+                Some(cause) if matches!(error, ConnectError::NoLeader { .. }) => {
+                    Failure::new(Status::QUORATE_UNAVAILABLE, format_args!("timed out: {cause}"))
+                }
+                _ => error.into(),
+            }),
         })?;
-        // With a capacity, even an empty reply has a real address.
-        let replies = Vec::with_capacity(4096);
-        Ok(Client(Mutex::new(Session { host, answers: VecDeque::new(), replies })))
+        Ok(Client(Mutex::new(client), Owner::default()))
     })
 }
 
@@ -164,7 +125,7 @@ pub extern "C" fn quorate_client_connect(
 /// After QUORATE_OK the client resends the command through failovers, and the group applies it
 /// once. Commands are numbered from 1, and are applied and answered in that order.
 ///
-/// After any other status nothing was queued. QUORATE_AGAIN means that 256 requests are in flight,
+/// After any other status nothing was queued. QUORATE_AGAIN means that too many requests are in flight,
 /// the send buffer is full, or the group has no leader or no space: poll, then send again.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_client_send(
@@ -176,7 +137,27 @@ pub unsafe extern "C" fn quorate_client_send(
     call(|| {
         // SAFETY: the header requires `length` readable bytes or NULL.
         let command = unsafe { boundary::bytes(data, length) }?;
-        submit(client, request, |host| host.client.send(command).map(Request::Command))
+        submit(client, request, |client| client.send(command))
+    })
+}
+
+/// Like quorate_client_send, for `count` commands that are applied atomically. They follow each other
+/// in `data`. Split the reply with quorate_batch_next.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_client_send_batch(
+    client: Option<&Client>,
+    data: *const c_void,
+    length: usize,
+    lengths: *const usize,
+    count: usize,
+    request: Option<&mut MaybeUninit<u64>>,
+) -> Status {
+    call(|| {
+        // SAFETY: the header requires `length` readable bytes or NULL.
+        let data = unsafe { boundary::bytes(data, length) }?;
+        // SAFETY: the header requires `count` lengths or NULL.
+        let commands = unsafe { boundary::split(data, lengths, count) }?;
+        submit(client, request, |client| client.send_batch(&commands))
     })
 }
 
@@ -192,7 +173,7 @@ pub unsafe extern "C" fn quorate_client_query(
     call(|| {
         // SAFETY: the header requires `length` readable bytes or NULL.
         let query = unsafe { boundary::bytes(data, length) }?;
-        submit(client, request, |host| host.client.query(query))
+        submit(client, request, |client| client.query(query))
     })
 }
 
@@ -209,7 +190,14 @@ pub extern "C" fn quorate_client_poll(
 ) -> Status {
     call(|| {
         let answer = required(answer, "answer")?;
-        answer.write(exclusive(&required(client, "client")?.0)?.next_answer(timeout_ns)?);
+        let mut client = session(client)?;
+        answer.write(interruptible(timeout_ns, NO_ANSWER, |wait| {
+            let next = client.poll(wait).map_err(closed)?.map(Answer::from);
+            if next.is_none() && timeout_ns > 0 && client.has_reconnected() {
+                return Err(Failure::again(NO_ANSWER));
+            }
+            Ok(next)
+        })?);
         Ok(())
     })
 }
@@ -218,21 +206,37 @@ pub extern "C" fn quorate_client_poll(
 #[no_mangle]
 pub extern "C" fn quorate_client_flush(client: Option<&Client>) -> Status {
     call(|| {
-        let host = &mut exclusive(&required(client, "client")?.0)?.host;
-        let now = host.now();
-        host.client.flush(now);
+        session(client)?.flush();
         Ok(())
     })
 }
 
+/// Stores the session's ticket, or returns QUORATE_CLOSED if the session has ended.
+#[no_mangle]
+pub extern "C" fn quorate_client_ticket(
+    client: Option<&Client>,
+    ticket: Option<&mut MaybeUninit<Ticket>>,
+) -> Status {
+    call(|| {
+        let current = session(client)?.ticket().ok_or_else(|| closed(CloseCause::SessionLost))?;
+        required(ticket, "ticket")?
+            .write(Ticket { text: boundary::text_array(&current.to_string()) });
+        Ok(())
+    })
+}
+
+/// Ends the client but not its session, which its ticket can then resume. Unanswered requests end
+/// with QUORATE_UNKNOWN. The client must still be freed.
+#[no_mangle]
+pub extern "C" fn quorate_client_detach(client: Option<&Client>) -> Status {
+    call(|| session(client).map(|mut client| client.detach()))
+}
+
 /// Closes the session and frees the client. Waits up to 1 s for the group, and discards the
-/// answers that are outstanding.
+/// answers that are outstanding. Commands that stay unanswered cause a warning on stderr.
 #[no_mangle]
 pub extern "C" fn quorate_client_free(client: Option<Box<Client>>) {
-    if let Some(client) = &client {
-        call(|| exclusive(&client.0).map(|mut session| session.host.close(Nanos::SECOND)));
-    }
-    free(client);
+    free_own(client, |client| client.1);
 }
 
 /// Panics while it holds the client, for the tests. Release builds do not have it.
@@ -242,7 +246,7 @@ pub extern "C" fn quorate_client_free(client: Option<Box<Client>>) {
 #[no_mangle]
 pub extern "C" fn quorate_test_panic(client: Option<&Client>) -> Status {
     call(|| {
-        let _session = exclusive(&required(client, "client")?.0)?;
+        let _session = session(client)?;
         panic!("requested by a test")
     })
 }

@@ -22,7 +22,7 @@ pub enum Status {
     QUORATE_FILE = 3,
     /// The operating system refused a socket, a thread or a DNS lookup.
     QUORATE_SYSTEM = 4,
-    /// No node accepted the session or subscription within the configured timeout.
+    /// No node accepted the session or subscription in time, or could answer a local read.
     QUORATE_UNAVAILABLE = 5,
     /// The credential is unusable, was refused, or does not allow reading the stream.
     QUORATE_DENIED = 6,
@@ -38,12 +38,18 @@ pub enum Status {
     QUORATE_CLOSED = 11,
     /// Retention has deleted the wanted message or entry.
     QUORATE_TOO_OLD = 12,
-    /// A forced recovery discarded messages that the subscriber may have read.
+    /// The group has lost messages that the subscriber may have read.
     QUORATE_CUT = 13,
     /// A log entry is damaged.
     QUORATE_CORRUPT = 14,
     /// A bug in the library. Free the handle.
     QUORATE_PANIC = 15,
+    /// quorate_interrupt has ended the wait. Nothing was consumed.
+    QUORATE_INTERRUPTED = 16,
+    /// The service has no schema, or does not declare the stream's messages. Nothing was sent.
+    QUORATE_UNTYPED = 17,
+    /// The bytes do not match the schema. A request with this status was applied.
+    QUORATE_UNDECODABLE = 18,
 }
 
 /// A status other than `QUORATE_OK`, with its message.
@@ -70,6 +76,10 @@ impl Failure {
 
     pub(crate) fn invalid(message: impl Display) -> Self {
         Self::new(Status::QUORATE_INVALID, message)
+    }
+
+    pub(crate) fn system(message: impl Display) -> Self {
+        Self::new(Status::QUORATE_SYSTEM, message)
     }
 
     /// Does not allocate, because polling loops get this status all the time.

@@ -2,36 +2,63 @@
 
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
-use std::sync::Mutex;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Waker};
 
-use quorate::subscribe::{self, Start, StreamName, SubscribeError};
+use quorate::subscribe::{self, Start, StreamName, StreamPosition, SubscribeError};
 use quorate::text::escape;
 use quorate::types::Generation;
 
-use crate::boundary::{self, call, create, exclusive, free, required, Bytes};
+use crate::boundary::{self, call, create, exclusive, required, Bytes};
 use crate::config::Config;
-use crate::status::{Failure, Status};
+use crate::notifier::{Listener, Notifier};
+use crate::process::{free_own, interruptible, Owner};
+use crate::status::{Failure, Result, Status};
 
 /// Starts a subscription at the next message that is published.
 pub const QUORATE_START_NEW: u64 = 0;
 /// Starts a subscription at the oldest message that is still stored.
 pub const QUORATE_START_OLDEST: u64 = u64::MAX;
+/// The size of the longest position, with its NUL.
+pub const QUORATE_POSITION_BYTES: usize = 128;
 
 /// Reads one stream in order, without gaps or repeats, and moves to another node when its node
-/// fails. It has no thread: quorate_subscriber_next does all the work.
-pub struct Subscriber(Mutex<subscribe::Subscriber>);
+/// fails. quorate_subscriber_next does the work on the caller's thread. When it has not been called
+/// for 100 ms, the library's thread keeps the connection up.
+pub struct Subscriber(Mutex<subscribe::Subscriber>, Owner);
 
 /// One message of a stream.
 #[repr(C)]
 #[derive(Default)]
 pub struct Message {
-    /// The position in the stream, from 1.
+    /// The number in the stream, from 1.
     pub number: u64,
-    /// The history that the number belongs to. Save both to resume later.
+    /// The history that the number belongs to.
     pub generation: u64,
     /// What the service published.
     pub bytes: Bytes,
+}
+
+/// Where a message came from, and how to resume after it.
+#[repr(C)]
+pub struct MessageInfo {
+    /// The log entry that published the message; 0 if that was below feature level 4.
+    pub sequence: u64,
+    /// The entry's cluster time in nanoseconds since 1970, or 0 likewise.
+    pub timestamp_ns: u64,
+    /// The string to save for quorate_subscriber_resume.
+    pub position: [c_char; QUORATE_POSITION_BYTES],
+}
+
+impl MessageInfo {
+    const EMPTY: Self =
+        Self { sequence: 0, timestamp_ns: 0, position: [0; QUORATE_POSITION_BYTES] };
+
+    fn of(message: &subscribe::Message<'_>) -> Self {
+        let position = boundary::text_array(&message.position.to_string());
+        let sequence = message.sequence.map_or(0, |entry| entry.0);
+        Self { sequence, timestamp_ns: message.time.map_or(0, |time| time.0), position }
+    }
 }
 
 fn failure(error: SubscribeError) -> Failure {
@@ -45,8 +72,44 @@ fn failure(error: SubscribeError) -> Failure {
     Failure::new(status, error)
 }
 
-/// Creates a subscriber to a stream such as "trades" or "@alice". It connects at the first
-/// quorate_subscriber_next.
+fn reader(subscriber: Option<&Subscriber>) -> Result<MutexGuard<'_, subscribe::Subscriber>> {
+    let subscriber = required(subscriber, "subscriber")?;
+    subscriber.1.check()?;
+    exclusive(&subscriber.0)
+}
+
+fn begin(
+    config: Option<&Config>,
+    name: &[u8],
+    start: u64,
+    generation: Option<&u64>,
+) -> Result<Subscriber> {
+    let stream = StreamName::parse(name).map_err(|error| {
+        Failure::invalid(format_args!("stream {}: {error}", escape::quoted(name)))
+    })?;
+    let start = match start {
+        QUORATE_START_NEW => Start::New,
+        QUORATE_START_OLDEST => Start::Oldest,
+        number => Start::At(number),
+    };
+    let config = &required(config, "config")?.0;
+    let mut inner = subscribe::Subscriber::begin(config, stream, start).map_err(failure)?;
+    if let Some(&generation) = generation {
+        inner = inner.in_generation(Generation::from_u64(generation));
+    }
+    Ok(Subscriber(Mutex::new(inner), Owner::default()))
+}
+
+fn wait_for_start(subscriber: Option<&Subscriber>, timeout_ns: u64) -> Result {
+    let mut inner = reader(subscriber)?;
+    interruptible(timeout_ns, "no node has accepted the subscription yet", |wait| {
+        Ok(inner.wait_for_start(wait).then_some(()))
+    })
+}
+
+/// Creates a subscriber to a stream such as "trades" or "@alice". For QUORATE_START_NEW it waits until
+/// a node has fixed the start; if that fails, the first read returns the error. For other starts it
+/// connects at the first read.
 ///
 /// `start` is a message number, QUORATE_START_NEW or QUORATE_START_OLDEST. To resume, point
 /// `generation` at the generation of the last message read; otherwise pass NULL.
@@ -61,20 +124,71 @@ pub unsafe extern "C" fn quorate_subscriber_new(
     create(subscriber, "subscriber", || {
         // SAFETY: the header requires a C string or NULL.
         let name = unsafe { boundary::string(stream, "stream") }?;
-        let stream = StreamName::parse(name).map_err(|error| {
-            Failure::invalid(format_args!("stream {}: {error}", escape::quoted(name)))
-        })?;
-        let start = match start {
-            QUORATE_START_NEW => Start::New,
-            QUORATE_START_OLDEST => Start::Oldest,
-            number => Start::At(number),
-        };
-        let config = &required(config, "config")?.0;
-        let mut inner = subscribe::Subscriber::new(config, stream, start).map_err(failure)?;
-        if let Some(&generation) = generation {
-            inner = inner.in_generation(Generation::from_u64(generation));
+        let subscriber = begin(config, name, start, generation)?;
+        wait_for_start(Some(&subscriber), u64::MAX).map(|()| subscriber)
+    })
+}
+
+/// Like quorate_subscriber_new, but never blocks. Call quorate_subscriber_wait_start next.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_subscriber_begin(
+    config: Option<&Config>,
+    stream: *const c_char,
+    start: u64,
+    generation: Option<&u64>,
+    subscriber: Option<&mut MaybeUninit<*mut Subscriber>>,
+) -> Status {
+    create(subscriber, "subscriber", || {
+        // SAFETY: the header requires a C string or NULL.
+        let name = unsafe { boundary::string(stream, "stream") }?;
+        begin(config, name, start, generation)
+    })
+}
+
+/// Waits up to `timeout_ns`; 0 never blocks. Returns QUORATE_OK once the start is fixed, or the attempt
+/// has failed with an error that the first read will return. Until then it returns QUORATE_AGAIN.
+#[no_mangle]
+pub extern "C" fn quorate_subscriber_wait_start(
+    subscriber: Option<&Subscriber>,
+    timeout_ns: u64,
+) -> Status {
+    call(|| wait_for_start(subscriber, timeout_ns))
+}
+
+/// Queues `token` in `notifier` once: when a read would return a message or an error, or earlier if
+/// the connection changes. A second call replaces the first.
+#[no_mangle]
+pub extern "C" fn quorate_subscriber_notify(
+    subscriber: Option<&Subscriber>,
+    notifier: Option<&Notifier>,
+    token: u64,
+) -> Status {
+    call(|| {
+        let tokens = Arc::clone(&required(notifier, "notifier")?.0);
+        let waker = Waker::from(Arc::new(Listener(tokens, token)));
+        if reader(subscriber)?.poll_ready(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
         }
-        Ok(Subscriber(Mutex::new(inner)))
+        Ok(())
+    })
+}
+
+/// Creates a subscriber that continues after a saved quorate_message_info.position. If the group
+/// has lost any message up to there, reading gives QUORATE_CUT.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_subscriber_resume(
+    config: Option<&Config>,
+    position: *const c_char,
+    subscriber: Option<&mut MaybeUninit<*mut Subscriber>>,
+) -> Status {
+    create(subscriber, "subscriber", || {
+        // SAFETY: the header requires a C string or NULL.
+        let text = unsafe { boundary::string(position, "position") }?;
+        let after: StreamPosition = String::from_utf8_lossy(text).parse().map_err(|error| {
+            Failure::invalid(format_args!("position {}: {error}", escape::quoted(text)))
+        })?;
+        let inner = subscribe::Subscriber::resume(&required(config, "config")?.0, &after);
+        Ok(Subscriber(Mutex::new(inner.map_err(failure)?), Owner::default()))
     })
 }
 
@@ -89,23 +203,40 @@ pub extern "C" fn quorate_subscriber_next(
     timeout_ns: u64,
     message: Option<&mut MaybeUninit<Message>>,
 ) -> Status {
+    quorate_subscriber_next_with_info(subscriber, timeout_ns, message, None)
+}
+
+/// As quorate_subscriber_next, and also fills `info` unless it is NULL.
+#[no_mangle]
+pub extern "C" fn quorate_subscriber_next_with_info(
+    subscriber: Option<&Subscriber>,
+    timeout_ns: u64,
+    message: Option<&mut MaybeUninit<Message>>,
+    info: Option<&mut MaybeUninit<MessageInfo>>,
+) -> Status {
     call(|| {
+        let mut info = info.map(|info| info.write(MessageInfo::EMPTY));
         let out = required(message, "message")?.write(Message::default());
-        let mut inner = exclusive(&required(subscriber, "subscriber")?.0)?;
-        let received = inner.recv(Duration::from_nanos(timeout_ns)).map_err(|error| {
-            match error {
-                SubscribeError::TooOld { oldest, .. } => out.number = oldest,
-                SubscribeError::Cut { last, generation, .. } => {
-                    (out.number, out.generation) = (last + 1, generation.to_u64());
+        let mut inner = reader(subscriber)?;
+        interruptible(timeout_ns, "no message has arrived", |wait| {
+            let received = inner.recv(wait).map_err(|error| {
+                match error {
+                    SubscribeError::TooOld { oldest, .. } => out.number = oldest,
+                    SubscribeError::Cut { last, generation, .. } => {
+                        (out.number, out.generation) = (last + 1, generation.to_u64());
+                    }
+                    _ => {}
                 }
-                _ => {}
+                failure(error)
+            })?;
+            let Some(next) = received else { return Ok(None) };
+            let (number, generation) = (next.number, next.generation.to_u64());
+            *out = Message { number, generation, bytes: next.bytes.into() };
+            if let Some(info) = &mut info {
+                **info = MessageInfo::of(&next);
             }
-            failure(error)
-        })?;
-        let next = received.ok_or(Failure::again("no message has arrived"))?;
-        let (number, generation) = (next.number, next.generation.to_u64());
-        *out = Message { number, generation, bytes: next.bytes.into() };
-        Ok(())
+            Ok(Some(()))
+        })
     })
 }
 
@@ -116,7 +247,7 @@ pub extern "C" fn quorate_subscriber_is_caught_up(
     caught_up: Option<&mut MaybeUninit<bool>>,
 ) -> Status {
     call(|| {
-        let inner = exclusive(&required(subscriber, "subscriber")?.0)?;
+        let inner = reader(subscriber)?;
         required(caught_up, "caught_up")?.write(inner.is_caught_up());
         Ok(())
     })
@@ -125,5 +256,5 @@ pub extern "C" fn quorate_subscriber_is_caught_up(
 /// Disconnects and frees the subscriber.
 #[no_mangle]
 pub extern "C" fn quorate_subscriber_free(subscriber: Option<Box<Subscriber>>) {
-    free(subscriber);
+    free_own(subscriber, |subscriber| subscriber.1);
 }

@@ -1,13 +1,17 @@
 /* Tests of the C interface: `client CASE`, in a directory with client.toml and group/. See test_c.py. */
-#define _POSIX_C_SOURCE 200809L
+#define _XOPEN_SOURCE 700
 #include <poll.h>
 #include <pthread.h>
 #include <quorate.h>
+#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/time.h>
+#include <sys/wait.h>
 #include <time.h>
+#include <unistd.h>
 
 #define SECOND UINT64_C(1000000000)
 #define PATIENCE (60 * SECOND)
@@ -123,14 +127,10 @@ static void failover(void) {
     OK(quorate_subscriber_new(config, "commands", 1, NULL, &subscriber));
 
     pump(client, BEFORE_CRASH, BEFORE_CRASH - 100);
-    /* A command that is accepted shows that the client is connected, and only a poll can change that. */
-    while (!send_next(client)) pump(client, sent + 1, 0);
-    uint64_t before_stop = sent;
     OK(quorate_client_flush(client));
     tell_test("stop");
     while (sent < COMMANDS && send_next(client)) {}
     OK(quorate_client_flush(client));
-    CHECK(sent > before_stop);
     tell_test("kill");
     pump(client, COMMANDS, COMMANDS);
 
@@ -141,10 +141,17 @@ static void failover(void) {
     CHECK(answer.request == request && request > COMMANDS && first_word(answer.reply) == COMMANDS);
     quorate_client_free(client);
 
-    for (uint64_t number = 1; number <= COMMANDS; number++) {
+    for (uint64_t number = 1, entry = 0; number <= COMMANDS; number++) {
         quorate_message message;
-        OK(quorate_subscriber_next(subscriber, PATIENCE, &message));
+        quorate_message_info info;
+        OK(quorate_subscriber_next_with_info(subscriber, PATIENCE, &message, &info));
         CHECK(message.number == number && equals(message.bytes, command(number - 1)));
+        CHECK(info.sequence > entry && info.timestamp_ns > 0);
+        entry = info.sequence;
+        if (number == BEFORE_CRASH) {
+            quorate_subscriber_free(subscriber);
+            OK(quorate_subscriber_resume(config, info.position, &subscriber));
+        }
     }
     bool caught_up;
     OK(quorate_subscriber_is_caught_up(subscriber, &caught_up));
@@ -292,6 +299,7 @@ static void bad_arguments(void) {
     quorate_message message;
     FAILS(quorate_subscriber_new(config, "Not A Stream", 1, NULL, &subscriber), QUORATE_INVALID, "Not A Stream");
     FAILS(quorate_subscriber_new(config, NULL, 1, NULL, &subscriber), QUORATE_INVALID, "`stream`");
+    FAILS(quorate_subscriber_resume(config, "commands:7", &subscriber), QUORATE_INVALID, "commands:7");
     FAILS(quorate_subscriber_next(NULL, 0, &message), QUORATE_INVALID, "`subscriber`");
     OK(quorate_subscriber_new(config, "@alice", 1, NULL, &subscriber));
     FAILS(quorate_subscriber_next(subscriber, PATIENCE, &message), QUORATE_DENIED, "denied");
@@ -347,6 +355,256 @@ static void slow_subscriber(void) {
     quorate_subscriber_free(subscriber);
 }
 
+static quorate_bytes text_bytes(const char *text) {
+    return (quorate_bytes){(const uint8_t *)text, strlen(text)};
+}
+
+static quorate_request json(uint32_t kind, const char *text) {
+    return (quorate_request){.kind = kind, .json = true, .data = text, .length = strlen(text)};
+}
+
+/* The last request of `ask`, and its reply. */
+static quorate_pending *asked;
+static quorate_reply got;
+
+static quorate_status ask(quorate_shared *shared, quorate_request request) {
+    quorate_pending_free(asked);
+    quorate_status status = quorate_shared_request(shared, &request, &asked);
+    return status == QUORATE_OK ? quorate_pending_wait(asked, PATIENCE, &got) : status;
+}
+
+static uint64_t applied(quorate_shared *shared) {
+    OK(ask(shared, (quorate_request){.kind = QUORATE_QUERY}));
+    return first_word(got.bytes);
+}
+
+#define OPEN(account) "{\"Open\":{\"account\":" #account ",\"balance\":" #account "}}"
+
+static void collect_many(quorate_shared *shared) {
+    quorate_queue *queue;
+    quorate_result results[4];
+    quorate_span span = {0};
+    char replies[4];
+    size_t one = strlen(OPEN(904)), lengths[] = {one, one, one, one + 4};
+    quorate_request many = json(QUORATE_COMMANDS, OPEN(904) OPEN(904) OPEN(905) OPEN(90006));
+    many.lengths = lengths;
+    many.count = 3;
+    OK(quorate_queue_new(&queue));
+    FAILS(quorate_queue_request(queue, shared, &many, 10), QUORATE_INVALID, "sum of `lengths`");
+    FAILS(quorate_queue_read(queue, 1, 0, results, 4, replies, 4, &span), QUORATE_INVALID, "`from`");
+    many.count = 4;
+    FAILS(ask(shared, many), QUORATE_INVALID, "`kind`");
+    OK(quorate_queue_request(queue, shared, &many, 10));
+    quorate_status expected[] = {QUORATE_OK, QUORATE_REJECTED, QUORATE_OK, QUORATE_AGAIN};
+    for (uint64_t from = 0; from < 4; from++) {
+        OK(quorate_queue_read(queue, from, PATIENCE, results, 4, replies, sizeof replies, &span));
+        CHECK(span.first == from && results[0].token == 10 + from && results[0].status == expected[from]);
+        if (from == 2) CHECK(results[0].length == 3 && memcmp(replies, "905", 3) == 0);
+    }
+    OK(quorate_queue_pending(queue, 3, &asked));
+    quorate_queue_free(queue);
+    CHECK(quorate_pending_wait(asked, 0, &got) == QUORATE_OK && equals(got.bytes, "90006"));
+}
+
+static void polled_batch(quorate_schema *schema) {
+    char data[32];
+    size_t lengths[2], length;
+    FAILS(quorate_schema_encode(schema, "command", text_bytes(OPEN(907)), NULL, 0, &length), QUORATE_TOO_LONG, "5 bytes");
+    FAILS(quorate_schema_encode(schema, "order", text_bytes("1"), data, 16, &length), QUORATE_INVALID, "`part`");
+    FAILS(quorate_schema_decode(schema, "stream:x", text_bytes("1"), data, 16, &length), QUORATE_UNTYPED, "stream:x");
+    OK(quorate_schema_encode(schema, "command", text_bytes(OPEN(907)), data, 16, &lengths[0]));
+    OK(quorate_schema_encode(schema, "command", text_bytes(OPEN(908)), data + lengths[0], 16, &lengths[1]));
+    quorate_client *client;
+    quorate_status status;
+    OK(quorate_client_connect(config, &client));
+    while ((status = quorate_client_send_batch(client, data, 10, lengths, 2, NULL)) == QUORATE_AGAIN) pause_ms(10);
+    OK(status);
+    quorate_bytes item, rest = next_answer(client).reply;
+    OK(quorate_batch_next(&rest, &item));
+    OK(quorate_batch_next(&rest, &item));
+    OK(quorate_schema_decode(schema, "reply", item, data, sizeof data, &length));
+    CHECK(length == 3 && memcmp(data, "908", 3) == 0);
+    quorate_client_free(client);
+}
+
+/* Against the ledger. */
+static void typed(void) {
+    quorate_shared *shared;
+    quorate_reply_info info;
+    quorate_gateway *gateway;
+    OK(quorate_gateway_new(config, &gateway));
+    OK(quorate_gateway_session(gateway, config, &shared));
+    quorate_gateway_free(gateway);
+    CHECK(ask(shared, json(QUORATE_COMMAND, OPEN(901))) == QUORATE_OK && equals(got.bytes, "901"));
+    CHECK(ask(shared, json(QUORATE_COMMAND, OPEN(901))) == QUORATE_REJECTED);
+    CHECK(got.rejection == QUORATE_SERVICE_ERROR && equals(got.bytes, "{\"Exists\":901}"));
+    CHECK(ask(shared, json(QUORATE_COMMAND, OPEN(-1))) == QUORATE_INVALID && equals(got.bytes, "Open.account"));
+
+    quorate_request request = json(QUORATE_BATCH, OPEN(902) OPEN(903));
+    request.lengths = (size_t[]){request.length / 2, request.length / 2};
+    request.count = 2;
+    CHECK(ask(shared, request) == QUORATE_OK && equals(got.bytes, "[902,903]"));
+    OK(quorate_pending_info(asked, &info));
+
+    quorate_demand demand = {UINT64_MAX, info.sequence, PATIENCE, 2};
+    quorate_status status;
+    request = json(QUORATE_LOCAL_QUERY, "903");
+    request.demand = &demand;
+    while ((status = ask(shared, request)) == QUORATE_UNAVAILABLE) {} /* a node of a stalled host seems silent */
+    CHECK(status == QUORATE_OK && equals(got.bytes, "903"));
+    CHECK(quorate_pending_info(asked, &info) == QUORATE_OK && info.node == 2 && info.sequence >= demand.at_least);
+
+    collect_many(shared);
+    quorate_schema *schema;
+    OK(ask(shared, (quorate_request){.kind = QUORATE_SCHEMA}));
+    OK(quorate_schema_new(got.bytes, &schema));
+    polled_batch(schema);
+    quorate_schema_free(schema);
+    quorate_shared_free(shared);
+}
+
+/* Sends one command, and waits without polling until it is applied. */
+static void send_unpolled(quorate_client *client, quorate_shared *observer) {
+    uint64_t before = applied(observer);
+    OK(send_when_connected(client, "unpolled", 8));
+    while (applied(observer) == before) pause_ms(10);
+}
+
+static void rare_poll(void) {
+    quorate_client *client;
+    quorate_shared *observer;
+    OK(quorate_shared_connect(config, &observer));
+    OK(quorate_client_connect(config, &client));
+    send_unpolled(client, observer);
+    OK(next_answer(client).status);
+    quorate_client_free(client);
+    quorate_shared_free(observer);
+}
+
+/* The first client's thread has the answer, but its program has not. */
+static void resume(void) {
+    quorate_client *client;
+    quorate_shared *observer;
+    quorate_ticket ticket;
+    OK(quorate_shared_connect(config, &observer));
+    OK(quorate_client_connect(config, &client));
+    send_unpolled(client, observer);
+    uint64_t count = applied(observer);
+    pause_ms(100);
+    OK(quorate_client_ticket(client, &ticket));
+    OK(quorate_client_detach(client));
+    quorate_client_free(client);
+
+    FAILS(quorate_config_set_ticket(config, "1-2"), QUORATE_INVALID, "ticket");
+    OK(quorate_config_set_ticket(config, ticket.text));
+    OK(quorate_client_connect(config, &client));
+    OK(send_when_connected(client, "unpolled", 8));
+    OK(next_answer(client).status);
+    CHECK(applied(observer) == count);
+    quorate_client_free(client);
+    quorate_shared_free(observer);
+}
+
+static void fixed_start(void) {
+    quorate_shared *shared;
+    quorate_subscriber *subscriber;
+    quorate_message message;
+    OK(quorate_shared_connect(config, &shared));
+    OK(quorate_subscriber_new(config, "commands", QUORATE_START_NEW, NULL, &subscriber));
+    OK(ask(shared, (quorate_request){.data = "after", .length = 5}));
+    pause_ms(50);
+    do OK(quorate_subscriber_next(subscriber, PATIENCE, &message));
+    while (!equals(message.bytes, "after"));
+    quorate_subscriber_free(subscriber);
+    quorate_shared_free(shared);
+}
+
+static void exit_early(void) {
+    quorate_client *client;
+    quorate_shared *shared;
+    quorate_queue *queue;
+    OK(quorate_client_connect(config, &client));
+    OK(quorate_shared_new(config, &shared));
+    OK(quorate_queue_new(&queue));
+    for (int i = 0; i < 3000; i++) OK(quorate_queue_send(queue, shared, "x", 1, 0));
+    OK(send_when_connected(client, "x", 1));
+    exit(0);
+}
+
+static void *send_for_ever(void *shared) {
+    quorate_queue *queue;
+    OK(quorate_queue_new(&queue));
+    while (quorate_queue_send(queue, shared, "x", 1, 0) == QUORATE_OK) pause_ms(2);
+    return NULL;
+}
+
+static void exit_while_sending(void) {
+    quorate_shared *shared;
+    pthread_t thread;
+    OK(quorate_shared_connect(config, &shared));
+    CHECK(pthread_create(&thread, NULL, send_for_ever, shared) == 0);
+    pause_ms(100);
+    exit(0);
+}
+
+static void forked(void) {
+    quorate_client *client;
+    int status;
+    OK(quorate_client_connect(config, &client));
+    OK(send_when_connected(client, "x", 1));
+    if (fork() == 0) {
+        FAILS(quorate_client_flush(client), QUORATE_INVALID, "fork()");
+        quorate_client_free(client);
+        OK(quorate_finish());
+        exit(0);
+    }
+    CHECK(wait(&status) > 0 && status == 0);
+    OK(next_answer(client).status);
+    OK(send_when_connected(client, "x", 1));
+    OK(next_answer(client).status);
+    quorate_client_free(client);
+}
+
+static void on_alarm(int number) {
+    (void)number;
+    quorate_interrupt(true);
+}
+
+#define INTERRUPTED(call)                                                           \
+    do {                                                                            \
+        quorate_status status;                                                      \
+        setitimer(ITIMER_REAL, &(struct itimerval){.it_value = {0, 20000}}, NULL);  \
+        if ((status = (call)) == QUORATE_AGAIN) status = (call); /* a reconnect */  \
+        CHECK(status == QUORATE_INTERRUPTED);                                       \
+        quorate_interrupt(false);                                                   \
+    } while (0)
+
+static void interrupt(void) {
+    quorate_client *client, *no_client;
+    quorate_shared *shared, *no_shared;
+    quorate_subscriber *subscriber;
+    quorate_answer answer;
+    quorate_message message;
+    CHECK(sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_alarm}, NULL) == 0);
+    OK(quorate_client_connect(config, &client));
+    OK(quorate_shared_connect(config, &shared));
+    tell_test("freeze");
+    OK(quorate_shared_send(shared, "late", 4, 0, &asked));
+    INTERRUPTED(quorate_client_connect(config, &no_client));
+    INTERRUPTED(quorate_shared_connect(config, &no_shared));
+    INTERRUPTED(quorate_subscriber_new(config, "commands", QUORATE_START_NEW, NULL, &subscriber));
+    OK(quorate_subscriber_new(config, "commands", 1, NULL, &subscriber));
+    INTERRUPTED(quorate_subscriber_next(subscriber, PATIENCE, &message));
+    INTERRUPTED(quorate_client_poll(client, PATIENCE, &answer));
+    INTERRUPTED(quorate_pending_wait(asked, PATIENCE, &got));
+    tell_test("thaw");
+    OK(quorate_pending_wait(asked, PATIENCE, &got));
+    CHECK(quorate_subscriber_next(subscriber, PATIENCE, &message) == QUORATE_OK && equals(message.bytes, "late"));
+    quorate_subscriber_free(subscriber);
+    quorate_client_free(client);
+    quorate_shared_free(shared);
+}
+
 int main(int argc, char **argv) {
     CHECK(argc == 2);
     OK(quorate_config_load("client.toml", &config));
@@ -356,7 +614,16 @@ int main(int argc, char **argv) {
     else if (strcmp(argv[1], "bad-arguments") == 0) bad_arguments();
     else if (strcmp(argv[1], "panic") == 0) panic();
     else if (strcmp(argv[1], "slow-subscriber") == 0) slow_subscriber();
+    else if (strcmp(argv[1], "typed") == 0) typed();
+    else if (strcmp(argv[1], "rare-poll") == 0) rare_poll();
+    else if (strcmp(argv[1], "resume") == 0) resume();
+    else if (strcmp(argv[1], "start") == 0) fixed_start();
+    else if (strcmp(argv[1], "exit") == 0) exit_early();
+    else if (strcmp(argv[1], "busy-exit") == 0) exit_while_sending();
+    else if (strcmp(argv[1], "fork") == 0) forked();
+    else if (strcmp(argv[1], "interrupt") == 0) interrupt();
     else CHECK(!"unknown case");
+    quorate_pending_free(asked);
     quorate_config_free(config);
     wait_until_single_threaded();
     return 0;

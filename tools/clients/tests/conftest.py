@@ -1,9 +1,12 @@
 """Run these tests with .ci/clients-test, which installs the library and the wheel outside the checkout."""
 
+import contextlib
 import os
 import re
 import signal
 import subprocess
+import sys
+import textwrap
 import threading
 import time
 from pathlib import Path
@@ -22,6 +25,7 @@ SETTINGS = [
     "timing.leader_timeout_ms=2000",
     "timing.session_timeout_min_ms=60000",
     "disk.stall_ms=30000",
+    "threads.idle=park",
 ]
 
 
@@ -54,6 +58,44 @@ def book(tmp_path_factory):
     """A service that rejects malformed commands."""
     with start(tmp_path_factory.mktemp("book"), "book", "group.command_bytes_max=4096") as cluster:
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def distant(tmp_path_factory):
+    """A sequencer whose replies take longer than a program's exit."""
+    with start(tmp_path_factory.mktemp("distant"), "sequencer", "faults.delay_ms=20") as cluster:
+        yield cluster
+
+
+def start_example(name, tmp_path_factory):
+    return Cluster(QUORATE.parent / "examples" / name, tmp_path_factory.mktemp(name), "", SETTINGS)
+
+
+@pytest.fixture(scope="session")
+def ledger(tmp_path_factory):
+    """A typed service."""
+    with start_example("ledger", tmp_path_factory) as cluster:
+        yield cluster
+
+
+@contextlib.contextmanager
+def frozen(cluster):
+    """Stops all nodes, so that nothing is answered until the block ends."""
+    for process in cluster.processes:
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+    try:
+        yield
+    finally:
+        for process in cluster.processes:
+            process.send_signal(signal.SIGCONT)
+
+
+def python(source):
+    """The command that runs `source`, in which `config` is a patient configuration."""
+    imports = "import asyncio, os, signal, sys, threading, time, quorate"
+    config = f"config = quorate.Config('client.toml', timeout={PATIENCE_S})"
+    return [sys.executable, "-c", f"{imports}\n{config}\n{textwrap.dedent(source)}"]
 
 
 def code_blocks(page, language):

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import QUORATE, ROOT, SETTINGS, assert_applied_once, code_blocks, run_through_crash
+from conftest import QUORATE, ROOT, SETTINGS, assert_applied_once, code_blocks, frozen, run_through_crash
 
 import quorate
 from cluster import PATIENCE_S
@@ -62,6 +62,42 @@ def test_threads_share_a_session_under_valgrind(client, sequencer):
 
 def test_bad_arguments_give_error_codes_under_valgrind(client, book):
     run([*VALGRIND, client, "bad-arguments"], book.directory)
+
+
+def test_gateway_batches_local_reads_json_and_queues_under_valgrind(client, ledger):
+    run([*VALGRIND, client, "typed"], ledger.directory)
+
+
+@pytest.mark.parametrize("case", ["resume", "rare-poll", "start", "fork"])
+def test_session_and_subscription_keep_their_guarantees(case, client, sequencer):
+    run([client, case], sequencer.directory)
+
+
+def test_exit_sends_the_commands_of_both_clients(client, distant):
+    with quorate.Client(quorate.Config(distant.client_file, timeout=PATIENCE_S)) as observer:
+        before = int.from_bytes(observer.query()[:8], "little")
+        run([client, "exit"], distant.directory)
+        assert int.from_bytes(observer.query()[:8], "little") == before + 3001
+
+
+def test_exit_ends_although_another_thread_keeps_sending(client, distant):
+    options = {"cwd": distant.directory, "env": ENVIRONMENT, "text": True, "timeout": PATIENCE_S}
+    ended = subprocess.run([client, "busy-exit"], capture_output=True, check=True, **options)
+    assert 1 <= ended.stderr.count("may not have been applied") <= 2
+
+
+def test_signal_handler_interrupts_every_wait(client, fresh):
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    with subprocess.Popen([client, "interrupt"], cwd=fresh.directory, env=ENVIRONMENT, **pipes) as program:
+        try:
+            assert program.stdout.readline() == "freeze\n"
+            with frozen(fresh):
+                program.stdin.write("\n")
+                assert program.stdout.readline() == "thaw\n"
+            program.communicate("\n", timeout=2 * PATIENCE_S)
+        finally:
+            program.kill()
+    assert program.returncode == 0
 
 
 def test_panic_becomes_an_error_code(client, sequencer):

@@ -20,7 +20,7 @@ from test_c import PREFIX, build, run
 
 import quorate
 from cluster import NODES, PATIENCE_S
-from quorate import _native
+from quorate import _native, _pending
 
 
 def patient(cluster, **settings):
@@ -40,10 +40,11 @@ def test_package_is_installed_outside_the_checkout_with_its_types():
 
 
 def test_declarations_match_the_header(tmp_path):
-    facts = [f"QUORATE_{status.name} == {status.value}" for status in _native.Status]
+    facts = [f"QUORATE_{status.name} == {status.value}" for status in (*_native.Status, *_native.Kind)]
     facts += [f"QUORATE_START_NEW == {_native.START_NEW}u", f"QUORATE_START_OLDEST == {_native.START_OLDEST}u"]
-    for struct in (_native.Bytes, _native.Reply, _native.Message, _native.Entry):
-        name = f"quorate_{struct.__name__.lower()}"
+    facts += [f"QUORATE_SERVICE_ERROR == {_native.SERVICE_ERROR}", f"sizeof(quorate_result) == {_pending.RESULT.size}"]
+    for struct in (one for one in ctypes.Structure.__subclasses__() if one.__module__ == _native.__name__):
+        name = "quorate" + re.sub("[A-Z]", r"_\g<0>", struct.__name__).lower()
         facts.append(f"sizeof({name}) == {ctypes.sizeof(struct)}")
         for field, kind in struct._fields_:
             facts.append(f"offsetof({name}, {field}) == {getattr(struct, field).offset}")
@@ -63,14 +64,14 @@ def test_commands_are_applied_once_through_a_leader_crash(style, fresh):
     assert_applied_once(fresh, 1000)
 
 
-def test_examples_of_the_manual_run(fresh):
+def test_examples_of_the_manual_run(fresh, ledger):
     first, *others = code_blocks("use-from-python.md", "python")
     assert len(first.splitlines()) <= 10
     output = run([sys.executable, "-c", first], fresh.directory)
     assert "1 b'buy 100 ACME'" in output
     assert others
     for example in others:
-        run([sys.executable, "-W", "error", "-c", example], fresh.directory)
+        run([sys.executable, "-W", "error", "-c", example], (ledger if "ServiceError" in example else fresh).directory)
 
 
 def test_threads_share_a_client(sequencer):
@@ -164,6 +165,8 @@ def test_close_waits_for_a_request_that_outlasts_the_configured_timeout(fresh):
         pending = client.submit(b"slow", timeout=3)
         assert not pending.done()
     assert pending.done()
+    with pytest.raises((quorate.UnknownOutcomeError, quorate.NotSentError)):
+        pending.result()
 
 
 def test_forked_child_gets_an_error_and_leaves_the_session_open(sequencer):
@@ -207,6 +210,11 @@ def test_subscription_resumes_times_out_and_closes(sequencer):
 
     *_, one, two = eventually(stored)
     assert one.data == b"one" and two.number >= count
+    assert one.sequence < two.sequence and 0 < one.timestamp_ns <= two.timestamp_ns and len(one) == 3
+    assert quorate.Subscription(config, "commands", after=one.position).receive(PATIENCE_S).position == two.position
+    for stream, after, first in [("other", one.position, "new"), ("commands", "7", "new"), ("commands", one.position, 1)]:
+        with pytest.raises(quorate.InvalidError):
+            quorate.Subscription(config, stream, after=after, start=first)
     subscription = quorate.Subscription(config, "commands", start=one.number + 1, generation=one.generation)
     assert subscription.receive(PATIENCE_S) == two
     assert subscription.receive(0) is None and subscription.receive(0.15) is None

@@ -4,29 +4,38 @@ with quorate.Client("client.toml") as client:
     reply = client.execute(b"buy 100 ACME")
 """
 
-from ._async_client import AsyncClient
-from ._client import Client, Pending
+from ._async_client import AsyncClient, AsyncPending
+from ._client import Client
 from ._config import Config
 from ._errors import (
     CorruptError,
     CutError,
     DeniedError,
     Error,
+    FieldError,
     FileError,
     InternalError,
     InvalidError,
     NotSentError,
     RejectedError,
+    ServiceError,
     TooOldError,
     UnavailableError,
+    UndecodableError,
     UnknownOutcomeError,
 )
+from ._gateway import Gateway
 from ._log import Entry, LogReader
 from ._native import VERSION as __version__
+from ._native import finish
+from ._pending import Pending
+from ._requests import LocalRead
+from ._schema import Schema
 from ._subscription import AsyncSubscription, Message, Subscription
 
 __all__ = [
     "AsyncClient",
+    "AsyncPending",
     "AsyncSubscription",
     "Client",
     "Config",
@@ -35,17 +44,24 @@ __all__ = [
     "DeniedError",
     "Entry",
     "Error",
+    "FieldError",
     "FileError",
+    "Gateway",
     "InternalError",
     "InvalidError",
+    "LocalRead",
     "LogReader",
     "Message",
     "NotSentError",
     "Pending",
     "RejectedError",
+    "Schema",
+    "ServiceError",
     "Subscription",
     "TooOldError",
     "UnavailableError",
+    "UndecodableError",
     "UnknownOutcomeError",
     "__version__",
+    "finish",
 ]

@@ -1,82 +1,174 @@
 """The asyncio client."""
 
 import asyncio
-import itertools
-from ctypes import c_int, c_uint64
+import weakref
+from collections.abc import Generator, Iterable
+from ctypes import c_int
+from typing import Any
 
-from ._client import Client, Pending
-from ._config import Config
-from ._errors import Error, InvalidError
-from ._native import Data, FilePath, Handle, Status, check, lib
+from ._client import GRACE_S, Client, unavailable, warn_of_open_requests
+from ._config import Config, load
+from ._errors import Error, InvalidError, NotSentError
+from ._native import FilePath, Handle, Kind, check, lib
+from ._pending import Pending, Results
+from ._requests import LocalRead, Request, listed, local_query
+
+
+class AsyncPending(Pending):
+    """A request that can be awaited any number of times, so a cancelled wait does not lose its reply."""
+
+    _futures: tuple[asyncio.Future[Any], ...] = ()
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._future().__await__()
+
+    def _future(self) -> asyncio.Future[Any]:
+        future = asyncio.get_running_loop().create_future()
+        self._futures = (*(other for other in self._futures if not other.done()), future) if self._futures else (future,)
+        if self._outcome is not None:
+            self._settle()
+        return future
+
+    def _settle(self) -> None:
+        for future in self._futures:
+            if not future.done():
+                try:
+                    future.set_result(self.result())
+                except (Error, TypeError) as error:
+                    future.set_exception(error)
+        self._futures = ()
 
 
 class AsyncClient:
     """`Client` for the tasks of one event loop. Create it with `await AsyncClient.connect(...)`.
 
-    Each call queues its request at once and returns a future, so commands are applied in the order of the
+    Each call queues its request at once and never blocks, so commands are applied in the order of the
     calls. Cancelling a future does not recall its command.
     """
 
     def __init__(self, client: Client) -> None:
         """Takes over a connected client, on the running event loop."""
         self._client = client
-        self._loop = asyncio.get_running_loop()
-        self._notifier = Handle("notifier", "notifier_new")
-        descriptor = c_int()
-        check(lib.quorate_notifier_descriptor(self._notifier, descriptor))
-        self._descriptor = descriptor.value
-        self._tokens = itertools.count()
-        self._running: dict[int, tuple[Pending, asyncio.Future[bytes]]] = {}
+        self._inbox = Inbox.of_running_loop()
 
     @classmethod
     async def connect(cls, config: Config | FilePath) -> "AsyncClient":
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
-        return cls(await asyncio.to_thread(Client, config))
+        return await cls(Client._of(Handle("shared", "shared_new", load(config))))._open()
 
-    def execute(self, command: Data, *, timeout: float | None = None) -> asyncio.Future[bytes]:
+    def execute(self, command: object, *, timeout: float | None = None) -> asyncio.Future[Any]:
         """Sends a command. The future raises RejectedError, NotSentError or UnknownOutcomeError."""
-        self._check_loop()
-        return self._watch(self._client.submit(command, timeout=timeout))
+        return self.submit(command, timeout=timeout)._future()
 
-    def query(self, query: Data = b"", *, timeout: float | None = None) -> asyncio.Future[bytes]:
+    def submit(self, command: object, *, timeout: float | None = None) -> AsyncPending:
+        """Like `execute`, for a reply that must survive a cancellation or a timeout of the wait."""
+        return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
+
+    def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[AsyncPending]:
+        """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
+        return self._enqueue(Request(Kind.COMMANDS, listed(commands), timeout))
+
+    def execute_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> asyncio.Future[list[Any]]:
+        """See `Client.execute_batch`."""
+        return self.submit_batch(commands, timeout=timeout)._future()
+
+    def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> AsyncPending:
+        """Queues a transaction, as `submit` queues a command."""
+        return self._enqueue(Request(Kind.BATCH, listed(commands), timeout))[0]
+
+    def query(self, query: object = b"", *, timeout: float | None = None) -> asyncio.Future[Any]:
         """Makes a linearizable read. It is not ordered with commands that are in flight."""
-        self._check_loop()
-        return self._watch(self._client._request("shared_query", query, timeout))
+        return self._call(Request(Kind.QUERY, [query], timeout))
+
+    def query_local(
+        self,
+        query: object = b"",
+        *,
+        at_least: int = 0,
+        within: float | None = None,
+        wait: float = 1,
+        node: int | None = None,
+        timeout: float | None = None,
+    ) -> asyncio.Future[LocalRead]:
+        """See `Client.query_local`."""
+        return self._call(local_query(query, at_least, within, wait, node, timeout))
+
+    def ticket(self) -> asyncio.Future[str]:
+        """See `Client.ticket`."""
+        return self._call(Request(Kind.TICKET))
+
+    async def detach(self) -> str:
+        """See `Client.detach`."""
+        ticket = await self.ticket()
+        self._client._handle = None
+        return ticket
 
     async def close(self) -> None:
-        """Waits for the queued requests and closes the session. Later calls do nothing."""
-        self._check_loop()
+        """Waits for the queued requests and closes the session. It can be repeated after a cancellation."""
+        self._inbox.check_loop()
         if (closing := self._client._start_closing()) is not None:
-            await self._watch(closing)
+            await self._enqueue(Request(Kind.CLOSE), closing)[0]
+            self._client._closing = None
 
     async def __aenter__(self) -> "AsyncClient":
         return self
 
     async def __aexit__(self, *exception: object) -> None:
-        await self.close()
+        if not any(isinstance(cause, asyncio.CancelledError | KeyboardInterrupt) for cause in exception):
+            await self.close()
+            return
+        try:
+            await asyncio.wait_for(self.close(), GRACE_S)
+        except asyncio.TimeoutError:
+            warn_of_open_requests()
 
-    def _check_loop(self) -> None:
+    async def _open(self) -> "AsyncClient":
+        try:
+            await self._call(Request(Kind.OPEN))
+        except NotSentError as error:
+            raise unavailable(error) from None
+        return self
+
+    def _enqueue(self, request: Request, handle: Handle | None = None) -> list[AsyncPending]:
+        return self._client._enqueue(self._inbox.watched(), AsyncPending, request, handle)
+
+    def _call(self, request: Request) -> asyncio.Future[Any]:
+        return self._enqueue(request)[0]._future()
+
+
+class Inbox:
+    """Collects results on an event loop. Its clients share one, so that a gateway's sessions need no descriptors."""
+
+    @classmethod
+    def of_running_loop(cls) -> "Inbox":
+        key = id(asyncio.get_running_loop())
+        return _INBOXES.get(key) or _INBOXES.setdefault(key, cls())
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._results = Results(AsyncPending._settle)
+        descriptor = c_int()
+        check(lib.quorate_queue_descriptor(self._results.handle, descriptor))
+        self._descriptor = descriptor.value
+        self._is_watched = False
+
+    def check_loop(self) -> None:
         if asyncio.get_running_loop() is not self._loop:
             raise InvalidError("the client belongs to another event loop")
 
-    def _watch(self, pending: Pending) -> asyncio.Future[bytes]:
-        token = next(self._tokens)
-        check(lib.quorate_pending_notify(pending._handle, self._notifier, token))
-        # The loop refers to this client only while requests run, so that an abandoned client is freed.
-        if not self._running:
+    def watched(self) -> Results:
+        """The loop refers to the inbox only while requests run, so that an abandoned one is freed."""
+        self.check_loop()
+        if not self._is_watched:
             self._loop.add_reader(self._descriptor, self._deliver)
-        future: asyncio.Future[bytes] = self._loop.create_future()
-        self._running[token] = (pending, future)
-        return future
+            self._is_watched = True
+        return self._results
 
     def _deliver(self) -> None:
-        token = c_uint64()
-        while lib.quorate_notifier_next(self._notifier, token) == Status.OK:
-            pending, future = self._running.pop(token.value)
-            if not future.done():
-                try:
-                    future.set_result(pending.result())
-                except Error as error:
-                    future.set_exception(error)
-        if not self._running:
+        # The descriptor stays readable until a call finds nothing new.
+        if not self._results.collect(self._results.collected, 0) and not self._results.running:
+            self._is_watched = False
             self._loop.remove_reader(self._descriptor)
+
+
+_INBOXES: weakref.WeakValueDictionary[int, Inbox] = weakref.WeakValueDictionary()

@@ -1,8 +1,9 @@
 """A client file, with the settings that a program can override."""
 
-from dataclasses import KW_ONLY, dataclass
+import os
+from dataclasses import KW_ONLY, dataclass, field, replace
 
-from ._native import FilePath, Handle, check, lib, string, timeout_ns
+from ._native import FilePath, Handle, check, lib, number, string, timeout_ns
 
 
 @dataclass(frozen=True)
@@ -17,6 +18,20 @@ class Config:
     """Seconds that connecting, and then each request, may take. The default is 10."""
     credential_file: FilePath | None = None
     shared_memory: bool | None = None
+    in_flight_max: int | None = None
+    """The most requests in flight: up to 8,192, and 256 by default."""
+    session_timeout: float | None = None
+    """Seconds that the group keeps the session of a client that is gone: at least 2, and 10 by default."""
+    ticket: str | None = field(default=None, repr=False)
+    """Resumes a session. First resend, in their order, all commands after the last one that had a reply or a
+    rejection when the ticket was taken, except those that were not sent. None is applied twice."""
+
+
+def for_later(config: Config | FilePath) -> Config:
+    """The settings for another session, which may open in another working directory."""
+    config = config if isinstance(config, Config) else Config(config)
+    credential_file = config.credential_file and os.path.abspath(config.credential_file)
+    return replace(config, path=os.path.abspath(config.path), credential_file=credential_file, ticket=None)
 
 
 def load(config: Config | FilePath) -> Handle:
@@ -31,4 +46,10 @@ def load(config: Config | FilePath) -> Handle:
         check(lib.quorate_config_set_credential_file(handle, string(config.credential_file, "credential_file")))
     if config.shared_memory is not None:
         check(lib.quorate_config_set_shared_memory(handle, config.shared_memory))
+    if config.in_flight_max is not None:
+        check(lib.quorate_config_set_in_flight_max(handle, number(config.in_flight_max, "in_flight_max")))
+    if config.session_timeout is not None:
+        check(lib.quorate_config_set_session_timeout(handle, timeout_ns(config.session_timeout, "session_timeout")))
+    if config.ticket is not None:
+        check(lib.quorate_config_set_ticket(handle, string(config.ticket, "ticket")))
     return handle

@@ -1,5 +1,7 @@
 """The package's exceptions."""
 
+from typing import Any
+
 
 class Error(Exception):
     """The base class of this package's exceptions."""
@@ -9,12 +11,19 @@ class InvalidError(Error, ValueError):
     """An argument is invalid, or the object is closed."""
 
 
+class FieldError(InvalidError):
+    """A value does not match the service's schema. Nothing was sent."""
+
+    path: str = ""
+    """The wrong field, such as "Transfer.legs[2].amount"."""
+
+
 class FileError(Error):
     """A client file, key file or log is missing, unreadable or invalid."""
 
 
 class UnavailableError(Error):
-    """No node accepted the session or subscription within the timeout."""
+    """No node accepted the session or subscription within the timeout, or could answer a local read."""
 
 
 class DeniedError(Error):
@@ -33,6 +42,23 @@ class RejectedError(Error):
     payload: bytes = b""
 
 
+class ServiceError(RejectedError):
+    """A typed service rejected the request with one of its own errors."""
+
+    name: str | None = None
+    """The variant of the service's error type, such as "Insufficient"."""
+    fields: Any = None
+    """The variant's contents, such as {"available": 5}."""
+    value: Any = None
+    """The whole error, also if its type is not an enum."""
+
+
+class UndecodableError(Error):
+    """A reply or a message does not match the schema. A command with such a reply was applied."""
+
+    data: bytes = b""
+
+
 class UnknownOutcomeError(Error):
     """No reply arrived. A command was applied once or not at all, or may still be applied."""
 
@@ -45,7 +71,7 @@ class TooOldError(Error):
 
 
 class CutError(Error):
-    """A forced recovery discarded messages. Undo those from `start` on, and subscribe there in `generation`."""
+    """The group has lost messages. Undo those from `start` on, and subscribe there in `generation`."""
 
     start: int = 0
     generation: int = 0

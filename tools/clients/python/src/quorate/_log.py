@@ -1,9 +1,9 @@
 """Reading a node's log from its files."""
 
-import ctypes
 import itertools
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -35,12 +35,7 @@ class Entry(NamedTuple):
         """Returns the entry's commands: one, those of a batch, or none."""
         if self.kind != "command-batch":
             return [self.payload] if self.kind == "command" else []
-        rest = _native.Bytes(ctypes.cast(ctypes.c_char_p(self.payload), ctypes.c_void_p), len(self.payload))
-        command, commands = _native.Bytes(), []
-        while (status := lib.quorate_batch_next(rest, command)) != Status.AGAIN:
-            check(status)
-            commands.append(command.copy())
-        return commands
+        return _native.batch_items(self.payload)
 
 
 class LogReader(Iterator[Entry]):
@@ -56,6 +51,9 @@ class LogReader(Iterator[Entry]):
         self._handle: Handle | None = Handle("log", "log_open", _native.string(path, "the path"), first)
         self._follow = follow
         self._lock = threading.Lock()
+        # An entry stays in one of these until it is returned, as a message does in `Subscription`.
+        self._native = _native.Entry()
+        self._ready: deque[Entry] = deque()
 
     def to_pandas(self, limit: int | None = None) -> "pandas.DataFrame":
         """Reads up to the commit position, or at most `limit` entries. Call it again for the next rows.
@@ -67,23 +65,31 @@ class LogReader(Iterator[Entry]):
         except ImportError as error:
             raise ImportError("to_pandas needs pandas: pip install pandas") from error
         limit = None if limit is None else _native.number(limit, "limit")
-        entries = list(itertools.islice(iter(self._read, None), limit))
+        while (limit is None or len(self._ready) < limit) and self._read():
+            pass
+        entries = list(itertools.islice(self._ready, limit))
         frame = pandas.DataFrame(entries, columns=list(Entry._fields))
         integers = dict.fromkeys(("sequence", "timestamp_ns", "term", "session", "client_sequence"), "int64")
         frame = frame.astype({**integers, "kind": "string", "payload": "object"})
         frame.insert(1, "time", pandas.to_datetime(frame.pop("timestamp_ns"), unit="ns", utc=True))
-        return frame.set_index("sequence")
+        frame = frame.set_index("sequence")
+        self._ready = deque(itertools.islice(self._ready, len(entries), None))
+        return frame
 
     def close(self) -> None:
         """Closes the files."""
         self._handle = None
 
     def __next__(self) -> Entry:
-        while (entry := self._read()) is None:
-            if not self._follow:
-                raise StopIteration
-            time.sleep(_FOLLOW_INTERVAL_S)
-        return entry
+        while True:
+            if self._ready:
+                entry = self._ready[0]
+                del self._ready[0]  # unlike a call of popleft, it lets no signal handler or thread run
+                return entry
+            if not self._read():
+                if not self._follow:
+                    raise StopIteration
+                time.sleep(_FOLLOW_INTERVAL_S)
 
     def __enter__(self) -> "LogReader":
         return self
@@ -91,12 +97,16 @@ class LogReader(Iterator[Entry]):
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def _read(self) -> Entry | None:
-        handle, entry = usable(self._handle, "log reader"), _native.Entry()
+    def _read(self) -> bool:
+        """Adds the next entry to `_ready`. Returns False at the end of the log."""
+        handle, raw = usable(self._handle, "log reader"), self._native
         with self._lock:
-            status = lib.quorate_log_next(handle, entry)
-            if status == Status.AGAIN:
-                return None
-            check(status)
-            kind, payload = entry.kind.copy().decode(), entry.payload.copy()
-        return Entry(entry.sequence, entry.timestamp_ns, entry.term, kind, entry.session, entry.client_sequence, payload)
+            if not raw.sequence:
+                if (status := lib.quorate_log_next(handle, raw)) == Status.AGAIN:
+                    return False
+                check(status)
+            kind, payload = raw.kind.copy().decode(), raw.payload.copy()
+            entry = Entry(raw.sequence, raw.timestamp_ns, raw.term, kind, raw.session, raw.client_sequence, payload)
+            self._ready += (entry,)
+            raw.sequence = 0
+        return True

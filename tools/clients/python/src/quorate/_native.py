@@ -1,12 +1,16 @@
 """The declarations of quorate.h, and the conversion of arguments and statuses."""
 
+import contextlib
 import ctypes
 import enum
+import functools
 import operator
 import os
+import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
-from ctypes import POINTER, c_bool, c_char_p, c_int, c_size_t, c_uint16, c_uint32, c_uint64, c_void_p
+from ctypes import POINTER, c_bool, c_char_p, c_int, c_int32, c_size_t, c_uint16, c_uint32, c_uint64, c_void_p
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +22,7 @@ FilePath = str | os.PathLike[str]
 UINT64_MAX = 2**64 - 1
 START_NEW = 0
 START_OLDEST = UINT64_MAX
+SERVICE_ERROR = 1
 # Python handles signals, such as Ctrl-C, only between native calls.
 WAIT_NS_MAX = 100_000_000
 
@@ -39,10 +44,30 @@ class Status(enum.IntEnum):
     CUT = 13
     CORRUPT = 14
     PANIC = 15
+    INTERRUPTED = 16
+    UNTYPED = 17
+    UNDECODABLE = 18
+
+
+class Kind(enum.IntEnum):
+    COMMAND = 0
+    COMMANDS = 1
+    BATCH = 2
+    QUERY = 3
+    LOCAL_QUERY = 4
+    OPEN = 5
+    TICKET = 6
+    SCHEMA = 7
+    CLOSE = 8
 
 
 class Bytes(ctypes.Structure):
     _fields_ = (("data", c_void_p), ("length", c_size_t))
+
+    @classmethod
+    def of(cls, data: bytes) -> "Bytes":
+        """The caller must keep `data` alive."""
+        return cls(ctypes.cast(c_char_p(data), c_void_p), len(data))
 
     def copy(self) -> bytes:
         return ctypes.string_at(self.data, self.length)
@@ -52,8 +77,37 @@ class Reply(ctypes.Structure):
     _fields_ = (("bytes", Bytes), ("rejection", c_uint16))
 
 
+class ReplyInfo(ctypes.Structure):
+    _fields_ = (("sequence", c_uint64), ("staleness_ns", c_uint64), ("node", c_int32))
+
+
+class Demand(ctypes.Structure):
+    _fields_ = (("within_ns", c_uint64), ("at_least", c_uint64), ("wait_ns", c_uint64), ("node", c_int32))
+
+
+class Request(ctypes.Structure):
+    _fields_ = (
+        ("kind", c_uint32),
+        ("json", c_bool),
+        ("data", c_char_p),
+        ("length", c_size_t),
+        ("lengths", c_void_p),
+        ("count", c_size_t),
+        ("timeout_ns", c_uint64),
+        ("demand", POINTER(Demand)),
+    )
+
+
+class Span(ctypes.Structure):
+    _fields_ = (("first", c_uint64), ("count", c_size_t), ("bytes", c_size_t))
+
+
 class Message(ctypes.Structure):
     _fields_ = (("number", c_uint64), ("generation", c_uint64), ("bytes", Bytes))
+
+
+class MessageInfo(ctypes.Structure):
+    _fields_ = (("sequence", c_uint64), ("timestamp_ns", c_uint64), ("position", ctypes.c_char * 128))
 
 
 class Entry(ctypes.Structure):
@@ -76,17 +130,34 @@ SIGNATURES: dict[str, list[Any]] = {
     "config_set_timeout": [c_void_p, c_uint64],
     "config_set_credential_file": [c_void_p, c_char_p],
     "config_set_shared_memory": [c_void_p, c_bool],
-    "shared_connect": [c_void_p, _NEW],
+    "config_set_in_flight_max": [c_void_p, c_size_t],
+    "config_set_session_timeout": [c_void_p, c_uint64],
+    "config_set_ticket": [c_void_p, c_char_p],
+    "shared_new": [c_void_p, _NEW],
     "shared_send": [c_void_p, c_char_p, c_size_t, c_uint64, _NEW],
-    "shared_query": [c_void_p, c_char_p, c_size_t, c_uint64, _NEW],
-    "shared_close": [c_void_p, _NEW],
+    "shared_request": [c_void_p, POINTER(Request), _NEW],
+    "shared_queued_bytes": [c_void_p, POINTER(c_size_t)],
+    "gateway_new": [c_void_p, _NEW],
+    "gateway_session": [c_void_p, c_void_p, _NEW],
     "pending_wait": [c_void_p, c_uint64, POINTER(Reply)],
-    "pending_notify": [c_void_p, c_void_p, c_uint64],
+    "pending_info": [c_void_p, POINTER(ReplyInfo)],
+    "queue_new": [_NEW],
+    "queue_send": [c_void_p, c_void_p, c_char_p, c_size_t, c_uint64],
+    "queue_request": [c_void_p, c_void_p, POINTER(Request), c_uint64],
+    "queue_read": [c_void_p, c_uint64, c_uint64, c_void_p, c_size_t, c_void_p, c_size_t, POINTER(Span)],
+    "queue_pending": [c_void_p, c_uint64, _NEW],
+    "queue_descriptor": [c_void_p, POINTER(c_int)],
+    "schema_new": [Bytes, _NEW],
+    "schema_encode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
+    "schema_decode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
     "notifier_new": [_NEW],
     "notifier_descriptor": [c_void_p, POINTER(c_int)],
     "notifier_next": [c_void_p, POINTER(c_uint64)],
-    "subscriber_new": [c_void_p, c_char_p, c_uint64, POINTER(c_uint64), _NEW],
-    "subscriber_next": [c_void_p, c_uint64, POINTER(Message)],
+    "subscriber_begin": [c_void_p, c_char_p, c_uint64, POINTER(c_uint64), _NEW],
+    "subscriber_wait_start": [c_void_p, c_uint64],
+    "subscriber_notify": [c_void_p, c_void_p, c_uint64],
+    "subscriber_resume": [c_void_p, c_char_p, _NEW],
+    "subscriber_next_with_info": [c_void_p, c_uint64, POINTER(Message), POINTER(MessageInfo)],
     "subscriber_is_caught_up": [c_void_p, POINTER(c_bool)],
     "log_open": [c_char_p, c_uint64, _NEW],
     "log_next": [c_void_p, POINTER(Entry)],
@@ -106,21 +177,25 @@ _ERRORS: dict[int, type[_errors.Error]] = {
     Status.CUT: _errors.CutError,
     Status.CORRUPT: _errors.CorruptError,
     Status.PANIC: _errors.InternalError,
+    Status.UNTYPED: _errors.InvalidError,
+    Status.UNDECODABLE: _errors.UndecodableError,
 }
 
 
-def _load() -> ctypes.CDLL:
-    library = ctypes.CDLL(str(Path(__file__).with_name("libquorate.so")))
+def _load(loader: type[ctypes.CDLL]) -> ctypes.CDLL:
+    library = loader(str(Path(__file__).with_name("libquorate.so")))
     for name, parameters in SIGNATURES.items():
         getattr(library, f"quorate_{name}").argtypes = parameters
-    for kind in ("config", "shared", "pending", "notifier", "subscriber", "log"):
+    for kind in ("config", "shared", "gateway", "pending", "queue", "schema", "notifier", "subscriber", "log"):
         free = getattr(library, f"quorate_{kind}_free")
         free.argtypes, free.restype = [c_void_p], None
     library.quorate_last_error.restype = library.quorate_version.restype = c_char_p
     return library
 
 
-lib = _load()
+lib = _load(ctypes.CDLL)
+# Keeps the GIL, which is faster for a call that never waits.
+quick = _load(ctypes.PyDLL)
 VERSION: str = lib.quorate_version().decode()
 
 
@@ -140,22 +215,20 @@ class Handle:
     A running call holds a reference, so another thread cannot free the handle under it.
     """
 
-    _as_parameter_: c_void_p | None = None
+    _free: Callable[[], object] = object
+    # It runs no Python code, because an exception from a signal handler would be swallowed there.
+    __del__ = property(operator.attrgetter("_free"))
 
-    def __init__(self, kind: str, create: str, *arguments: object) -> None:
-        self._free = getattr(lib, f"quorate_{kind}_free")
+    def __init__(self, kind: str, create: str | None = None, *arguments: object) -> None:
+        self._as_parameter_ = c_void_p()
+        self._free = functools.partial(getattr(quick, f"quorate_{kind}_free"), self._as_parameter_)
         self._process = os.getpid()
-        pointer = c_void_p()
-        check(getattr(lib, f"quorate_{create}")(*arguments, pointer))
-        self._as_parameter_ = pointer
+        if create is not None:
+            check(getattr(lib, f"quorate_{create}")(*arguments, self._as_parameter_))
 
     def is_inherited(self, getpid: Callable[[], int] = os.getpid) -> bool:
         # The default argument outlives the module's globals while the interpreter exits.
         return self._process != getpid()
-
-    def __del__(self) -> None:
-        if self._as_parameter_ is not None and not self.is_inherited():
-            self._free(self._as_parameter_)
 
     def __reduce__(self) -> str:
         raise TypeError("a client, subscription or log reader cannot be copied or pickled")
@@ -169,11 +242,51 @@ def usable(handle: Handle | None, what: str) -> Handle:
     return handle
 
 
-def data(value: Data) -> bytes:
-    if not isinstance(value, Data):
-        hint = "; call .encode() on it" if isinstance(value, str) else ""
-        raise TypeError(f"expected bytes, found {type(value).__name__}{hint}")
-    return bytes(value)
+def finish() -> bool:
+    """Waits for all accepted commands, as a normal exit does. Call it before `os._exit` or `os.exec*`.
+
+    It gives up when no command has ended for 10 s. It returns False, and warns on stderr, if some are
+    unanswered, or failed without the program reading their result.
+    """
+    return bool(lib.quorate_finish() == Status.OK)
+
+
+def finish_before_worker_exits() -> None:
+    """A worker of `multiprocessing` ends with `os._exit`, which skips the library's exit handler."""
+    if (multiprocessing := sys.modules.get("multiprocessing")) and multiprocessing.parent_process():
+        _register_finish(os.getpid())
+
+
+@functools.cache
+def _register_finish(process: int) -> None:
+    from multiprocessing import util
+
+    if util.is_exiting():
+        _finish_after_threads()
+    else:
+        util.Finalize(None, _finish_after_threads, exitpriority=-1000)
+
+
+def _finish_after_threads() -> None:
+    """A worker runs its finalizers before it waits for its threads, which may still send."""
+
+    def run() -> None:
+        own = threading.current_thread()
+        while others := [it for it in threading.enumerate() if it.is_alive() and not it.daemon and it is not own]:
+            others[0].join()
+        finish()
+
+    # If the interpreter refuses a thread, it is exiting normally and runs the library's handler.
+    with contextlib.suppress(RuntimeError):
+        threading.Thread(target=run, name="quorate-finish", daemon=False).start()
+
+
+def batch_items(batch: bytes) -> list[bytes]:
+    rest, item, items = Bytes.of(batch), Bytes(), []
+    while (status := quick.quorate_batch_next(rest, item)) != Status.AGAIN:
+        check(status)
+        items.append(item.copy())
+    return items
 
 
 def string(value: FilePath, name: str) -> bytes:
@@ -191,15 +304,20 @@ def number(value: int, name: str, least: int = 0) -> int:
     return value
 
 
-def timeout_ns(seconds: float) -> int:
+def timeout_ns(seconds: float, name: str = "timeout") -> int:
     if not seconds > 0:
-        raise _errors.InvalidError(f"timeout is {seconds}; it must be a positive number of seconds")
+        raise _errors.InvalidError(f"{name} is {seconds}; it must be a positive number of seconds")
     return max(1, int(min(seconds * 1e9, UINT64_MAX)))
+
+
+def wait_ns(seconds: float | None, name: str = "timeout") -> int:
+    """Like `timeout_ns`, but allows 0, and None for no limit."""
+    return UINT64_MAX if seconds is None else 0 if seconds == 0 else timeout_ns(seconds, name)
 
 
 def waits(seconds: float | None) -> Iterator[int]:
     """Divides a timeout into short waits, in nanoseconds. None never ends, and 0 gives one wait of 0."""
-    left = UINT64_MAX if seconds is None else 0 if seconds == 0 else timeout_ns(seconds)
+    left = wait_ns(seconds)
     deadline = time.monotonic_ns() + left
     while True:
         yield min(left, WAIT_NS_MAX)

@@ -1,26 +1,73 @@
-"""Subscriptions to output streams, as iterators."""
+"""Subscriptions to output streams, as iterators.
+
+A signal handler can raise after any call and at the end of any loop. So a message stays in the native
+structures until it is in `_ready`, and leaves `_ready` by `for ...: return`, where no handler runs.
+"""
 
 import asyncio
 import threading
+import time
 from collections.abc import AsyncIterator, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
-from ctypes import c_bool, c_uint64
-from typing import Literal, NamedTuple
+from ctypes import c_bool, c_int, c_uint64
+from operator import length_hint
+from typing import Any, Literal, NamedTuple
 
 from . import _native
 from ._config import Config, load
-from ._errors import CutError, InvalidError, TooOldError
+from ._errors import CutError, Error, InvalidError, TooOldError, UnavailableError
 from ._native import FilePath, Handle, Status, check, lib, usable
+from ._schema import Schema
+
+# How long the constructor of AsyncSubscription may block its event loop.
+_BLOCKING_START_S = 2
+_START_POLL_S = 0.002
+_LOCK_POLL_S = 0.001
 
 Start = int | Literal["new", "oldest"]
 
 
-class Message(NamedTuple):
-    """One message of a stream. To resume after it, subscribe at `number + 1` in its `generation`."""
-
+class _MessageTuple(NamedTuple):
     number: int
     generation: int
     data: bytes
+
+
+class Message(_MessageTuple):
+    """One message of a stream: the tuple `(number, generation, data)`, with further attributes."""
+
+    position: str = ""
+    """What to save, and to pass as `after`, to resume after this message."""
+    sequence: int | None = None
+    """The log entry that published the message; None if that was below feature level 4."""
+    timestamp_ns: int | None = None
+    """That entry's cluster time, since 1970."""
+    _schema: Schema
+
+    @property
+    def value(self) -> Any:
+        """`data`, decoded by a typed service's schema. A subscription's first use blocks to fetch that."""
+        return self._schema.decode("stream:" + self.position.partition(":")[0], self.data)
+
+
+def _message(native: _native.Message, info: _native.MessageInfo, schema: Schema) -> Message:
+    message = Message(native.number, native.generation, native.bytes.copy())
+    message.position, message._schema = info.position.decode(), schema
+    if info.sequence:
+        message.sequence, message.timestamp_ns = info.sequence, info.timestamp_ns
+    return message
+
+
+def _open(config: Config | FilePath, stream: str, start: Start, generation: int | None, after: str | None) -> Handle:
+    name = _native.string(stream, "stream")
+    if after is None:
+        claim = None if generation is None else c_uint64(_native.number(generation, "generation"))
+        return Handle("subscriber", "subscriber_begin", load(config), name, _start_number(start), claim)
+    if start != "new" or generation is not None:
+        raise InvalidError("after cannot be combined with start or generation")
+    handle = Handle("subscriber", "subscriber_resume", load(config), _native.string(after, "after"))
+    if (found := after.partition(":")[0].lstrip("\ufeff").strip()) != stream:
+        raise InvalidError(f"after is a position in {found!r}, not in {stream!r}")
+    return handle
 
 
 def _start_number(start: Start) -> int:
@@ -35,10 +82,15 @@ def _start_number(start: Start) -> int:
 class Subscription(Iterator[Message]):
     """Reads one stream in order, without gaps or repeats, and moves to another node when its node fails.
 
-    It connects at the first read. With `follow=False`, iteration ends after the messages that existed then.
+    With `start="new"`, the constructor waits until a node has fixed the start; if that fails, the first read
+    raises the error. Other starts connect at the first read. With `follow=False`, iteration ends after the
+    messages that existed on connecting.
+    To resume, pass a saved `Message.position` as `after`.
     Reading can raise UnavailableError, DeniedError, TooOldError or CutError. An error skips no message, and
     the next read tries again.
     """
+
+    _handle: Handle | None
 
     def __init__(
         self,
@@ -48,27 +100,29 @@ class Subscription(Iterator[Message]):
         start: Start = "new",
         generation: int | None = None,
         follow: bool = True,
+        after: str | None = None,
     ) -> None:
-        claim = None if generation is None else c_uint64(_native.number(generation, "generation"))
-        arguments = (load(config), _native.string(stream, "stream"), _start_number(start), claim)
-        self._handle: Handle | None = Handle("subscriber", "subscriber_new", *arguments)
-        self._follow = follow
-        self._lock = threading.Lock()
+        self._begin(config, _open(config, stream, start, generation, after), follow)._wait_for_start(None)
 
     def receive(self, timeout: float | None = None) -> Message | None:
         """Waits for the next message. Returns None after `timeout` seconds; 0 never blocks."""
-        for wait_ns in _native.waits(timeout):
-            if (message := self._read(self._handle, wait_ns)) is not None:
+        deadline = time.monotonic_ns() + _native.wait_ns(timeout)
+        while True:
+            left_ns = max(0, deadline - time.monotonic_ns())
+            self._fetch(self._handle, min(left_ns, _native.WAIT_NS_MAX))
+            for message in self._ready:
                 return message
-        return None
+            if left_ns == 0:
+                return None
 
     def close(self) -> None:
         """Disconnects, and ends an iteration in another thread."""
         self._handle = None
 
     def __next__(self) -> Message:
-        while not self._has_ended():
-            if (message := self._read_unless_closed(_native.WAIT_NS_MAX)) is not None:
+        while (handle := self._unfinished()) is not None:
+            self._fetch(handle, _native.WAIT_NS_MAX)
+            for message in self._ready:
                 return message
         raise StopIteration
 
@@ -78,35 +132,65 @@ class Subscription(Iterator[Message]):
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def _has_ended(self) -> bool:
+    def _begin(self, config: Config | FilePath, handle: Handle, follow: bool) -> "Subscription":
+        self._handle = handle
+        self._follow, self._schema, self._lock = follow, Schema(config), threading.Lock()
+        # They hold a message while `_info.position` is set.
+        self._message, self._info = _native.Message(), _native.MessageInfo()
+        self._ready: Iterator[Message] = iter(())
+        return self
+
+    def _wait_for_start(self, timeout: float | None) -> bool:
+        for wait_ns in _native.waits(timeout):
+            if (status := lib.quorate_subscriber_wait_start(usable(self._handle, "subscription"), wait_ns)) != Status.AGAIN:
+                check(status)
+                return True
+        return False
+
+    def _unfinished(self) -> Handle | None:
+        """Returns the handle, unless the iteration has ended."""
         handle, caught_up = self._handle, c_bool()
         if handle is not None and not self._follow:
+            usable(handle, "subscription")
             with self._lock:
-                check(lib.quorate_subscriber_is_caught_up(usable(handle, "subscription"), caught_up))
-        return handle is None or caught_up.value
+                if not self._info.position and not length_hint(self._ready):
+                    check(lib.quorate_subscriber_is_caught_up(handle, caught_up))
+        return None if caught_up else handle
 
-    def _read_unless_closed(self, wait_ns: int) -> Message | None:
-        handle = self._handle
-        return None if handle is None else self._read(handle, wait_ns)
-
-    def _read(self, handle: Handle | None, wait_ns: int) -> Message | None:
-        handle, message = usable(handle, "subscription"), _native.Message()
+    def _fetch(self, handle: Handle | None, wait_ns: int) -> None:
+        """Puts the next message into `_ready`, if that is empty and one arrives in time."""
+        handle = usable(handle, "subscription")
+        if self._lock.locked():  # by a thread that may wait much longer than this one
+            time.sleep(min(wait_ns / 1e9, _LOCK_POLL_S))
+            return
         with self._lock:
-            status = lib.quorate_subscriber_next(handle, wait_ns, message)
-            if status == Status.OK:
-                return Message(message.number, message.generation, message.bytes.copy())
-        if status == Status.AGAIN:
-            return None
+            if length_hint(self._ready):
+                return
+            if not self._info.position:
+                status = lib.quorate_subscriber_next_with_info(handle, wait_ns, self._message, self._info)
+                if status == Status.AGAIN:
+                    return
+                if status != Status.OK:
+                    raise self._error(status)
+            self._ready, self._info.position = iter([_message(self._message, self._info, self._schema)]), b""
+
+    def _error(self, status: int) -> Error:
         error = _native.error(status)
         if isinstance(error, TooOldError):
-            error.oldest = message.number
+            error.oldest = self._message.number
         elif isinstance(error, CutError):
-            error.start, error.generation = message.number, message.generation
-        raise error
+            error.start, error.generation = self._message.number, self._message.generation
+        return error
 
 
 class AsyncSubscription(AsyncIterator[Message]):
-    """`Subscription` for `async for`, in one task at a time. Cancelling a read loses no message."""
+    """`Subscription` for `async for`, in one task at a time. Cancelling a read loses no message.
+
+    With `start="new"`, the constructor blocks until the start is fixed, but at most for 2 s. `async with` awaits
+    the rest; without it, the first read then raises UnavailableError. `connect` never blocks the event loop.
+    """
+
+    _is_reading: bool
 
     def __init__(
         self,
@@ -116,53 +200,85 @@ class AsyncSubscription(AsyncIterator[Message]):
         start: Start = "new",
         generation: int | None = None,
         follow: bool = True,
+        after: str | None = None,
     ) -> None:
-        self._subscription = Subscription(config, stream, start=start, generation=generation, follow=follow)
-        self._waiter = ThreadPoolExecutor(1, "quorate-subscription")
-        # A read in the waiting thread, kept until its result is returned.
-        self._read: Future[Message | None] | None = None
-        self._is_reading = False
+        self._begin(config, _open(config, stream, start, generation, after), follow)
+        self._is_late = not self._subscription._wait_for_start(_BLOCKING_START_S)
+
+    @classmethod
+    async def connect(
+        cls,
+        config: Config | FilePath,
+        stream: str,
+        *,
+        start: Start = "new",
+        generation: int | None = None,
+        follow: bool = True,
+        after: str | None = None,
+    ) -> "AsyncSubscription":
+        """Like the constructor, but awaits the start."""
+        subscription = cls.__new__(cls)
+        subscription._begin(config, _open(config, stream, start, generation, after), follow)
+        return await subscription.__aenter__()
 
     def close(self) -> None:
         """Disconnects, and ends an iteration in another task."""
         self._subscription.close()
-        self._waiter.shutdown(wait=False)
+        if (news := self._news) is not None and not news.get_loop().is_closed():
+            news.get_loop().call_soon_threadsafe(self._wake)
 
     async def __anext__(self) -> Message:
         if self._is_reading:
             raise InvalidError("another task is reading this subscription")
-        self._is_reading = True
+        if self._is_late:
+            self._is_late = False
+            raise UnavailableError(
+                f"no node accepted the subscription within {_BLOCKING_START_S} s, so it may start later than it was "
+                "created; use `async with` or `await AsyncSubscription.connect(...)` to wait longer"
+            )
         try:
+            self._is_reading = True
             # Lets other tasks run during a long replay, which never waits.
             await asyncio.sleep(0)
-            return await self._next()
+            while (handle := self._subscription._unfinished()) is not None:
+                self._subscription._fetch(handle, 0)
+                for message in self._subscription._ready:
+                    return message
+                await self._wait(handle)
+            raise StopAsyncIteration
         finally:
             self._is_reading = False
 
     async def __aenter__(self) -> "AsyncSubscription":
+        while self._is_late:
+            await asyncio.sleep(_START_POLL_S)
+            self._is_late = not self._subscription._wait_for_start(0)
         return self
 
     async def __aexit__(self, *exception: object) -> None:
         self.close()
 
-    async def _next(self) -> Message:
-        read = self._subscription._read_unless_closed
-        while True:
-            if self._read is None:
-                if self._subscription._has_ended():
-                    raise StopAsyncIteration
-                if (message := read(0)) is not None:
-                    return message
-                self._read = self._waiter.submit(read, _native.WAIT_NS_MAX)
-            await _finished(self._read)
-            finished, self._read = self._read, None
-            if (message := finished.result()) is not None:
-                return message
+    def _begin(self, config: Config | FilePath, handle: Handle, follow: bool) -> None:
+        self._subscription = Subscription.__new__(Subscription)._begin(config, handle, follow)
+        self._notifier = Handle("notifier", "notifier_new")
+        self._news: asyncio.Future[None] | None = None
+        self._is_reading, self._is_late = False, True
 
+    async def _wait(self, handle: Handle) -> None:
+        loop, descriptor = asyncio.get_running_loop(), c_int()
+        check(lib.quorate_notifier_descriptor(self._notifier, descriptor))
+        while lib.quorate_notifier_next(self._notifier, c_uint64()) == Status.OK:
+            pass
+        self._news = loop.create_future()
+        check(lib.quorate_subscriber_notify(handle, self._notifier, 0))
+        # A login to an empty stream, or `close`, may have ended the iteration just now.
+        if self._subscription._unfinished() is not None:
+            try:
+                loop.add_reader(descriptor.value, self._wake)
+                await self._news
+            finally:
+                loop.remove_reader(descriptor.value)
 
-async def _finished(read: Future[Message | None]) -> None:
-    """Waits for `read`. Unlike awaiting it directly, a cancellation leaves its result in place."""
-    waiter = asyncio.wrap_future(read)
-    # The caller takes an exception from `read`, so asyncio must not log it as lost.
-    waiter.add_done_callback(lambda waiter: waiter.exception())
-    await asyncio.wait([waiter])
+    def _wake(self) -> None:
+        if self._news is not None and not self._news.done():
+            self._news.set_result(None)

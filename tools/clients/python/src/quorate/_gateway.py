@@ -1,0 +1,50 @@
+"""Many sessions on one channel."""
+
+from dataclasses import replace
+
+from ._async_client import AsyncClient
+from ._client import Client
+from ._config import Config, for_later, load
+from ._native import FilePath, Handle, usable
+
+
+class Gateway:
+    """Creates clients that share one socket and one native thread. It needs feature level 4.
+
+    Each has its own session, identity and queue. The gateway connects when its first session does.
+    """
+
+    def __init__(self, config: Config | FilePath) -> None:
+        self._handle: Handle | None = Handle("gateway", "gateway_new", load(config))
+        self._config = for_later(config)
+
+    def session(
+        self, *, name: str | None = None, credential_file: FilePath | None = None, ticket: str | None = None
+    ) -> Client:
+        """Opens a session, as `Client` does. Arguments other than None override the gateway's `Config`."""
+        return self._unconnected(name, credential_file, ticket)._open()
+
+    async def async_session(
+        self, *, name: str | None = None, credential_file: FilePath | None = None, ticket: str | None = None
+    ) -> AsyncClient:
+        """Like `session`, for asyncio."""
+        return await AsyncClient(self._unconnected(name, credential_file, ticket))._open()
+
+    def close(self) -> None:
+        """Refuses new sessions. The others keep working, and the channel closes after the last one."""
+        self._handle = None
+
+    def __enter__(self) -> "Gateway":
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def _unconnected(self, name: str | None, credential_file: FilePath | None, ticket: str | None) -> Client:
+        config = replace(
+            self._config,
+            name=self._config.name if name is None else name,
+            credential_file=self._config.credential_file if credential_file is None else credential_file,
+            ticket=ticket,
+        )
+        return Client._of(Handle("shared", "gateway_session", usable(self._handle, "gateway"), load(config)))

@@ -1,0 +1,63 @@
+"""Converting a typed service's messages outside of requests: those of streams and logs."""
+
+import ctypes
+import json
+from typing import Any
+
+from . import _native
+from ._client import Client
+from ._config import Config, for_later
+from ._errors import InvalidError, RejectedError, UndecodableError
+from ._native import Data, FilePath, Handle, Kind, Status, check, lib
+from ._requests import Request, encode
+
+
+class Schema:
+    """A typed service's schema. The first use fetches it from the leader, and blocks for that.
+
+    A `part` is "command", "reply", "error", "query", "answer" or "stream:NAME".
+    """
+
+    def __init__(self, config: Config | FilePath) -> None:
+        self._config = for_later(config)
+        self._handle: Handle | None = None
+
+    def encode(self, part: str, value: object) -> bytes:
+        """Returns the bytes of a message. Raises InvalidError, with the path of a wrong field."""
+        return self._convert("encode", part, encode([value])[1:-1])
+
+    def decode(self, part: str, message: Data) -> Any:
+        """Returns the value of a message. Raises UndecodableError."""
+        data = bytes(memoryview(message))
+        try:
+            return json.loads(self._convert("decode", part, data))
+        except UndecodableError as error:
+            error.data = data
+            raise
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Schema, (self._config,)
+
+    def _convert(self, direction: str, part: str, data: bytes) -> bytes:
+        convert, name = getattr(lib, f"quorate_schema_{direction}"), _native.string(part, "part")
+        length, is_fresh = ctypes.c_size_t(1024), self._handle is None
+        handle = self._handle or self._fetch()
+        while True:
+            buffer = (ctypes.c_char * length.value)()
+            status = convert(handle, name, _native.Bytes.of(data), buffer, len(buffer), length)
+            if status == Status.OK:
+                return ctypes.string_at(buffer, length.value)
+            if status != Status.TOO_LONG:
+                if is_fresh:
+                    check(status)
+                # The service may have been upgraded.
+                handle, is_fresh = self._fetch(), True
+
+    def _fetch(self) -> Handle:
+        with Client(self._config) as client:
+            try:
+                reply = client._call(Request(Kind.SCHEMA))
+            except RejectedError as error:
+                raise InvalidError(f"the service has no schema: the request for it was {error}") from None
+        self._handle = Handle("schema", "schema_new", _native.Bytes.of(reply))
+        return self._handle

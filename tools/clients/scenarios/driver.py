@@ -1,0 +1,79 @@
+"""The Python client, as a program that drivers.py controls."""
+
+import signal
+import sys
+import traceback
+from collections import deque
+from types import FrameType
+
+import quorate
+
+FAILURES: dict[type[BaseException], str] = {
+    KeyboardInterrupt: "interrupted",
+    quorate.UnknownOutcomeError: "unknown",
+    quorate.NotSentError: "not-sent",
+    quorate.DeniedError: "denied",
+}
+
+
+class Driver:
+    def __init__(self, file: str) -> None:
+        self.config = quorate.Config(file, timeout=60)
+        self.client = quorate.Client(self.config)
+        self.subscription = quorate.Subscription(self.config, "commands")
+        self.pending: deque[quorate.Pending] = deque()
+
+    def send(self, command: str) -> str:
+        self.pending.append(self.client.submit(command.encode()))
+        return "ok"
+
+    def result(self) -> str:
+        try:
+            reply = self.pending[0].result()
+        except quorate.Error:
+            self.pending.popleft()
+            raise
+        self.pending.popleft()
+        return f"applied {int.from_bytes(reply, 'little')}"
+
+    def read(self) -> str:
+        try:
+            message = next(self.subscription)
+        except quorate.CutError as cut:
+            return f"cut {cut.start}"
+        return f"message {message.number} {message.sequence} {message.data.decode()} {message.position}"
+
+    def resume(self, position: str) -> str:
+        self.subscription.close()
+        self.subscription = quorate.Subscription(self.config, "commands", after=position)
+        return "ok"
+
+    def interrupt(self) -> str:
+        signal.signal(signal.SIGALRM, interrupt_wait)
+        signal.setitimer(signal.ITIMER_REAL, 0.001, 0.001)
+        return "ok"
+
+
+def interrupt_wait(number: int, frame: FrameType | None) -> None:
+    """Raises anywhere inside the two calls that wait, but not in this program's own bookkeeping."""
+    stack = [caller.f_code for caller, _ in traceback.walk_stack(frame)]
+    if interrupt_wait.__code__ not in stack and {Driver.result.__code__, Driver.read.__code__} & set(stack[1:]):
+        raise KeyboardInterrupt
+
+
+def main() -> None:
+    driver = Driver(sys.argv[1])
+    print("ok", flush=True)
+    for line in sys.stdin:
+        instruction, *arguments = line.split()
+        try:
+            answer = getattr(driver, instruction)(*arguments)
+        except tuple(FAILURES) as failure:
+            answer = FAILURES[type(failure)]
+        print(answer, flush=True)
+    signal.setitimer(signal.ITIMER_REAL, 0)
+    driver.client.close()
+
+
+if __name__ == "__main__":
+    main()

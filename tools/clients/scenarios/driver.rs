@@ -1,0 +1,86 @@
+//! The Rust client, as a program that `drivers.py` controls. It uses the async forms, because the C
+//! library already exercises the blocking ones.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use quorate::client::{ClientConfig, ClientError, Pending};
+use quorate::subscribe::{AsyncSubscriber, Start, StreamName, SubscribeError, Subscriber};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Cancels the future after `limit`, as an async runtime's timeout does.
+fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
+    let (start, waker) = (Instant::now(), Arc::new(Unpark(thread::current())).into());
+    let mut future = pin!(future);
+    while let Some(left) = limit.checked_sub(start.elapsed()) {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return Some(output),
+            Poll::Pending => thread::park_timeout(left),
+        }
+    }
+    None
+}
+
+fn result(pending: &mut VecDeque<Pending<Vec<u8>>>, limit: Duration) -> Result<String> {
+    let Some(result) = within(limit, &mut pending[0]) else { return Ok("interrupted".into()) };
+    pending.pop_front();
+    Ok(match result {
+        Err(ClientError::Unknown) => "unknown".into(),
+        Err(ClientError::NotSent(_)) => "not-sent".into(),
+        reply => format!("applied {}", u64::from_le_bytes(reply?[..].try_into()?)),
+    })
+}
+
+fn read(subscriber: &mut AsyncSubscriber, limit: Duration) -> Result<String> {
+    Ok(match within(limit, subscriber.recv()) {
+        None => "interrupted".into(),
+        Some(Err(SubscribeError::Cut { last, .. })) => format!("cut {}", last + 1),
+        Some(Err(SubscribeError::Denied(_))) => "denied".into(),
+        Some(message) => {
+            let message = message?;
+            let sequence = message.sequence.ok_or("the message has no sequence")?.0;
+            let text = str::from_utf8(message.bytes)?;
+            format!("message {} {sequence} {text} {}", message.number, message.position)
+        }
+    })
+}
+
+fn main() -> Result<()> {
+    let mut limit = Duration::from_secs(60);
+    let mut config = ClientConfig::load(std::env::args().nth(1).ok_or("no client file")?)?;
+    config.timeout = limit;
+    let client: quorate::Client = quorate::Client::connect_with(config.clone()).wait()?;
+    let stream = StreamName::public("commands");
+    let mut subscriber = Subscriber::new(&config, stream, Start::New)?.into_async()?;
+    let mut pending = VecDeque::new();
+    println!("ok");
+    for line in std::io::stdin().lines() {
+        let (line, mut answer) = (line?, "ok".to_owned());
+        match line.split_once(' ').unwrap_or((&line, "")) {
+            ("send", command) => pending.push_back(client.execute(command.as_bytes())),
+            ("result", _) => answer = result(&mut pending, limit)?,
+            ("read", _) => answer = read(&mut subscriber, limit)?,
+            ("resume", position) => {
+                subscriber = Subscriber::resume(&config, &position.parse()?)?.into_async()?;
+            }
+            ("interrupt", _) => limit = Duration::from_millis(1),
+            _ => return Err(format!("unknown instruction {line}").into()),
+        }
+        println!("{answer}");
+    }
+    Ok(client.close().wait()?)
+}

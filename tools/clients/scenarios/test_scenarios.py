@@ -1,0 +1,119 @@
+"""The same faults for the Rust, C, Python and Java clients. Run them with .ci/java-test."""
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+from drivers import LANGUAGES, running
+from faults import FaultyCluster, eventually
+from slow_link import slow_link
+
+from cluster import NODES
+
+
+def test_leader_crash(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster:
+        leader = cluster.leader()
+        cluster.subscribe_first_at(leader)
+        with running(cluster) as drivers:
+            drivers.exchange(20)
+            # Some of these are committed but unanswered, and all of the next ones are unanswered.
+            drivers.send(50)
+            cluster.freeze(leader)
+            drivers.send(50)
+            cluster.kill(leader)
+            drivers.exchange(50)
+
+
+def test_forced_recovery(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        drivers.exchange(20)
+        kept = len(drivers[0].messages)
+        survivor = (cluster.leader() + 1) % len(NODES)
+        cluster.wait_for(survivor, lambda status: status["sequence"] >= drivers[0].messages[-1][1])
+        cluster.kill(survivor)
+        drivers.exchange(10)
+        for node in NODES:
+            cluster.kill(node)
+        drivers.send(10)
+        cluster.run("recover", "--yes", node=survivor)
+        cluster.restart(survivor)
+
+        # These followed commands that are lost, so they must not be applied as if nothing had happened.
+        drivers.collect("unknown", "not-sent")
+        # The new history reuses the lost messages' numbers, and grows beyond them.
+        drivers.send(30)
+        drivers.collect("applied")
+        for driver in drivers:
+            driver.results |= dict.fromkeys(list(driver.results)[20:40], "lost")
+            driver.expect("read", f"cut {kept + 1}")
+            driver.resume_after(kept)
+        drivers.exchange(10)
+
+
+def test_revoked_credential(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster:
+        cluster.administer("identity", "issue", *LANGUAGES)
+        with running(cluster, 'credential_file = "{language}.credential"\n') as drivers:
+            drivers.exchange(20)
+            for language in LANGUAGES:
+                cluster.administer("identity", "revoke", language)
+            # The first command may find the old session, and the second asks for a new one.
+            for allowed in [("unknown", "not-sent"), ("not-sent",)]:
+                drivers.send(1)
+                drivers.collect(*allowed)
+            for driver in drivers:
+                driver.results |= dict.fromkeys(list(driver.results)[20:], "refused")
+                driver.expect("read", "denied")
+                (tmp_path / f"{driver.language}.credential").unlink()
+
+            cluster.administer("identity", "issue", *LANGUAGES)
+            drivers.send(20)
+            drivers.collect("applied")
+            for driver in drivers:
+                driver.resume_after(len(driver.messages))
+
+
+def test_site_switch(tmp_path: Path) -> None:
+    sites = ["members.0.site=london", "members.1.site=paris", "members.2.site=paris"]
+    with FaultyCluster(tmp_path, *sites) as cluster, running(cluster) as drivers, ThreadPoolExecutor() as operator:
+        drivers.exchange(20)
+        assert cluster.leader() == 0
+        switch = operator.submit(eventually, lambda: cluster.run("site", "switch", "paris"))
+        while not switch.done():
+            drivers.exchange(5)
+        switch.result()
+        assert cluster.leader() != 0
+        drivers.send(20)
+        cluster.kill(0)
+        drivers.exchange(20)
+
+
+def test_slow_link(tmp_path: Path) -> None:
+    faults = ["faults.delay_ms=30", "faults.reorder_ms=10", "faults.loss=0.05", "faults.duplicate=0.05"]
+    cluster = FaultyCluster(tmp_path, *faults, "transport.shared_memory=false", "output.tls=true")
+    with cluster, ExitStack() as links:
+
+        def relayed(output: str) -> str:
+            return re.sub(r"\d+$", lambda port: str(links.enter_context(slow_link(int(port[0])))), output)
+
+        cluster.change_outputs(lambda outputs: [relayed(output) for output in outputs])
+        with running(cluster) as drivers:
+            drivers.exchange(300)
+
+
+def test_interrupted_wait(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        for node in NODES:
+            cluster.freeze(node)
+        drivers.send(10)
+        for driver in drivers:
+            driver.expect("interrupt")
+            driver.expect("result", "interrupted")
+            driver.expect("read", "interrupted")
+        for node in NODES:
+            cluster.thaw(node)
+        # Now the interruptions race with replies and messages.
+        for _ in range(20):
+            drivers.exchange(10)

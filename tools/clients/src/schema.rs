@@ -1,0 +1,122 @@
+//! Converting between JSON and a typed service's messages.
+
+use std::ffi::{c_char, c_void};
+use std::mem::MaybeUninit;
+
+use quorate::text::escape;
+use quorate::typed::schema::Shape;
+
+use crate::boundary::{self, call, create, free, required, Bytes};
+use crate::status::{Failure, Result, Status};
+
+/// The layout of a typed service's messages, for streams, logs and the polled client. Fetch it again
+/// after an upgrade of the service.
+pub struct Schema(quorate::typed::Schema);
+
+impl Schema {
+    fn shape(&self, part: &[u8]) -> Result<&Shape> {
+        let quoted = || escape::quoted(part);
+        if let Some(stream) = part.strip_prefix(b"stream:") {
+            return self.0.stream(&String::from_utf8_lossy(stream)).ok_or_else(|| {
+                let message = format!("the service does not declare the messages of {}", quoted());
+                Failure::new(Status::QUORATE_UNTYPED, message)
+            });
+        }
+        match part {
+            b"command" => Ok(&self.0.command),
+            b"reply" => Ok(&self.0.reply),
+            b"error" => Ok(&self.0.error),
+            b"query" => Ok(&self.0.query),
+            b"answer" => Ok(&self.0.answer),
+            _ => Err(Failure::invalid(format_args!(
+                "`part` is {}; expected command, reply, error, query, answer or stream:NAME",
+                quoted()
+            ))),
+        }
+    }
+}
+
+/// The pointers must be NULL, or valid as the header says.
+unsafe fn convert(
+    (schema, part, input): (Option<&Schema>, *const c_char, Bytes),
+    (buffer, capacity, length): (*mut c_void, usize, Option<&mut MaybeUninit<usize>>),
+    conversion: fn(&Schema, &Shape, &[u8]) -> Result<Vec<u8>>,
+) -> Status {
+    call(|| {
+        let (length, schema) = (required(length, "length")?.write(0), required(schema, "schema")?);
+        // SAFETY: the caller guarantees it.
+        let shape = schema.shape(unsafe { boundary::string(part, "part") }?)?;
+        // SAFETY: the caller guarantees it.
+        let input = unsafe { boundary::bytes(input.data.cast(), input.length) }?;
+        let converted = conversion(schema, shape, input)?;
+        *length = converted.len();
+        if *length > capacity {
+            let message = format!("the result has {length} bytes, but `capacity` is {capacity}");
+            return Err(Failure::new(Status::QUORATE_TOO_LONG, message));
+        }
+        // SAFETY: the caller guarantees it, and `input` is no longer used.
+        boundary::copy(&converted, unsafe { boundary::output(buffer.cast(), capacity, "buffer") }?);
+        Ok(())
+    })
+}
+
+/// Parses the reply to QUORATE_SCHEMA. A service without a schema rejects that request, or gives
+/// QUORATE_UNTYPED here.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_schema_new(
+    reply: Bytes,
+    schema: Option<&mut MaybeUninit<*mut Schema>>,
+) -> Status {
+    create(schema, "schema", || {
+        // SAFETY: the header requires `length` readable bytes or NULL.
+        let reply = unsafe { boundary::bytes(reply.data.cast(), reply.length) }?;
+        let parsed = quorate::typed::Schema::from_answer(reply).map_err(Failure::invalid)?;
+        let absent = || Failure::new(Status::QUORATE_UNTYPED, "the service has no schema");
+        parsed.map(Schema).ok_or_else(absent)
+    })
+}
+
+/// Converts JSON to a message. `part` is "command", "reply", "error", "query", "answer" or
+/// "stream:NAME". A wrong value gives QUORATE_INVALID, with the path of its field in the error text.
+/// If the result exceeds `capacity`, the status is QUORATE_TOO_LONG, and `length` is still set.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_schema_encode(
+    schema: Option<&Schema>,
+    part: *const c_char,
+    json: Bytes,
+    buffer: *mut c_void,
+    capacity: usize,
+    length: Option<&mut MaybeUninit<usize>>,
+) -> Status {
+    let encode = |schema: &Schema, shape: &Shape, json: &[u8]| {
+        let json = str::from_utf8(json).map_err(|_| Failure::invalid("`json` is not UTF-8"))?;
+        schema.0.encode(shape, json).map_err(Failure::invalid)
+    };
+    // SAFETY: the header requires valid pointers or NULL.
+    unsafe { convert((schema, part, json), (buffer, capacity, length), encode) }
+}
+
+/// The inverse of quorate_schema_encode. The JSON does not end in NUL.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_schema_decode(
+    schema: Option<&Schema>,
+    part: *const c_char,
+    message: Bytes,
+    buffer: *mut c_void,
+    capacity: usize,
+    length: Option<&mut MaybeUninit<usize>>,
+) -> Status {
+    let decode = |schema: &Schema, shape: &Shape, bytes: &[u8]| match schema.0.decode(shape, bytes)
+    {
+        Ok(value) => Ok(value.to_string().into_bytes()),
+        Err(error) => Err(Failure::new(Status::QUORATE_UNDECODABLE, error)),
+    };
+    // SAFETY: the header requires valid pointers or NULL.
+    unsafe { convert((schema, part, message), (buffer, capacity, length), decode) }
+}
+
+/// Frees the schema.
+#[no_mangle]
+pub extern "C" fn quorate_schema_free(schema: Option<Box<Schema>>) {
+    free(schema);
+}
