@@ -12,6 +12,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.agrona.DirectBuffer;
 import org.agrona.concurrent.AgentInvoker;
+import org.agrona.concurrent.NoOpLock;
 import org.agrona.concurrent.YieldingIdleStrategy;
 
 /**
@@ -46,6 +47,7 @@ final class Client {
         Aeron aeron = Aeron.connect(new Aeron.Context()
             .aeronDirectoryName(settings.aeronDirectoryName())
             .useConductorAgentInvoker(true)
+            .clientLock(NoOpLock.INSTANCE)
             .driverAgentInvoker(driver)
             .awaitingIdleStrategy(YieldingIdleStrategy.INSTANCE));
         conductor = aeron.conductorAgentInvoker();
@@ -55,9 +57,9 @@ final class Client {
             .idleStrategy(YieldingIdleStrategy.INSTANCE)
             .messageTimeoutNs(PATIENCE_NS)
             .newLeaderTimeoutNs(PATIENCE_NS)
-            .ingressChannel("aeron:udp")
+            .ingressChannel("aeron:udp?" + Host.MTU)
             .ingressEndpoints(endpoints)
-            .egressChannel(Host.ANY_PORT)
+            .egressChannel(Host.ANY_PORT + "|" + Host.MTU)
             .egressListener(this::onReply));
     }
 
@@ -115,20 +117,30 @@ final class Client {
         return count < 10 * oneIn ? null : samples[count - count / oneIn] / 1e3;
     }
 
+    /** Starts the clock once the pipeline is full, as {@code quorate-bench} does. */
     private String throughput(long durationNs, long inFlight) {
+        long started = System.nanoTime();
+        for (long full = answered + inFlight; answered < full; ) {
+            check(started);
+            refill(inFlight);
+        }
         long before = answered;
         long begin = System.nanoTime();
         long now = begin;
         for (; now - begin < durationNs; now = System.nanoTime()) {
-            boolean accepted = true;
-            while (accepted && sent - answered < inFlight) {
-                accepted = trySend();
-            }
-            poll();
+            refill(inFlight);
         }
         double perSecond = (answered - before) * 1e9 / (now - begin);
         drain();
         return String.format(Locale.ROOT, "{\"per_second\":%.0f}", perSecond);
+    }
+
+    private void refill(long inFlight) {
+        boolean accepted = true;
+        while (accepted && sent - answered < inFlight) {
+            accepted = trySend();
+        }
+        poll();
     }
 
     /** Kills the leader under a steady load. The outage is the longest time without a reply afterwards. */
@@ -195,7 +207,7 @@ final class Client {
     }
 
     private void poll() {
-        int work = driver.invoke() + conductor.invoke();
+        int work = Host.invoke(driver) + conductor.invoke();
         for (int polled = cluster.pollEgress(); polled > 0; polled = cluster.pollEgress()) {
             work += polled;
         }

@@ -2,19 +2,21 @@ import io.aeron.archive.Archive;
 import io.aeron.archive.ArchiveThreadingMode;
 import io.aeron.archive.client.AeronArchive;
 import io.aeron.cluster.ConsensusModule;
+import io.aeron.cluster.ElectionState;
 import io.aeron.cluster.service.ClusteredServiceContainer;
 import io.aeron.driver.MediaDriver;
 import io.aeron.driver.ThreadingMode;
 import java.io.File;
-import org.agrona.concurrent.AgentInvoker;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * One cluster member: media driver, archive, consensus module and echo service in one JVM.
  *
- * <p>Arguments: directory, member id, member list, archive endpoint. Orders: {@code rest}, {@code run}.
+ * <p>Arguments: directory, member id, member list, archive endpoint. Orders: {@code rest}, {@code run}, {@code merge}.
  */
 final class Member {
     private static final String LOCAL_CONTROL = "aeron:ipc?term-length=64k";
+    private static final int JOIN_MS = 10_000;
 
     private Member() {}
 
@@ -22,13 +24,13 @@ final class Member {
         File directory = new File(arguments[0]);
         File clusterDirectory = new File(directory, "cluster");
         RestingIdleStrategy idle = new RestingIdleStrategy();
-        Host.readOrders(order -> idle.rest(order.equals("rest")));
+        OneThread agents = new OneThread(idle);
 
         MediaDriver.Context driver = Host.driver(directory).sharedIdleStrategy(idle);
         String aeronDirectory = driver.aeronDirectoryName();
         Archive.Context archive = new Archive.Context()
             .aeronDirectoryName(aeronDirectory)
-            .archiveDir(new File(directory, "archive"))
+            .archiveDir(Host.removedAtExit(new File(System.getProperty("peer.archive"))))
             .controlChannel("aeron:udp?endpoint=" + arguments[3])
             .localControlChannel(LOCAL_CONTROL)
             .replicationChannel(Host.ANY_PORT)
@@ -46,6 +48,8 @@ final class Member {
             .clusterMemberId(Integer.parseInt(arguments[1]))
             .clusterMembers(arguments[2])
             .ingressChannel("aeron:udp")
+            .logChannel("aeron:udp?term-length=" + System.getProperty("peer.log.term") + "|" + Host.MTU)
+            .useAgentInvoker(true)
             .replicationChannel(Host.ANY_PORT)
             .archiveContext(localArchive.clone())
             .idleStrategySupplier(() -> idle)
@@ -55,28 +59,48 @@ final class Member {
             .clusterDir(clusterDirectory)
             .clusteredService(new EchoService())
             .archiveContext(localArchive.clone())
-            .idleStrategySupplier(() -> idle)
+            .idleStrategySupplier(() -> agents)
             .errorHandler(Throwable::printStackTrace);
 
-        // All of these run on their own threads until the process exits.
-        launchArchive(MediaDriver.launch(driver), archive, idle);
-        ConsensusModule.launch(consensus);
+        Host.readOrders(order -> {
+            if (order.equals("merge")) {
+                requireLeader(consensus, JOIN_MS);
+                agents.merge();
+            } else if (agents.isMerged()) {
+                requireLeader(consensus, 0);
+            }
+            idle.rest(order.equals("rest"));
+        });
+        launchArchive(MediaDriver.launch(driver), archive, agents);
+        agents.start("consensus", () -> ConsensusModule.launch(consensus).conductorAgentInvoker());
         ClusteredServiceContainer.launch(service);
     }
 
-    /** Starts the archive on one thread, which also runs the driver if that has none. */
-    private static void launchArchive(MediaDriver driver, Archive.Context archive, RestingIdleStrategy idle) {
-        if (driver.context().threadingMode() != ThreadingMode.INVOKER) {
-            Archive.launch(archive.threadingMode(ArchiveThreadingMode.SHARED));
-            return;
-        }
-        AgentInvoker invoker = Archive.launch(archive
-            .threadingMode(ArchiveThreadingMode.INVOKER)
-            .mediaDriverAgentInvoker(driver.sharedAgentInvoker())).invoker();
-        new Thread(() -> {
-            while (!invoker.isClosed()) {
-                idle.idle(invoker.invoke());
+    /** Exits if the member is still in an election after the wait, so that two members are never measured as three. */
+    private static void requireLeader(ConsensusModule.Context consensus, int waitMs) {
+        for (int waitedMs = 0; waitedMs <= waitMs; waitedMs++) {
+            var state = consensus.electionStateCounter();
+            if (state != null && state.get() == ElectionState.CLOSED.code()) {
+                return;
             }
-        }, "archive").start();
+            LockSupport.parkNanos(1_000_000);
+        }
+        System.err.println("member " + consensus.clusterMemberId() + " has no leader");
+        System.exit(1);
+    }
+
+    /** Starts the archive, and the driver if that has no thread of its own. */
+    private static void launchArchive(MediaDriver driver, Archive.Context archive, OneThread agents) {
+        boolean invokesDriver = driver.context().threadingMode() == ThreadingMode.INVOKER;
+        if (Boolean.getBoolean("peer.driver.agent")) {
+            agents.start("driver", driver::sharedAgentInvoker);
+        } else if (invokesDriver) {
+            archive.mediaDriverAgentInvoker(driver.sharedAgentInvoker());
+        }
+        if (invokesDriver && !Boolean.getBoolean("peer.archive.thread")) {
+            agents.start("archive", Archive.launch(archive.threadingMode(ArchiveThreadingMode.INVOKER))::invoker);
+        } else {
+            Archive.launch(archive.threadingMode(ArchiveThreadingMode.SHARED));
+        }
     }
 }

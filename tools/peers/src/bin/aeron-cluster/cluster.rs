@@ -1,4 +1,4 @@
-//! Three Aeron Cluster members and a client, each in its own JVM on loopback.
+//! Three Aeron Cluster members and a client, each in its own JVM.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
@@ -10,6 +10,10 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
+
+use crate::hosts::{OwnedHosts, address};
+use crate::settings::{MEMORY_DIR, Settings};
+use crate::tuning::Tuning;
 
 const MEMBERS: usize = 3;
 /// A member's endpoints: ingress, consensus, log, catch-up and archive.
@@ -28,52 +32,24 @@ const JVM_OPTIONS: &[&str] = &[
     "-Dagrona.disable.bounds.checks=true",
     "-Daeron.term.buffer.length=4m",
     "-Daeron.ipc.term.buffer.length=1m",
-    "-Daeron.cluster.log.channel=aeron:udp?term-length=16m",
+    "-Daeron.term.buffer.sparse.file=false",
+    "-Daeron.pre.touch.mapped.memory=true",
+    "-Dpeer.log.term=16m",
 ];
+/// Level 1 is `fdatasync`, as in Quorate.
+const SYNC: [&str; 2] =
+    ["aeron.archive.file.sync.level=1", "aeron.archive.catalog.file.sync.level=1"];
+/// The first port of a member that has a namespace to itself.
+const FIRST_PORT: usize = 9_000;
 
-/// One way to configure Aeron.
-pub(crate) struct Tuning {
-    pub(crate) name: &'static str,
-    pub(crate) description: &'static str,
-    properties: &'static [&'static str],
-}
-
-/// The candidates. Aeron's default of seven busy threads per member needs many more cores.
-pub(crate) const TUNINGS: [Tuning; 3] = [
-    Tuning {
-        name: "shared",
-        description: "one thread each for driver, archive, consensus module and service",
-        properties: &["-Daeron.threading.mode=SHARED"],
-    },
-    Tuning {
-        name: "invoker",
-        description: "the archive's thread also runs the driver",
-        properties: &["-Daeron.threading.mode=INVOKER"],
-    },
-    Tuning {
-        name: "batching",
-        description: "as invoker, with 8 KiB datagrams, a 1 MiB window and 1,024 fragments per poll",
-        properties: &[
-            "-Daeron.threading.mode=INVOKER",
-            "-Daeron.mtu.length=8k",
-            "-Daeron.socket.so_rcvbuf=2m",
-            "-Daeron.socket.so_sndbuf=2m",
-            "-Daeron.rcv.initial.window.length=1m",
-            "-Daeron.cluster.ingress.fragment.limit=1024",
-            "-Daeron.cluster.log.fragment.limit=1024",
-        ],
-    },
-];
-
-/// The compiled Java programs, and where they keep their files.
+/// The compiled Java programs.
 pub(crate) struct Java {
     class_path: String,
-    dir: PathBuf,
 }
 
 impl Java {
     /// Fetches Aeron if necessary, and compiles the programs.
-    pub(crate) fn build(dir: &Path) -> Result<Self, String> {
+    pub(crate) fn build() -> Result<Self, String> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("aeron-cluster/build");
         let output = Command::new(&script).stderr(Stdio::inherit()).output();
         let output = output.map_err(|error| format!("{}: {error}", script.display()))?;
@@ -81,7 +57,7 @@ impl Java {
             return Err(format!("{} failed; it needs JDK 17 and Maven", script.display()));
         }
         let class_path = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        Ok(Self { class_path, dir: dir.to_owned() })
+        Ok(Self { class_path })
     }
 
     /// The name of Aeron's archive, which includes its version.
@@ -89,21 +65,35 @@ impl Java {
         self.class_path.rsplit('/').next().unwrap_or_default().trim_end_matches(".jar")
     }
 
-    fn start(&self, options: &[String], class: &str, arguments: &[&str]) -> Result<Jvm, String> {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let dir = self.dir.join(format!("quorate-aeron-{}-{number}", process::id()));
+    /// Starts a JVM on a numbered host, or on loopback. Only its archive goes into `data`.
+    fn start(
+        &self,
+        host: Option<(&OwnedHosts, usize)>,
+        data: &Path,
+        properties: &[String],
+        class: &str,
+        arguments: &[&str],
+    ) -> Result<Jvm, String> {
+        let name = unique_name();
+        let (dir, archive) = (Path::new(MEMORY_DIR).join(&name), data.join(name + "-archive"));
         let create = || {
             fs::create_dir(&dir)?;
             Ok((File::create(dir.join("errors"))?, File::open(dir.join("errors"))?))
         };
         let (writer, errors) =
             create().map_err(|error: io::Error| format!("{}: {error}", dir.display()))?;
-        let mut command = Command::new("java");
-        command.args(JVM_OPTIONS).args(options).args(["-cp", &self.class_path, class]);
+        let mut command = Command::new(if host.is_some() { "ip" } else { "java" });
+        if let Some((hosts, number)) = host {
+            command.args(["netns", "exec", &hosts.name(number), "java"]);
+        }
+        let own = host.map_or(Ipv4Addr::LOCALHOST.to_string(), |(_, number)| address(number));
+        command.args(JVM_OPTIONS).args(properties.iter().map(|property| format!("-D{property}")));
+        command.arg(format!("-Dpeer.address={own}"));
+        command.arg(format!("-Dpeer.archive={}", archive.display()));
+        command.args(["-cp", &self.class_path, class]);
         command.arg(&dir).args(arguments);
         match command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(writer).spawn() {
-            Ok(process) => Ok(Jvm { process, dir, errors }),
+            Ok(process) => Ok(Jvm { process, dir, archive, errors }),
             Err(error) => {
                 let _ = fs::remove_dir_all(dir);
                 Err(format!("cannot start java: {error}"))
@@ -116,6 +106,7 @@ impl Java {
 struct Jvm {
     process: Child,
     dir: PathBuf,
+    archive: PathBuf,
     /// Its error output, which stays readable after the directory is removed.
     errors: File,
 }
@@ -124,6 +115,14 @@ impl Jvm {
     /// A JVM that has exited is noticed by the missing reply.
     fn order(&mut self, order: &str) {
         let _ = writeln!(self.process.stdin.as_mut().expect("started with a pipe"), "{order}");
+    }
+
+    /// Deletes the recorded log, which nothing replays. In memory it would grow by gigabytes, and never reuse a page.
+    fn purge(&self) -> io::Result<()> {
+        let files = fs::read_dir(&self.archive)?.flatten().map(|entry| entry.path());
+        files
+            .filter(|file| file.extension().is_some_and(|end| end == "rec"))
+            .try_for_each(fs::remove_file)
     }
 
     fn errors(&self) -> String {
@@ -138,6 +137,7 @@ impl Drop for Jvm {
         let _ = self.process.kill();
         let _ = self.process.wait();
         let _ = fs::remove_dir_all(&self.dir);
+        let _ = fs::remove_dir_all(&self.archive);
     }
 }
 
@@ -145,16 +145,28 @@ impl Drop for Jvm {
 pub(crate) struct Cluster {
     client: Jvm,
     members: Vec<Jvm>,
+    syncs: bool,
+    /// Held for its `Drop`, which runs after the JVMs are killed.
+    _hosts: Option<OwnedHosts>,
 }
 
 impl Cluster {
     /// Starts the JVMs. Without `leader_timeout_ms`, elections use Aeron's default timeouts.
     pub(crate) fn start(
         java: &Java,
+        settings: &Settings,
         tuning: &Tuning,
         leader_timeout_ms: Option<u64>,
     ) -> Result<Self, String> {
-        let mut options: Vec<_> = tuning.properties.iter().map(ToString::to_string).collect();
+        let mut options: Vec<_> =
+            tuning.properties.concat().into_iter().map(String::from).collect();
+        if settings.sync {
+            options.extend(SYNC.map(String::from));
+        }
+        if tuning.merges {
+            // Quorate's first node leads too, so both leaders get the same CPU.
+            options.push("aeron.cluster.appointed.leader.id=0".to_owned());
+        }
         if let Some(timeout) = leader_timeout_ms {
             let timeouts = [
                 ("leader.heartbeat.timeout", timeout),
@@ -162,17 +174,50 @@ impl Cluster {
                 ("election.timeout", timeout / 2),
                 ("election.status.interval", timeout / 10),
             ];
-            options.extend(timeouts.map(|(key, ms)| format!("-Daeron.cluster.{key}={ms}ms")));
+            options.extend(timeouts.map(|(key, ms)| format!("aeron.cluster.{key}={ms}ms")));
         }
-        let endpoints = free_endpoints().map_err(|error| format!("no free UDP port: {error}"))?;
+        options.extend_from_slice(&settings.properties);
+        let hosts =
+            settings.namespaces.then(|| OwnedHosts::create(unique_name(), MEMBERS)).transpose()?;
+        let endpoints = if let Some(hosts) = &hosts {
+            hosts.enforce_mtu()?;
+            let endpoint = |index| format!("{}:{}", address(index / ENDPOINTS), FIRST_PORT + index);
+            (0..MEMBERS * ENDPOINTS).map(endpoint).collect()
+        } else {
+            free_endpoints().map_err(|error| format!("no free UDP port: {error}"))?
+        };
+        let start = |host, class, arguments: &[&str]| {
+            java.start(hosts.as_ref().zip(Some(host)), &settings.dir, &options, class, arguments)
+        };
         let each = || endpoints.chunks(ENDPOINTS).enumerate();
         let list: Vec<_> = each().map(|(id, own)| format!("{id},{}", own.join(","))).collect();
         let ingress: Vec<_> = each().map(|(id, own)| format!("{id}={}", own[0])).collect();
         let member = |(id, own): (usize, &[String])| {
-            java.start(&options, "Member", &[&id.to_string(), &list.join("|"), &own[ENDPOINTS - 1]])
+            start(id, "Member", &[&id.to_string(), &list.join("|"), &own[ENDPOINTS - 1]])
         };
         let members = each().map(member).collect::<Result<_, _>>()?;
-        Ok(Self { client: java.start(&options, "Client", &[&ingress.join(",")])?, members })
+        let client = start(MEMBERS, "Client", &[&ingress.join(",")])?;
+        let mut cluster = Self { client, members, syncs: settings.sync, _hosts: hosts };
+        if tuning.merges {
+            // Members can merge only after the session is open.
+            cluster.ask("latency 200")?;
+            cluster.members.iter_mut().for_each(|member| member.order("merge"));
+        }
+        Ok(cluster)
+    }
+
+    /// Assigns the allowed CPUs round robin, starting with the client, as `quorate-bench` does.
+    pub(crate) fn pin(&self) -> Result<(), String> {
+        let cpus = core_affinity::get_core_ids().ok_or("cannot read the allowed CPUs")?;
+        for (jvm, cpu) in [&self.client].into_iter().chain(&self.members).zip(cpus.iter().cycle()) {
+            let mut taskset = Command::new("taskset");
+            taskset.args(["-a", "-p", "-c", &cpu.id.to_string(), &jvm.process.id().to_string()]);
+            let output = taskset.output().map_err(|error| format!("taskset: {error}"))?;
+            if !output.status.success() {
+                return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Wakes the members, has the client carry out `orders`, and returns the last result.
@@ -183,7 +228,17 @@ impl Cluster {
         for order in orders {
             result = self.ask(order)?;
         }
-        self.members.iter_mut().for_each(|member| member.order("rest"));
+        for member in &mut self.members {
+            if let Ok(Some(status)) = member.process.try_wait() {
+                return Err(format!("an Aeron member exited ({status}){}", member.errors()));
+            }
+            member.order("rest");
+        }
+        // On a disk, the deletion would slow the next measurement's syncs.
+        if !self.syncs {
+            let purged = self.members.iter().try_for_each(Jvm::purge);
+            purged.map_err(|error| format!("cannot delete Aeron's log: {error}"))?;
+        }
         Ok(result)
     }
 
@@ -203,6 +258,11 @@ impl Cluster {
             format!("Aeron's client failed at `{order}`{}{errors}", self.client.errors())
         })
     }
+}
+
+fn unique_name() -> String {
+    static NUMBER: AtomicUsize = AtomicUsize::new(0);
+    format!("quorate-aeron-{}-{}", process::id(), NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 
 fn free_endpoints() -> io::Result<Vec<String>> {

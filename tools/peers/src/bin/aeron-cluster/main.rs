@@ -3,8 +3,12 @@
 //! This program only starts others, so it needs no optimised build.
 
 mod cluster;
+#[path = "../../../../bench/hosts.rs"]
+#[allow(dead_code)] // no path is cut here
+mod hosts;
 mod results;
 mod settings;
+mod tuning;
 
 use std::env;
 use std::process::ExitCode;
@@ -12,11 +16,12 @@ use std::process::ExitCode;
 use quorate_peers::median;
 use serde_json::{Value, json};
 
-use cluster::{Cluster, Java, TUNINGS, Tuning};
+use cluster::{Cluster, Java};
 use results::Results;
-use settings::Settings;
+use settings::{SESSIONS, Settings};
+use tuning::{FAILOVER, Tuning};
 
-/// Commands in flight for throughput. `quorate-bench capacity` has four sessions of 256.
+/// Commands in flight for the first throughput figure.
 const IN_FLIGHT: u64 = 1024;
 /// Unmeasured load before each measurement, as in `quorate-bench`.
 const LEAD_IN_MS: u64 = 300;
@@ -24,13 +29,59 @@ const LEAD_IN_MS: u64 = 300;
 const TRIALS: usize = 3;
 /// A cluster with short timeouts can fail to form while its JVMs start.
 const FAILOVER_ATTEMPTS: usize = 3;
+/// What `--sync` adds to the arguments of `quorate-bench`.
+const SYNC: &str = " --durability disk/disk";
 
-/// A warm cluster, and the medians of its trials.
+/// A closed loop that both systems run.
+struct Load {
+    in_flight: u64,
+    /// Each figure's key in the report, in Quorate's result and in Aeron's. The first ranks the configurations.
+    keys: &'static [[&'static str; 3]],
+}
+
+impl Load {
+    fn all(settings: &Settings) -> [Self; 3] {
+        let latencies = &[
+            ["p50_us", "p50_us", "p50"],
+            ["p99_us", "p99_us", "p99"],
+            ["p99_9_us", "p99_9_us", "p99_9"],
+        ];
+        [
+            Self { in_flight: 1, keys: latencies },
+            Self { in_flight: IN_FLIGHT, keys: &[["per_second"; 3]] },
+            Self {
+                in_flight: settings.deep,
+                keys: &[["deep_per_second", "per_second", "per_second"]],
+            },
+        ]
+    }
+
+    /// The order for Aeron's client.
+    fn order(&self, ms: u64) -> String {
+        match self.in_flight {
+            1 => format!("latency {ms}"),
+            in_flight => format!("throughput {ms} {in_flight}"),
+        }
+    }
+
+    /// The arguments of `quorate-bench`.
+    fn line(&self, settings: &Settings) -> String {
+        let sessions = self.in_flight.min(SESSIONS);
+        format!(
+            "capacity --no-floor --rounds 1 --seconds {} --sessions {sessions} --in-flight {}{}{}",
+            settings.turn_ms as f64 / 1e3,
+            self.in_flight / sessions,
+            if settings.sync { SYNC } else { "" },
+            if settings.namespaces { " --namespaces" } else { "" },
+        )
+    }
+}
+
+/// A warm cluster, and the median of its trials under each load.
 struct Candidate {
     tuning: &'static Tuning,
     cluster: Cluster,
-    p50_us: f64,
-    per_second: f64,
+    medians: [f64; 3],
 }
 
 fn main() -> ExitCode {
@@ -44,12 +95,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the comparison. Returns whether all of Quorate's rounds were valid.
+/// Prints the comparison. Returns whether it is valid.
 fn run(settings: &Settings) -> Result<bool, String> {
-    let java = Java::build(&settings.dir)?;
+    let java = Java::build()?;
     let mut results = Results::new(java.artifact(), settings);
-    let quickest = compare_speed(settings, &java, &mut results)?;
-    compare_failover(settings, &java, quickest, &mut results)?;
+    compare_speed(settings, &java, &mut results)?;
+    compare_failover(settings, &java, &mut results)?;
     print!("{results}");
     if settings.json {
         println!("{}", results.to_json());
@@ -57,71 +108,79 @@ fn run(settings: &Settings) -> Result<bool, String> {
     Ok(results.doubts.is_empty())
 }
 
-/// Measures latency and throughput, each with Aeron's best configuration for it. Returns the best for latency.
-fn compare_speed(
-    settings: &Settings,
-    java: &Java,
-    results: &mut Results,
-) -> Result<&'static Tuning, String> {
+/// Measures each load with Aeron's best configuration for it.
+fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Result<(), String> {
     let mut candidates = Vec::new();
-    for tuning in TUNINGS.iter().filter(|tuning| settings.tries(tuning)) {
-        let candidate = try_out(settings, java, tuning)?;
-        let Candidate { p50_us, per_second, .. } = candidate;
-        eprintln!("trial {:<10} p50 {p50_us:.0} us, {per_second:.0} commands/s", tuning.name);
-        results.add_trial(tuning, p50_us, per_second);
+    for tuning in &settings.tunings {
+        let candidate = match try_out(settings, java, tuning) {
+            Ok(candidate) => candidate,
+            Err(why) => {
+                results.doubts.push(format!("configuration {} failed: {why}", tuning.name));
+                continue;
+            }
+        };
+        let [p50, rate, deep] = candidate.medians;
+        eprintln!("trial {:<16} p50 {p50:.0} us, {rate:.0} and {deep:.0} commands/s", tuning.name);
+        results.add_trial(tuning, candidate.medians);
         candidates.push(candidate);
+        let winners = best(&candidates).map(|index| candidates[index].tuning.name);
+        candidates.retain(|one| winners.contains(&one.tuning.name));
     }
-    let best = |cost: fn(&Candidate) -> f64| {
-        let best = candidates.iter().min_by(|a, b| cost(a).total_cmp(&cost(b)));
-        best.expect("at least one configuration is tried").tuning
-    };
-    let (quickest, fastest) = (best(|one| one.p50_us), best(|one| -one.per_second));
-    candidates.retain(|one| [quickest.name, fastest.name].contains(&one.tuning.name));
-    let mut measure = |tuning: &Tuning, orders: &[String]| {
-        let chosen = candidates.iter_mut().find(|one| one.tuning.name == tuning.name);
-        chosen.expect("the best were kept").cluster.measure(orders)
-    };
-    let turn = format!("--rounds 1 --seconds {}", settings.turn_ms as f64 / 1e3);
+    if candidates.is_empty() {
+        return Err(results.doubts.join("\n"));
+    }
     for round in 1..=settings.rounds {
         eprintln!("latency and throughput, round {round} of {}", settings.rounds);
-        let own = quorate(settings, &format!("rtt {turn}"), results)?;
-        let other = measure(quickest, &[latency(LEAD_IN_MS), latency(settings.turn_ms)])?;
-        for (key, of) in [("p50_us", "p50"), ("p99_us", "p99"), ("p99_9_us", "p99_9")] {
-            results.add(key, quickest, &own["commit_us"][of], &other[of]);
+        for (load, index) in Load::all(settings).iter().zip(best(&candidates)) {
+            let Candidate { tuning, cluster, .. } = &mut candidates[index];
+            let own = quorate(settings, &load.line(settings), results)?;
+            let other =
+                cluster.measure(&[LEAD_IN_MS, settings.turn_ms].map(|ms| load.order(ms)))?;
+            for [key, own_key, other_key] in load.keys {
+                results.add(key, tuning, &own["cases"][0][own_key], &other[other_key]);
+            }
         }
-        let own = quorate(settings, &format!("capacity --no-floor {turn}"), results)?;
-        let other = measure(fastest, &[throughput(LEAD_IN_MS), throughput(settings.turn_ms)])?;
-        results.add("per_second", fastest, &own["cases"][0]["per_second"], &other["per_second"]);
     }
-    Ok(quickest)
+    Ok(())
 }
 
-/// Starts a cluster, lets the JIT compilers work under both loads, and measures it.
+/// The indexes of the candidates with the lowest latency, and with the highest throughput at each depth.
+fn best(candidates: &[Candidate]) -> [usize; 3] {
+    [(0, 1.0), (1, -1.0), (2, -1.0)].map(|(load, sign): (usize, f64)| {
+        let cost = |index: &usize| sign * candidates[*index].medians[load];
+        let best = (0..candidates.len()).min_by(|a, b| cost(a).total_cmp(&cost(b)));
+        best.expect("at least one configuration is tried")
+    })
+}
+
+/// Starts a cluster, lets the JIT compilers work under all loads, and measures it.
 fn try_out(settings: &Settings, java: &Java, tuning: &'static Tuning) -> Result<Candidate, String> {
-    let mut cluster = Cluster::start(java, tuning, None)?;
-    let quarter = settings.warm_up_ms / 4;
-    cluster.measure(&[throughput, latency, throughput, latency].map(|order| order(quarter)))?;
-    let mut trials = |order: fn(u64) -> String, key: &str| {
-        let trial = |_| cluster.measure(&[order(settings.turn_ms)]);
+    let (mut cluster, loads) = (Cluster::start(java, settings, tuning, None)?, Load::all(settings));
+    for _ in 0..2 {
+        cluster.measure(&loads.each_ref().map(|load| load.order(settings.warm_up_ms / 6)))?;
+    }
+    if tuning.merges {
+        cluster.pin()?;
+    }
+    let mut medians = [0.0; 3];
+    for (load, figure) in loads.iter().zip(&mut medians) {
+        let [.., key] = load.keys[0];
+        let trial = |_| cluster.measure(&[load.order(settings.turn_ms)]);
         let all = (0..TRIALS).map(trial).collect::<Result<Vec<_>, _>>()?;
-        median(all.iter().map(|one| one[key].as_f64()))
-            .ok_or_else(|| format!("{}: too few replies; raise --seconds", tuning.name))
-    };
-    let (p50_us, per_second) = (trials(latency, "p50")?, trials(throughput, "per_second")?);
-    Ok(Candidate { tuning, cluster, p50_us, per_second })
+        // Only a latency can be missing, if there were too few replies. It then ranks last.
+        *figure = median(all.iter().map(|one| one[key].as_f64())).unwrap_or(f64::INFINITY);
+    }
+    Ok(Candidate { tuning, cluster, medians })
 }
 
 /// Kills the leader of a new cluster of each kind in each round.
-fn compare_failover(
-    settings: &Settings,
-    java: &Java,
-    tuning: &Tuning,
-    results: &mut Results,
-) -> Result<(), String> {
-    let attempt = || Cluster::start(java, tuning, Some(settings.leader_timeout_ms))?.fail_over();
+fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> Result<(), String> {
+    let (tuning, timeout) = (&FAILOVER, Some(settings.leader_timeout_ms));
+    let attempt = || Cluster::start(java, settings, tuning, timeout)?.fail_over();
+    let line = format!("failover --kinds kill --rounds 1{}", if settings.sync { SYNC } else { "" });
     for round in 1..=settings.kills {
         eprintln!("failover, round {round} of {}", settings.kills);
-        let own = quorate(settings, "failover --kinds kill --rounds 1", results)?;
+        let own = quorate(settings, &line, results)?;
         let mut other = attempt();
         for _ in 1..FAILOVER_ATTEMPTS {
             let Err(why) = &other else { break };
@@ -139,12 +198,4 @@ fn compare_failover(
 
 fn quorate(settings: &Settings, line: &str, results: &mut Results) -> Result<Value, String> {
     settings.bench.run_in(Some(&settings.dir), line, &mut results.doubts)
-}
-
-fn latency(ms: u64) -> String {
-    format!("latency {ms}")
-}
-
-fn throughput(ms: u64) -> String {
-    format!("throughput {ms} {IN_FLIGHT}")
 }

@@ -5,8 +5,8 @@ use std::fmt;
 use quorate_peers::median;
 use serde_json::{Value, json};
 
-use crate::cluster::Tuning;
 use crate::settings::Settings;
+use crate::tuning::Tuning;
 
 pub(crate) struct Results {
     /// Why the run is invalid.
@@ -40,15 +40,20 @@ impl Results {
             "turn_ms": settings.turn_ms,
             "warm_up_ms": settings.warm_up_ms,
             "aeron_leader_timeout_ms": settings.leader_timeout_ms,
+            "deep": settings.deep,
+            "sync": settings.sync,
+            "namespaces": settings.namespaces,
+            "properties": settings.properties,
             "dir": settings.dir.to_string_lossy(),
         });
         Self { doubts: Vec::new(), settings, trials: Vec::new(), figures: Vec::new() }
     }
 
-    pub(crate) fn add_trial(&mut self, tuning: &Tuning, p50_us: f64, per_second: f64) {
+    pub(crate) fn add_trial(&mut self, tuning: &Tuning, [p50_us, per_second, deep]: [f64; 3]) {
         let Tuning { name, description, .. } = tuning;
         self.trials.push(json!({
             "name": name, "description": description, "p50_us": p50_us, "per_second": per_second,
+            "deep_per_second": deep,
         }));
     }
 
@@ -81,12 +86,12 @@ impl Results {
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Quorate and Aeron Cluster: three members, 32-byte commands, UDP on loopback")?;
+        writeln!(f, "Quorate and Aeron Cluster: three members, 32-byte commands over UDP")?;
         writeln!(f, "settings: {}", self.settings)?;
         self.trials.iter().try_for_each(|trial| writeln!(f, "trial: {trial}"))?;
-        writeln!(f, "{:<12}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
+        writeln!(f, "{:<16}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
         for figure in &self.figures {
-            write!(f, "{:<12}", figure.key)?;
+            write!(f, "{:<16}", figure.key)?;
             for (value, digits) in figure.medians().into_iter().zip([1, 1, 3]) {
                 let text = value.map_or("-".to_owned(), |value| format!("{value:.digits$}"));
                 write!(f, "{text:>14}")?;
