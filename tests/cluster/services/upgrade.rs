@@ -120,8 +120,13 @@ fn stored(data: &Path) -> BTreeMap<String, Vec<u8>> {
     let kept =
         paths.filter(|path| path.extension().is_some_and(|end| end == "qlog" || end == "qsnap"));
     let files = kept.map(|path| (path.display().to_string(), fs::read(&path).unwrap()));
-    // Every start removes the empty segments that were allocated ahead.
-    files.filter(|(_, bytes)| bytes[SEGMENT_HEADER_BYTES..].iter().any(|byte| *byte != 0)).collect()
+    // Every start removes the empty segments that were allocated ahead. A recycled one holds stale
+    // bytes, so only the length of its first frame shows that it is empty.
+    let is_empty = |(name, bytes): &(String, Vec<u8>)| {
+        Path::new(name).extension().is_some_and(|end| end == "qlog")
+            && bytes[SEGMENT_HEADER_BYTES..][..4] == [0; 4]
+    };
+    files.filter(|file| !is_empty(file)).collect()
 }
 
 fn assert_old_build_is_refused(group: &mut Group, node: usize) {
