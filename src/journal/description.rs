@@ -12,6 +12,8 @@ use crate::text::escape;
 
 const OF_NODE: &str = "snapshots/.replay-settings";
 pub(super) const OF_BACKUP: &str = "snapshots/.backup-description";
+/// The key for the number of output messages that a backup lacks.
+pub(super) const MISSING_MESSAGES: &str = "missing_messages";
 
 /// Named values: `service`, configuration keys, and in a backup `service_version`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -70,6 +72,13 @@ impl Description {
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values().find(|(known, _)| *known == key).map(|(_, value)| value)
+    }
+
+    /// Describes the holes in a backup's output streams, if it has any.
+    #[must_use]
+    pub fn output_holes(&self) -> Option<String> {
+        let missing: u64 = self.get(MISSING_MESSAGES)?.parse().ok()?;
+        Some(format!("{missing} messages are missing from the backup's output streams"))
     }
 
     /// Iterates over the keys and their values.

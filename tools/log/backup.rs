@@ -21,18 +21,21 @@ pub(crate) fn is_one(path: &Path) -> bool {
 pub(crate) fn verify(path: &Path, json: bool) -> Exit {
     let checked = check(&BesideDisk::new(path), &mut |_| Ok(()))
         .map_err(|error| Failure::failed(error).at(path))?;
-    let (code, verdict) = match (checked.flaws.is_empty(), checked.strays.is_empty()) {
+    // An unreadable description is among the flaws.
+    let description =
+        Description::of_backup(&BesideDisk::new(path)).ok().flatten().unwrap_or_default();
+    let holes = description.output_holes();
+    let problems = checked.flaws.len() + checked.strays.len() + usize::from(holes.is_some());
+    let (code, verdict) = match (checked.flaws.is_empty(), problems == 0) {
         (true, true) => (EXIT_DONE, "good"),
         (true, false) => (EXIT_FINDINGS, "findings"),
         (false, _) => (EXIT_FAILURE, "damage"),
     };
-    // An unreadable description is among the flaws.
-    let description =
-        Description::of_backup(&BesideDisk::new(path)).ok().flatten().unwrap_or_default();
     with_output(|out| {
         let strays = checked.strays.iter().map(|name| (name.as_str(), "not part of the backup"));
         let flaws = checked.flaws.iter().map(|flaw| (flaw.file.as_str(), flaw.what.as_str()));
-        for (file, what) in flaws.chain(strays) {
+        for (file, what) in flaws.chain(strays).chain(holes.as_deref().map(|what| ("output", what)))
+        {
             if json {
                 json_line(out, &json!({"file": file, "problem": what}))?;
             } else {
@@ -40,7 +43,7 @@ pub(crate) fn verify(path: &Path, json: bool) -> Exit {
             }
         }
         if json {
-            let mut summary = summary(&checked, verdict);
+            let mut summary = summary(&checked, verdict, problems);
             summary["description"] = description.values().collect();
             json_line(out, &summary)?;
         } else {
@@ -57,14 +60,14 @@ pub(crate) fn verify(path: &Path, json: bool) -> Exit {
                 manifest.first,
                 manifest.end.position,
                 manifest.end.sequence,
-                checked.flaws.len() + checked.strays.len()
+                problems
             )?;
         }
         Ok(code)
     })
 }
 
-fn summary(checked: &Checked, verdict: &str) -> serde_json::Value {
+fn summary(checked: &Checked, verdict: &str, problems: usize) -> serde_json::Value {
     let manifest = &checked.manifest;
     json!({
         "verified": "backup",
@@ -77,6 +80,6 @@ fn summary(checked: &Checked, verdict: &str) -> serde_json::Value {
         "last_sequence": manifest.end.sequence.0,
         "snapshots": manifest.snapshots().map(|at| at.0).collect::<Vec<_>>(),
         "bytes": manifest.bytes(),
-        "problems": checked.flaws.len() + checked.strays.len(),
+        "problems": problems,
     })
 }

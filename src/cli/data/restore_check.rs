@@ -29,6 +29,9 @@ pub(crate) fn check<S: Service>(
         return Ok(());
     }
     let recorded = Description::of_backup(backup).map_err(|error| error.to_string())?;
+    if let Some(holes) = recorded.as_ref().and_then(Description::output_holes) {
+        complain(&format_args!("warning: {holes}"));
+    }
     let is_own = check_name(backup, &manifest, service.name())?;
     let Some(recorded) = recorded else {
         let state = State::new(service, state_limits(settings));

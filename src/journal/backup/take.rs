@@ -12,7 +12,7 @@ use super::{
 };
 use crate::frame::Predecessor;
 use crate::frame::versions::version_in;
-use crate::journal::description::{Description, OF_BACKUP};
+use crate::journal::description::{Description, MISSING_MESSAGES, OF_BACKUP};
 use crate::journal::memory::{Disk, DurableFile, parse_segment_name, segment_name};
 use crate::journal::output::copy::{back_up, is_output_file};
 use crate::journal::replay_hashes::{HASHES_NAME, read_records};
@@ -185,13 +185,16 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             *self.snapshots_max = usize::MAX;
             return Ok(None);
         }
-        output.note_holes(rebuilds_after);
+        let (missing, mut description) = (output.note_holes(rebuilds_after), description.cloned());
+        if let Some(description) = description.as_mut().filter(|_| missing > 0) {
+            description.set(MISSING_MESSAGES, missing);
+        }
         self.left_out.extend(output.damaged.iter().map(|(name, what)| Flaw::new(name, what)));
         for name in &output.files {
             manifest.files.push(self.summed(name)?);
         }
         for &name in SIDE_FILES {
-            match self.side_file(name, description).map_err(failed("reading", name))? {
+            match self.side_file(name, description.as_ref()).map_err(failed("reading", name))? {
                 Some(bytes) => {
                     small_file::replace(self.to, name, &bytes).map_err(failed("writing", name))?;
                     manifest.files.push(self.summed(name)?);

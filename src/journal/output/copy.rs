@@ -38,8 +38,9 @@ impl Copied {
         missing + total.saturating_sub(reached)
     }
 
-    /// Adds the holes to `damaged`. The files should hold at least `total` messages.
-    pub(in crate::journal) fn note_holes(&mut self, total: u64) {
+    /// Adds the holes to `damaged`, and returns their size. The files should hold at least `total`
+    /// messages.
+    pub(in crate::journal) fn note_holes(&mut self, total: u64) -> u64 {
         let missing =
             self.missing_below(self.held.last().map_or(total, |last| last.end.max(total)));
         if missing > 0 {
@@ -47,6 +48,7 @@ impl Copied {
                 format!("{missing} messages are missing; back up a node whose history is complete");
             self.damaged.push((OUTPUT_FOLDER.to_owned(), text));
         }
+        missing
     }
 }
 

@@ -169,11 +169,15 @@ fn backup_keeps_the_log_that_rebuilds_its_missing_messages_or_warns() {
         let report: Value = serde_json::from_str(&out(&taken)).unwrap();
         assert_eq!(err(&taken).contains("400 messages are missing"), is_trimmed, "{taken:?}");
         assert_eq!(report["first"] == 0, !is_trimmed, "{report}");
+        let mut verify = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+        let verified = verify.arg("verify").arg(&to).output().unwrap();
+        assert_eq!(verified.status.code(), Some(is_trimmed.into()), "{verified:?}");
+        assert_eq!(out(&verified).contains("400 messages are missing"), is_trimmed);
+        let new = Group::found(1, "sequencer", SMALL);
+        let restored = new.run(0, "restore", &["--as-new-group", "--from", to.to_str().unwrap()]);
+        assert!(restored.status.success(), "{restored:?}");
+        assert_eq!(err(&restored).contains("400 messages are missing"), is_trimmed);
         if !is_trimmed {
-            let new = Group::found(1, "sequencer", SMALL);
-            let restored =
-                new.run(0, "restore", &["--as-new-group", "--from", to.to_str().unwrap()]);
-            assert!(restored.status.success(), "{restored:?}");
             listed(&new.start_all(), 0, |line| line["first"] == 1 && line["messages"] == 800);
         }
     }
