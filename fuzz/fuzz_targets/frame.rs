@@ -36,8 +36,12 @@ fuzz_target!(|bytes: &[u8]| {
         if found.header.is_run() {
             let mut run = Unpacker::default();
             run.load(found.position, &found.header, found.payload);
-            let sequences = std::iter::from_fn(|| Some(run.next_entry()?.1.sequence().0));
-            assert!(sequences.eq(sequence.0..=found.header.sequence().0));
+            let mut end = before;
+            while let Some((position, header, _)) = run.next_entry() {
+                assert_eq!((position, header.sequence()), (end.position, end.sequence.next()));
+                end = end.after(&header);
+            }
+            assert_eq!(end, before.after(&found.header));
         }
         assert!(found.header.term() >= before.term);
         let _ = batch_items(found.payload).count();

@@ -10,6 +10,9 @@ use crate::types::{Chain, Sequence, Term, Timestamp};
 /// Version of the frame format that this program writes.
 pub const FRAME_VERSION: u16 = 1;
 
+/// Set in the `version` of a command that was unpacked from a run. The other bits are then its span.
+pub(super) const UNPACKED: u16 = 1 << 15;
+
 /// The header of a log entry. It has the same bytes in memory, on disk and on the wire.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
@@ -27,7 +30,8 @@ pub struct FrameHeader {
     pub kind: u8,
     /// In a stored [run](super::run), the number of commands after the first. Otherwise 0.
     pub flags: u8,
-    /// The format version, [`FRAME_VERSION`].
+    /// The format version, [`FRAME_VERSION`]. A command that a reader has unpacked from a run is
+    /// not a stored frame, and keeps its [span](Self::span) here instead.
     pub version: U16,
     /// The entry's sequence number.
     pub sequence: U64,
@@ -124,11 +128,16 @@ impl FrameHeader {
             | u64::from(self.version.get()) << 48;
         [first, self.sequence.get(), self.timestamp.get()]
     }
-    /// Bytes from this frame's position to the next one's. That does not hold for a command that a
-    /// reader has unpacked from a run; take the next position from the reader.
+    /// The distance from this entry's position to the next one's. For a command that a reader has
+    /// unpacked from a [run](super::run), it is unrelated to the length.
     #[inline]
     #[must_use]
     pub fn span(&self) -> u64 {
+        self.version.get().checked_sub(UNPACKED).map_or_else(|| self.frame_span(), u64::from)
+    }
+    /// The bytes that a stored frame takes in the log. The header need not be verified.
+    #[inline]
+    pub(crate) fn frame_span(&self) -> u64 {
         span(self.length.get())
     }
 }

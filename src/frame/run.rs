@@ -8,15 +8,21 @@
 //! entries of a run share its term, timestamp and checksum. The first has the frame's position, and
 //! the others have the odd *inner positions* that follow it. So positions order all entries.
 
+use core::ops::Range;
+
 use zerocopy::FromBytes;
 
+use super::header::UNPACKED;
 use super::payload::CommandPrefix;
 use super::{FrameHeader, Predecessor};
-use crate::limits::COMMAND_PREFIX_BYTES;
+use crate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, RUN_BYTES_MAX};
 use crate::types::{Position, Sequence};
 
 /// The size of the length before each command.
 pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
+/// The bytes of a run before its first command's length.
+const HEAD_BYTES: usize = FRAME_HEADER_BYTES + COMMAND_PREFIX_BYTES;
+const _: () = assert!(super::span((HEAD_BYTES + RUN_BYTES_MAX) as u32) < UNPACKED as u64);
 
 /// Whether `position` can only be that of a command inside a run.
 #[inline]
@@ -47,11 +53,22 @@ pub(crate) fn index_at(frame: Position, header: &FrameHeader, position: Position
 #[inline]
 pub(crate) fn entry_end(frame: Position, header: &FrameHeader, sequence: Sequence) -> Predecessor {
     let position = if sequence == header.sequence() {
-        frame.plus(header.span())
+        frame.plus(header.frame_span())
     } else {
         entry_position(frame, sequence.0 + 1 - header.first_sequence().0)
     };
     Predecessor { position, sequence, term: header.term(), chain: header.chain() }
+}
+
+/// The log bytes that store each command of the verified run at `frame`. The first command also has
+/// the frame's header and prefix, and the last its alignment.
+pub fn stored_ranges(frame: Position, payload: &[u8]) -> impl Iterator<Item = Range<Position>> {
+    let (mut start, mut end, length) = (frame, HEAD_BYTES, FRAME_HEADER_BYTES + payload.len());
+    Items(payload.get(COMMAND_PREFIX_BYTES..).unwrap_or_default()).map(move |command| {
+        end += LENGTH_BYTES + command.len();
+        let next = frame.plus(if end == length { super::span(end as u32) } else { end as u64 });
+        core::mem::replace(&mut start, next)..next
+    })
 }
 
 /// Iterates over commands that each follow their length. It ends before an impossible length.
@@ -83,12 +100,13 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
-/// Whether `payload` holds exactly `commands` commands, whose numbers do not overflow.
+/// Whether `payload` holds exactly `commands` commands, whose size and numbers are within the limits.
 #[inline(never)]
 pub(super) fn is_well_formed(payload: &[u8], commands: u64) -> bool {
     let Ok((prefix, rest)) = CommandPrefix::ref_from_prefix(payload) else { return false };
 
     prefix.client_sequence.get().checked_add(commands).is_some()
+        && rest.len() <= RUN_BYTES_MAX
         && Items(rest).are_exactly(commands)
 }
 
@@ -139,8 +157,10 @@ impl Unpacker {
         prefix.client_sequence += index;
         *CommandPrefix::mut_from_prefix(payload).ok()?.0 = prefix;
         let length = ((size_of::<FrameHeader>() + payload.len()) as u32).into();
-        let sequence = (run.first_sequence().0 + index).into();
-        let header = FrameHeader { length, flags: 0, sequence, ..run };
-        Some((entry_position(frame, index), header, payload))
+        let (position, sequence) = (entry_position(frame, index), run.first_sequence().0 + index);
+        let span = entry_end(frame, &run, Sequence(sequence)).position.since(position);
+        let version = (UNPACKED | span as u16).into();
+        let header = FrameHeader { length, flags: 0, version, sequence: sequence.into(), ..run };
+        Some((position, header, payload))
     }
 }

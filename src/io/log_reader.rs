@@ -128,8 +128,8 @@ pub enum OpenError {
 /// at the commit position: the one that a running node publishes, or else the last one recorded in
 /// the files. After a crash the recorded position can lag behind what was committed.
 ///
-/// The commands of a [run] are returned one by one. They share a checksum, and take less space than
-/// their lengths say, so use [`before`](Self::before) to learn where an entry ends.
+/// The commands of a [run] are returned one by one. They share a checksum, and their positions are
+/// not byte offsets. An entry ends at its position plus [`FrameHeader::span`].
 ///
 /// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
 ///
@@ -436,9 +436,11 @@ impl LogReader {
         Remainder::of(self.walker.source(), position..end, position).data_end.is_some()
     }
 
-    /// The file that holds `position`, and the offset in that file.
+    /// The file that holds `position`, and the offset in that file. For a command inside a run,
+    /// that is the offset of the length before the command.
     #[must_use]
     pub fn place_of(&self, position: Position) -> Option<(PathBuf, u64)> {
+        let position = self.stored_at(position).unwrap_or(position);
         let files = self.walker.source();
         let place = |path: &Path, base: Position| {
             let offset = position.0.checked_sub(base.0)?;

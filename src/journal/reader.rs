@@ -330,7 +330,7 @@ impl<S: LogBytes> Walker<S> {
         let bytes = self.buffer.get(skip..self.held)?;
         let word = u32::from_le_bytes(*bytes.first_chunk()?);
         let header = check_in_place(self.before, self.segment_bytes, word, bytes).ok()?;
-        (position.plus(header.span()) <= limit).then_some(header)
+        (position.plus(header.frame_span()) <= limit).then_some(header)
     }
 
     #[inline(never)]
@@ -355,7 +355,7 @@ impl<S: LogBytes> Walker<S> {
             let whole = bytes.len() >= needed;
             let word = bytes.first_chunk().map_or(0, |&word| u32::from_le_bytes(word));
             match check_frame(before, segment_bytes, word, bytes) {
-                Ok(header) if position.plus(header.span()) > limit => return Ok(None),
+                Ok(header) if position.plus(header.frame_span()) > limit => return Ok(None),
                 Ok(header) => return Ok(Some(header)),
                 Err(FrameError::Short { needed: more }) if whole && more as usize > needed => {
                     needed = more as usize;
@@ -458,7 +458,7 @@ impl<'a> Iterator for HeldFrames<'a> {
         let word = u32::from_le_bytes(*bytes.first_chunk()?);
         let header = check_in_place(before, self.segment_bytes, word, bytes).ok()?;
         // Only bytes below the limit were read, and padding may extend beyond it.
-        self.bytes = bytes.get(header.span() as usize..)?;
+        self.bytes = bytes.get(header.frame_span() as usize..)?;
         // Without `black_box` the compiler would reuse the computed checksum instead of the equal
         // stored one, and each frame's checksum would have to wait for the previous one.
         self.before = before.after(core::hint::black_box(header));

@@ -625,9 +625,9 @@ fn pass_plain_frames(
         && header.kind != Kind::Padding as u8
         && header.kind != Kind::TermStart as u8
         && header.term() == before.term
-        && (1..=bytes.len() - offset).contains(&(header.span() as usize))
+        && (1..=bytes.len() - offset).contains(&(header.frame_span() as usize))
     {
-        offset += header.span() as usize;
+        offset += header.frame_span() as usize;
         last = Some(header);
     }
     let position = before.position.plus(offset as u64);

@@ -3,7 +3,7 @@
 use core::ops::Range;
 
 use quorate::frame::payload::{CommandPrefix, SessionClose};
-use quorate::frame::run::Unpacker;
+use quorate::frame::run::{Unpacker, stored_ranges};
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
@@ -187,7 +187,9 @@ impl Selection {
     /// Whether an entry is wanted.
     pub(crate) fn wants(&self, found: &Found<'_>, after: Predecessor) -> bool {
         if found.header.is_run() {
-            return self.wants_part_of(found, after);
+            let mut any = false;
+            self.each_wanted_in(found, after, |_, _| any = true);
+            return any;
         }
         let kind = found.header.kind();
         let kinds = if self.kind.is_empty() {
@@ -205,19 +207,23 @@ impl Selection {
             && self.hex.as_ref().is_none_or(|hex| hex.is_match(&digits(own_bytes(found))))
     }
 
-    /// Whether any command of a packed run is wanted.
-    #[cold]
-    fn wants_part_of(&self, run: &Found<'_>, after: Predecessor) -> bool {
-        let (mut unpacker, mut copy) = (Unpacker::default(), Vec::new());
+    /// Calls `each` with every wanted command of a packed run, and the log bytes that it takes.
+    #[inline(never)]
+    pub(crate) fn each_wanted_in(
+        &self,
+        run: &Found<'_>,
+        after: Predecessor,
+        mut each: impl FnMut(&Found<'_>, u64),
+    ) {
+        let mut unpacker = Unpacker::default();
         unpacker.load(run.position, &run.header, run.payload);
-        while let Some((position, header, payload)) = unpacker.next_entry() {
-            payload.clone_into(&mut copy);
-            let command = Found { position, header, payload: &copy };
-            if self.wants(&command, unpacker.inside().unwrap_or(after)) {
-                return true;
+        for stored in stored_ranges(run.position, run.payload) {
+            let Some((position, header, payload)) = unpacker.next_entry() else { break };
+            let command = Found { position, header, payload };
+            if self.wants(&command, Predecessor { position, ..after }.after(&header)) {
+                each(&command, stored.end.since(stored.start));
             }
         }
-        false
     }
 
     /// Whether everything is wanted.

@@ -76,11 +76,11 @@ impl Stats {
         }
     }
 
-    fn count(&mut self, found: &Found<'_>, end: Predecessor) {
+    fn count(&mut self, found: &Found<'_>, stored_bytes: u64) {
         let Some(kind) = found.header.kind() else { return };
         let (frames, bytes) = self.kinds.entry(kind).or_default();
         *frames += 1;
-        *bytes += end.position.since(found.position);
+        *bytes += stored_bytes;
         if kind == Kind::Padding {
             return;
         }
@@ -247,10 +247,13 @@ impl Pieces for Counting<'_> {
             Step::Frame(_, found, _) if self.0.stretch().is_over(&found) => {
                 return Ok(ControlFlow::Break(()));
             }
+            Step::Frame(_, run, end) if run.header.is_run() => {
+                self.0.each_wanted_in(&run, end, |command, bytes| stats.count(command, bytes));
+            }
             Step::Frame(_, found, end) => {
                 let padding = found.header.kind() == Some(Kind::Padding);
                 if self.0.wants(&found, end) || (padding && self.0.is_everything()) {
-                    stats.count(&found, end);
+                    stats.count(&found, found.header.span());
                 }
             }
         }
@@ -268,7 +271,12 @@ fn stats(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
     let counting = Counting(&args.selection);
     let (mut stats, mut problems, mut code) = counting.empty();
     args.selection.stretch().start(reader);
-    let again = || LogReader::open(args.source.path(), args.source.options()).ok();
+    reader.keep_runs_packed();
+    let again = || {
+        let mut reader = LogReader::open(args.source.path(), args.source.options()).ok()?;
+        reader.keep_runs_packed();
+        Some(reader)
+    };
     let end = each(reader, args.jobs, &counting, again, |(more, wrong, worst)| {
         stats.add(more);
         problems.extend(wrong);

@@ -57,7 +57,7 @@ impl Target {
     fn is_above(self, at: Position, header: &FrameHeader) -> bool {
         match self {
             Self::Sequence(sequence) => header.sequence() < sequence,
-            Self::Position(position) => at.plus(header.span()) <= position,
+            Self::Position(position) => at.plus(header.frame_span()) <= position,
             Self::Time(time) => header.timestamp() < time,
             Self::Term(term) => header.term() < term,
         }
@@ -160,21 +160,26 @@ impl LogReader {
     /// # Errors
     /// A frame on the way is damaged, deleted or unreadable.
     pub fn go_to(&mut self, target: Target) -> Result<bool, Trouble> {
+        let limit = self.limit();
+        if let Some(start) = self.start_near(target, limit) {
+            self.restart(start);
+        }
+        self.advance_past(limit, |at, header| target.entries_before(at, header))
+    }
+
+    /// A frame boundary shortly before `target`.
+    pub(super) fn start_near(&self, target: Target, limit: Position) -> Option<Predecessor> {
         let starts = self.starts();
         let files = self.walker.source();
         let behind =
             |start: &Predecessor| target.is_behind(start, || files.time_at(start.position));
-        let number = starts.partition_point(behind).saturating_sub(1);
-        let limit = self.limit();
-        if let Some(&start) = starts.get(number) {
-            let end = start.position.segment_base(files.segment_bytes).plus(files.segment_bytes);
-            let end = end.min(limit);
-            let narrowed =
-                narrow(files, files.segment_bytes, start, end, |at, h| target.is_above(at, h));
-            // A place that cannot be read is found, and named, by the walk.
-            self.restart(narrowed.unwrap_or(start));
-        }
-        self.advance_past(limit, |at, header| target.entries_before(at, header))
+        let start = *starts.get(starts.partition_point(behind).saturating_sub(1))?;
+        let end = start.position.segment_base(files.segment_bytes).plus(files.segment_bytes);
+        let end = end.min(limit);
+        let narrowed =
+            narrow(files, files.segment_bytes, start, end, |at, h| target.is_above(at, h));
+        // The walk that follows reports a place that cannot be read.
+        Some(narrowed.unwrap_or(start))
     }
 
     /// The I/O that this reader has done so far.

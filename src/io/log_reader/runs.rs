@@ -1,9 +1,9 @@
 //! Presents the commands of a run as single entries.
 
 use super::{LogReader, Target};
-use crate::frame::run::{Unpacker, is_inner};
+use crate::frame::run::{Unpacker, index_at, is_inner, stored_ranges};
 use crate::frame::{FrameError, FrameHeader, Predecessor};
-use crate::journal::reader::{Cause, Found, Trouble};
+use crate::journal::reader::{Cause, Found, Trouble, Walker};
 use crate::types::Position;
 
 /// A reader's place inside a run. Its walker has already passed that run.
@@ -47,6 +47,20 @@ impl LogReader {
     /// From the next frame on, returns each [run](crate::frame::run) as the one frame that is stored.
     pub fn keep_runs_packed(&mut self) {
         self.runs.stay_packed = true;
+    }
+
+    /// Where the bytes of the command at `position` start, if that is an inner position of a run.
+    pub(super) fn stored_at(&self, position: Position) -> Option<Position> {
+        if !is_inner(position) {
+            return None;
+        }
+        let limit = self.limit();
+        let start = self.start_near(Target::Position(position), limit)?;
+        let mut walker = Walker::new(self.walker.source(), self.segment_bytes(), start);
+        walker.seek(limit, |at, header| at.plus(header.span()) > position).ok()?;
+        let run = walker.next_frame(limit).ok()??;
+        let index = index_at(run.position, &run.header, position)?;
+        Some(stored_ranges(run.position, run.payload).nth(index as usize)?.start)
     }
 
     pub(super) fn next_in_run(&mut self) -> Result<Option<Found<'_>>, Trouble> {

@@ -121,7 +121,7 @@ fn write_header(frame: &mut [u8], header: &FrameHeader, before: Predecessor) -> 
     head[8..16].copy_from_slice(&first.to_le_bytes());
     head[16..24].copy_from_slice(&sequence.to_le_bytes());
     head[24..32].copy_from_slice(&timestamp.to_le_bytes());
-    let position = before.position.plus(header.span());
+    let position = before.position.plus(header.frame_span());
     Predecessor { position, sequence: header.sequence(), term: header.term(), chain }
 }
 

@@ -144,7 +144,7 @@ impl<M: SegmentMemory> HotLog<M> {
             let header = slot.memory.bytes(offset, FRAME_HEADER_BYTES);
             let header = FrameHeader::read_from_bytes(header).map_err(|_| wrong)?;
             if (header.length() as usize) < FRAME_HEADER_BYTES
-                || position.plus(header.span()) > end
+                || position.plus(header.frame_span()) > end
                 || header.term() < before.term
             {
                 return Err(wrong);

@@ -123,14 +123,14 @@ impl<'a, M: SegmentMemory> Iterator for Frames<'a, M> {
             self.rest = log.segments.at(position)?.memory.bytes(offset, length as usize);
         }
         let (header, _) = FrameHeader::read_from_prefix(self.rest).ok()?;
-        let (frame, rest) = self.rest.split_at(header.span() as usize);
+        let (frame, rest) = self.rest.split_at(header.frame_span() as usize);
         self.rest = rest;
         let payload = if header.kind == Kind::Padding as u8 {
             &[]
         } else {
             &frame[FRAME_HEADER_BYTES..header.length() as usize]
         };
-        self.at = position.plus(header.span());
+        self.at = position.plus(header.frame_span());
         Some((position, header, payload))
     }
 }

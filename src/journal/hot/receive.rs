@@ -177,7 +177,7 @@ impl<M: SegmentMemory> HotLog<M> {
         // Accept a new term's padding only once the term start after it has arrived. Alone, its
         // leadership would be unknown, and a divergence search would truncate it.
         let opens = header.kind == Kind::Padding as u8 && header.term() > self.tail.term;
-        if opens && received.0 < position.0 + header.span() + TERM_START_FRAME_BYTES {
+        if opens && received.0 < position.0 + header.frame_span() + TERM_START_FRAME_BYTES {
             return Ok(None);
         }
         Ok(Some(header))
@@ -204,7 +204,7 @@ impl<M: SegmentMemory> HotLog<M> {
                 && header.term() == after.term
                 && !is_noted(header.kind)
             {
-                rest = &rest[header.span() as usize..];
+                rest = &rest[header.frame_span() as usize..];
                 (after, frames) = (after.after(header), frames + 1);
             }
         }

@@ -42,7 +42,7 @@ pub fn chained_pair(
         return None;
     }
     let start = Predecessor { position: at, ..before }.after(&header);
-    let next = bytes.get(offset + header.span() as usize..)?;
+    let next = bytes.get(offset + header.frame_span() as usize..)?;
     let word = u32::from_le_bytes(*next.first_chunk()?);
     check_frame(start, segment_bytes, word, next).is_ok().then_some((header, start))
 }

@@ -185,7 +185,7 @@ impl<'a, D: Disk> Search<'a, D> {
         let padding = header.kind()? == Kind::Padding;
         let plausible = length >= FRAME_HEADER_BYTES
             && (padding || length <= FRAME_BYTES_MAX)
-            && at.plus(header.span()) <= end
+            && at.plus(header.frame_span()) <= end
             && header.version.get() == FRAME_VERSION
             && header.term() >= before.term
             && header.sequence() >= before.sequence;

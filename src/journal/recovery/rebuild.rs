@@ -133,11 +133,11 @@ fn publish<M: SegmentMemory>(memory: &mut M, end: u64) {
     while offset < end {
         let bytes = memory.bytes(offset, FRAME_HEADER_BYTES);
         let header = FrameHeader::read_from_bytes(bytes).expect("a header's bytes");
-        assert!(header.span() > 0, "settled bytes are frames");
+        assert!(header.frame_span() > 0, "settled bytes are frames");
         memory.publish(offset, header.length());
         if header.kind == Kind::Padding as u8 {
             break;
         }
-        offset += header.span();
+        offset += header.frame_span();
     }
 }

@@ -77,7 +77,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut frames = self.log.frames(at, end);
         while let Some((position, header, payload)) = frames.next() {
             let kind = header.kind().expect("only verified frames are applied");
-            let frame_end = position.plus(header.span());
+            let frame_end = position.plus(header.frame_span());
             let (replied, count) = if header.is_run() {
                 let before = self.state.sequence();
                 if applied + (header.sequence().0 - before.0) as usize > APPLY_ENTRIES_MAX {

@@ -9,7 +9,7 @@ use std::path::Path;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::frame::lineage::Stamp;
-use crate::frame::{FrameHeader, Kind, Predecessor};
+use crate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor};
 use crate::io::log_reader::{LogReader, ReadOptions};
 use crate::journal::reader::{Cause, Found};
 use crate::subscription::delivery::LogFeed;
@@ -79,7 +79,8 @@ impl LogFeed for LogSource {
             {
                 message.clear();
                 message.extend_from_slice(&found.position.0.to_le_bytes());
-                message.extend_from_slice(found.header.as_bytes());
+                let header = FrameHeader { version: FRAME_VERSION.into(), ..found.header };
+                message.extend_from_slice(header.as_bytes());
                 message.extend_from_slice(found.payload);
                 push(stamp(&found), &message);
                 (count, bytes) = (count + 1, bytes + message.len());

@@ -157,3 +157,48 @@ fn loss_counts_the_stored_bytes_of_runs() {
     let (lines, _) = json(&["loss", &file]);
     assert_eq!(lines[0]["bytes"], packed_log().starts[1].position.0, "{lines:?}");
 }
+
+#[test]
+fn span_of_each_command_leads_to_the_next_entry() {
+    let (_folder, node) = packed();
+    let [mut reader, mut resumed] =
+        [(); 2].map(|()| LogReader::open(node.as_ref(), ReadOptions::default()).unwrap());
+    for sequence in 1..=205 {
+        let before = reader.before();
+        let found = reader.next_frame().unwrap().unwrap();
+        let (end, after) = (found.position.plus(found.header.span()), before.after(&found.header));
+        assert!(resumed.seek_position(end).unwrap());
+        assert_eq!(resumed.next_frame().unwrap().unwrap().header.sequence().0, sequence + 1);
+        assert_eq!(after, reader.before());
+    }
+}
+
+#[test]
+fn offset_of_a_packed_command_is_where_the_file_stores_it() {
+    let (_folder, node) = packed();
+    for number in [2, 50, 100, 5950] {
+        let (lines, _) = json(&["get", &node, &(number + 2).to_string()]);
+        let file = fs::read(lines[0]["file"].as_str().unwrap()).unwrap();
+        let command = format!("command {number}");
+        let stored = [&(command.len() as u32).to_le_bytes(), command.as_bytes()].concat();
+        assert_eq!(file[lines[0]["offset"].as_u64().unwrap() as usize..][..stored.len()], stored);
+    }
+}
+
+#[test]
+fn stats_count_the_stored_bytes_of_the_selected_commands() {
+    let (_folder, node) = packed();
+    let counted = |flags: &[&str]| {
+        let (lines, _) = json(&[&["stats", &node], flags].concat());
+        ["entries", "bytes"].map(|key| lines[0][key].as_u64().unwrap())
+    };
+    // "command 150" and its length take 15 bytes. The first command also has the frame's header
+    // and prefix, and the last its alignment.
+    assert_eq!(counted(&["--sequence", "150..160"]), [10, 150]);
+    assert_eq!(counted(&["--sequence", "103"]), [1, 56 + 15]);
+    assert_eq!(counted(&["--sequence", "202"]), [1, 15 + 12]);
+    assert_eq!(counted(&["--sequence", "150..5999", "--text", "0$"])[0], 585);
+    for jobs in ["1", "2"] {
+        assert_eq!(counted(&["--jobs", jobs]), [6002, packed_log().tail.position.0]);
+    }
+}
