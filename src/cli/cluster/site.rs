@@ -125,6 +125,11 @@ pub(super) fn print(out: &mut dyn Write, sites: &[Site]) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether the site has the votes, or is to get them.
+fn is_target(site: &Site) -> bool {
+    [Site::ACTIVE, Site::ACTIVATING].contains(&site.state.as_str())
+}
+
 /// Whether the site has all the votes, and each of its members that can vote does.
 fn is_in_charge(site: &Site) -> bool {
     let all_vote = site.current.iter().all(|node| site.voters.contains(node));
@@ -162,10 +167,7 @@ impl Caller<'_> {
             let leader = decode::<SiteList>(&answer).ok();
             let sites =
                 leader.as_ref().map_or_else(|| self.sites(), |list| Ok(list.sites.clone()))?;
-            match (
-                sites.iter().find(|site| site.name == name && site.state != Site::STANDBY),
-                leader,
-            ) {
+            match (sites.iter().find(|site| site.name == name && is_target(site)), leader) {
                 (Some(site), _) if is_in_charge(site) => {
                     self.wait_for(name, NOTICE_TIME, is_in_charge);
                     return Ok(());

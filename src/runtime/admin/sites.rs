@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 #[non_exhaustive]
 pub struct Site {
     pub name: String,
-    /// `active`, `standby`, or `activating` during a switch to this site.
+    /// `active` or `standby`. During a switch, the target is `activating`, and a site that still
+    /// votes is `deactivating`.
     pub state: String,
     pub members: Vec<u16>,
     pub voters: Vec<u16>,
@@ -29,6 +30,7 @@ pub struct Site {
 impl Site {
     pub(crate) const ACTIVE: &str = "active";
     pub(crate) const ACTIVATING: &str = "activating";
+    pub(crate) const DEACTIVATING: &str = "deactivating";
     pub(crate) const STANDBY: &str = "standby";
 }
 

@@ -8,7 +8,8 @@ use crate::control::changes::Wish;
 use crate::control::controller::Controller;
 use crate::control::sites::edit::SiteEdit;
 use crate::frame::levels::LEVEL_4;
-use crate::frame::members::sites::SiteName;
+use crate::frame::members::MemberList;
+use crate::frame::members::sites::{SiteName, Sites};
 use crate::runtime::admin::commands::{NOT_LEADER, answer, invalid, refused};
 use crate::runtime::admin::members::ChangeAccepted;
 use crate::runtime::admin::sites::{Site, SiteList};
@@ -22,8 +23,6 @@ const EDIT_NS: u64 = 30 * Nanos::SECOND;
 pub(super) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
     let (list, progress) = (controller.members().list(), controller.site_progress());
     let Some(sites) = list.sites() else { return Vec::new() };
-    let is_switching = controller.is_switching_sites() || list.outgoing_voters().next().is_some();
-    let active = if is_switching { Site::ACTIVATING } else { Site::ACTIVE };
     let describe = |site: SiteName| {
         let those = |holds: &dyn Fn(NodeId) -> bool| -> Vec<u16> {
             sites.members(site).filter(|node| holds(*node)).map(|node| node.0).collect()
@@ -32,7 +31,7 @@ pub(super) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
         let lag = sites.members(site).filter_map(|node| progress.lag(now, node)).min();
         Site {
             name: site.to_string(),
-            state: if site == sites.active() { active } else { Site::STANDBY }.to_owned(),
+            state: state(list, sites, site, controller.is_switching_sites()).to_owned(),
             members: those(&|_| true),
             voters: those(&|node| list.votes(node)),
             reachable: those(&|node| progress.is_reachable(now, node)),
@@ -44,6 +43,17 @@ pub(super) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
         }
     };
     sites.names().map(describe).collect()
+}
+
+fn state(list: &MemberList, sites: Sites, site: SiteName, is_switching: bool) -> &'static str {
+    if site != sites.active() {
+        let votes = sites.members(site).any(|node| list.votes(node));
+        if votes { Site::DEACTIVATING } else { Site::STANDBY }
+    } else if is_switching || list.outgoing_voters().next().is_some() {
+        Site::ACTIVATING
+    } else {
+        Site::ACTIVE
+    }
 }
 
 pub(super) fn list(now: Nanos, controller: &Controller) -> Value {
@@ -115,4 +125,28 @@ pub(super) fn requested_name(text: &str, controller: &Controller) -> Result<Site
 /// The code, text and details of an event about a switch.
 pub(super) fn event(code: EventCode, site: SiteName, news: &str) -> (EventCode, String, Value) {
     (code, format!("the switch to site {site} {news}"), json!({"site": site.as_str()}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::members::ListedMember;
+    use crate::frame::members::MemberRole::{Observer, Voter};
+
+    #[test]
+    fn site_that_still_votes_is_not_a_standby() {
+        let [old, new] = ["old", "new"].map(|name| SiteName::new(name).unwrap());
+        let sites = Sites::new(new).with_member(NodeId(0), old, true).unwrap();
+        let sites = sites.with_member(NodeId(1), new, true).unwrap();
+        for (roles, expected) in [
+            ([Voter, Observer], ["deactivating", "activating"]),
+            ([Voter, Voter], ["deactivating", "activating"]),
+            ([Observer, Voter], ["standby", "active"]),
+        ] {
+            let member = |(node, role)| ListedMember::new(NodeId(node), role, 1, &node.to_string());
+            let list =
+                MemberList::of((0..).zip(roles).map(member)).unwrap().with_sites(Some(sites));
+            assert_eq!([old, new].map(|site| state(&list, sites, site, false)), expected);
+        }
+    }
 }

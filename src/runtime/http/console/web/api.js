@@ -28,7 +28,7 @@
 /**
  * @typedef {object} Site
  * @property {string} name
- * @property {"active" | "activating" | "standby"} state
+ * @property {"active" | "activating" | "deactivating" | "standby"} state
  * @property {number[]} members
  * @property {number[]} reachable
  * @property {number[]} other_history

@@ -4,7 +4,7 @@ import { badge, html, table } from "./dom.js";
 import { UNKNOWN, count } from "./format.js";
 
 /** @type {Record<string, import("./dom.js").Tone>} */
-const STATE_TONES = { active: "accent", activating: "warning" };
+const STATE_TONES = { active: "accent", activating: "warning", deactivating: "warning" };
 
 /**
  * @param {import("./api.js").Site[]} sites
