@@ -1,13 +1,13 @@
 //! Split brains, diverged members, and the checks that prevent them.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
-use crate::services::forced::{SOON, commit, leader, refused, succeeds};
+use crate::services::forced::{SOON, commit, leader, refused, succeeds, wait_without_quorum};
 
 fn wait_for_problem(group: &Group, asked: usize, member: usize, problem: &str) {
     let deadline = Instant::now() + PATIENCE;
@@ -93,4 +93,18 @@ fn hung_member_does_not_count_as_down() {
     refused(&group, 1, "recover", &["--yes"], "its catch-up port is open");
     succeeds(&group, 1, "recover", &["--yes", "--assume-down", "0"]);
     group.kill(0);
+}
+
+#[test]
+fn running_survivor_makes_no_plan_while_a_member_hangs() {
+    let mut group = Group::start(2, "echo", &[SMALL, STEADY].concat());
+    group.settle();
+    group.stop(0);
+    wait_without_quorum(&mut group);
+    // The kernel of a hung node accepts connections, as this listener's does.
+    let _hung = TcpListener::bind(group.nodes[0].settings.own().catch_up).unwrap();
+    let output = group.run(1, "recover", &[]);
+    assert!(err(&output).contains("its catch-up port is open"), "{output:?}");
+    assert_eq!(out(&output), "");
+    succeeds(&group, 1, "recover", &["--yes", "--assume-down", "0"]);
 }

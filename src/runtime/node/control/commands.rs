@@ -225,10 +225,9 @@ impl<E: Storage> ControlThread<E> {
         let words = self.shared.words();
         let last = Glance::of(words).recency.last;
         let astray = self.store.state().is_some_and(|state| state.is_astray(last));
-        let answer =
-            self.recovery.request(now, (argument, who), &mut self.controller, (words, astray));
-        let (answer, addresses) = (answer.unwrap_or_else(|error| error), &self.members.addresses);
-        self.recovery.check_silent(answer, addresses.names(), addresses.located())
+        let node = (words, &self.members.addresses, astray);
+        let answer = self.recovery.request(now, (argument, who), &mut self.controller, node);
+        answer.unwrap_or_else(|error| error)
     }
 
     fn request_stop(&mut self, argument: &str, who: &str, now: Nanos) -> Value {

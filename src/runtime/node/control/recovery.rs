@@ -5,24 +5,36 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
+use super::address_book::AddressBook;
 use crate::control::controller::Controller;
 use crate::control::forced_recovery::online::Request;
 use crate::control::forced_recovery::survivor;
-use crate::frame::members::{ListedMember, MemberList};
+use crate::frame::members::ListedMember;
 use crate::io::random::random_u64;
 use crate::limits::NODES_MAX;
 use crate::link::SharedWords;
 use crate::runtime::admin::commands::{answer, invalid, refused};
 use crate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, Progress, time_text};
 use crate::runtime::config::Settings;
-use crate::runtime::names::Names;
 use crate::runtime::node::forced_state::SharedForced;
 use crate::runtime::node::recovery::force_new_cluster::SurvivorError;
-use crate::runtime::node::recovery::poll::check_route;
+use crate::runtime::node::recovery::poll::{PortProbe, check_silent};
 use crate::text::escape;
 use crate::types::{Nanos, NodeId, Timestamp};
 
+/// A plan that nobody has asked for during this time is dropped.
+const HELD_NS: u64 = 10 * Nanos::SECOND;
+
+/// A plan whose silent members are being checked.
+struct HeldPlan {
+    argument: String,
+    asked_at: Nanos,
+    answer: Value,
+    probe: PortProbe,
+}
+
 pub(crate) struct RecoveryHandler {
+    held: Option<HeldPlan>,
     state: SharedForced,
     own: NodeId,
     name: String,
@@ -32,22 +44,34 @@ pub(crate) struct RecoveryHandler {
 
 impl RecoveryHandler {
     pub(crate) fn new(settings: &Settings, state: SharedForced) -> Self {
-        Self { state, own: settings.node.id, name: settings.own().name.clone(), uses_ip: false }
+        Self {
+            held: None,
+            state,
+            own: settings.node.id,
+            name: settings.own().name.clone(),
+            uses_ip: false,
+        }
     }
 
     /// `recover plan [JSON]`, `recover confirm PLAN` or `recover result`. `astray` says that an
     /// earlier recovery was interrupted here.
     pub(super) fn request(
-        &self,
+        &mut self,
         now: Nanos,
         (argument, who): (&str, &str),
         controller: &mut Controller,
-        (words, astray): (&SharedWords, bool),
+        (words, addresses, astray): (&SharedWords, &AddressBook, bool),
     ) -> Result<Value, Value> {
         let (step, rest) = argument.split_once(' ').unwrap_or((argument, ""));
         match (step, rest.trim()) {
             ("plan" | "take-over", rest) => {
                 let (request, down) = parse(rest)?;
+                if let Some(held) = self.held.take()
+                    && held.argument == argument
+                    && now.since(held.asked_at) < HELD_NS
+                {
+                    return self.release(now, held);
+                }
                 let plan = if step == "plan" {
                     controller.plan_recovery(now, request, astray, random_u64())
                 } else if controller.members().list().sites().is_some() {
@@ -55,11 +79,11 @@ impl RecoveryHandler {
                 } else {
                     return Err(refused("this group has no sites"));
                 };
-                let plan = plan.map_err(refused)?;
-                if plan.is_some() {
-                    self.state.lock().assumed_down = down;
-                }
-                Ok(plan.map_or_else(|| json!({"waits": true}), |plan| self.describe(&plan, words)))
+                let Some(plan) = plan.map_err(refused)? else { return Ok(json!({"waits": true})) };
+                let probe = self.check_silent(&plan, &down, addresses).map_err(refused)?;
+                self.state.lock().assumed_down = down;
+                let (argument, answer) = (argument.to_owned(), self.describe(&plan, words));
+                self.release(now, HeldPlan { argument, asked_at: now, answer, probe })
             }
             ("confirm", token) => {
                 controller.confirm_recovery(now, token, who).map_err(refused)?;
@@ -75,23 +99,30 @@ impl RecoveryHandler {
         }
     }
 
-    /// Refuses a plan in which a member is silent and has no address or no route. The confirmation
-    /// would fail on that too, but only after it has stopped the node.
-    pub(super) fn check_silent(&self, plan: Value, names: &Names, list: &MemberList) -> Value {
-        let down = &self.state.lock().assumed_down;
-        let members = plan["members"].as_array().into_iter().flatten();
-        let unknown = members.filter(|member| member["answers"] == false).find_map(|member| {
-            let node = NodeId(member["node"].as_u64()?.try_into().ok()?);
-            match names.unresolved(node) {
-                _ if node == self.own || down.contains(&node.0) => None,
-                Some((host, why)) => {
-                    Some(SurvivorError::Unresolved { node, host: host.into(), why: why.into() })
-                }
-                None if self.uses_ip => check_route(list, self.own, node).err(),
-                None => None,
-            }
-        });
-        unknown.map_or(plan, refused)
+    /// Starts the checks that the silent members of a plan are down. The confirmation repeats
+    /// them, but only after it has stopped the node.
+    fn check_silent(
+        &self,
+        plan: &survivor::Plan,
+        down: &[u16],
+        addresses: &AddressBook,
+    ) -> Result<PortProbe, SurvivorError> {
+        let list = addresses.located();
+        let is_silent = |node: NodeId| {
+            let answers = plan.answers.iter().any(|(from, _)| *from == node);
+            node != self.own && !answers && !down.contains(&node.0)
+        };
+        let silent: Vec<_> = list.members().filter(|member| is_silent(member.node())).collect();
+        check_silent((list, addresses.names()), self.own, &silent, self.uses_ip)
+    }
+
+    /// Answers with the plan once its checks have passed.
+    fn release(&mut self, now: Nanos, held: HeldPlan) -> Result<Value, Value> {
+        if held.probe.has_passed().map_err(refused)? {
+            return Ok(held.answer);
+        }
+        self.held = Some(HeldPlan { asked_at: now, ..held });
+        Ok(json!({"waits": true}))
     }
 
     fn describe(&self, plan: &survivor::Plan, words: &SharedWords) -> Value {

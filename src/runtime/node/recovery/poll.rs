@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs,
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::bounded;
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use zerocopy::IntoBytes;
 
 use super::force_new_cluster::SurvivorError;
@@ -20,6 +20,7 @@ use crate::io::random::random_u64;
 use crate::link::Recency;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{ControlNetwork, Transport};
+use crate::runtime::names::Names;
 use crate::runtime::node::control::Bell;
 use crate::runtime::node::control::address_book::reachable;
 use crate::runtime::node::control::key_reload::KeyHandler;
@@ -36,6 +37,7 @@ const POLL: Duration = Duration::from_millis(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for a member's DNS lookup and the connections to all its addresses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+const PROBING: &str = "probing the other members";
 
 #[derive(Default)]
 struct Responses {
@@ -74,29 +76,36 @@ pub(super) fn ask_peers(
         return Err(OverrideRefusal::Mute(*node).into());
     }
     others.retain(|it| !responses.has_answered(it.node()) && !down.contains(&it.node().0));
-    for node in others.iter().map(|member| member.node()) {
-        if let Some((host, why)) = names.unresolved(node) {
-            return Err(SurvivorError::Unresolved { node, host: host.into(), why: why.into() });
-        }
-        if network.has_tcp_catch_up() {
-            check_route(&list, settings.node.id, node)?;
-        }
-    }
-    if network.has_tcp_catch_up()
-        && let Some(node) = listening(&list, &others).map_err(host("probing the other members"))?
-    {
-        return Err(OverrideRefusal::Listening(node).into());
+    let probe =
+        check_silent((&list, &names), settings.node.id, &others, network.has_tcp_catch_up())?;
+    while !probe.has_passed()? {
+        thread::sleep(POLL);
     }
     Ok(responses.opinions)
 }
 
+/// Fails if a silent member could not be asked. Otherwise starts to probe the members' ports, if
+/// the transport is the host's IP network. Does not block.
+pub(in crate::runtime::node) fn check_silent(
+    (list, names): (&MemberList, &Names),
+    own: NodeId,
+    silent: &[&ListedMember],
+    uses_ip: bool,
+) -> Result<PortProbe, SurvivorError> {
+    for node in silent.iter().map(|member| member.node()) {
+        if let Some((host, why)) = names.unresolved(node) {
+            return Err(SurvivorError::Unresolved { node, host: host.into(), why: why.into() });
+        }
+        if uses_ip {
+            check_route(list, own, node)?;
+        }
+    }
+    PortProbe::start(list, if uses_ip { silent } else { &[] })
+}
+
 /// Fails if a datagram for `node` cannot leave this host: it has no route or no carrier, or its
 /// firewall drops it. Does not block, so a router's report that the member is gone does not count.
-pub(in crate::runtime::node) fn check_route(
-    list: &MemberList,
-    own: NodeId,
-    node: NodeId,
-) -> Result<(), SurvivorError> {
+fn check_route(list: &MemberList, own: NodeId, node: NodeId) -> Result<(), SurvivorError> {
     let address = |node| list.find(node).map(|member| SocketAddr::from(member.control));
     let Some(to) = address(node) else { return Ok(()) };
     let any: IpAddr =
@@ -175,26 +184,43 @@ fn canvass(
     Ok(responses)
 }
 
-/// One of `silent` whose catch-up port is open. Its kernel accepts the connection even if the
-/// process hangs or has other keys, or a firewall drops UDP.
-fn listening(list: &MemberList, silent: &[&ListedMember]) -> io::Result<Option<NodeId>> {
-    let (sender, results) = bounded(silent.len());
-    for member in silent {
-        let (node, address, sender) = (member.node(), member.catch_up.into(), sender.clone());
-        let name = list.host(node).map(str::to_owned);
-        thread::Builder::new().name("quorate-probe".to_owned()).spawn(move || {
-            // This fails only if another member has already decided the result.
-            let _ = sender.send((node, is_open(address, name.as_deref())));
-        })?;
-    }
-    let deadline = Instant::now() + PROBE_TIMEOUT;
-    for _ in silent {
-        let (node, open) = results.recv_deadline(deadline).map_err(|_| ErrorKind::TimedOut)?;
-        if open? {
-            return Ok(Some(node));
+/// Connects to the catch-up ports of silent members, in the background. A member's kernel accepts
+/// the connection even if the process hangs or has other keys, or a firewall drops UDP.
+pub(in crate::runtime::node) struct PortProbe {
+    results: Receiver<(NodeId, io::Result<bool>)>,
+    deadline: Instant,
+}
+
+impl PortProbe {
+    fn start(list: &MemberList, silent: &[&ListedMember]) -> Result<Self, SurvivorError> {
+        let (sender, results) = bounded(silent.len());
+        for member in silent {
+            let (node, address, sender) = (member.node(), member.catch_up.into(), sender.clone());
+            let name = list.host(node).map(str::to_owned);
+            let probe = move || {
+                // This fails only if another member has already decided the result.
+                let _ = sender.send((node, is_open(address, name.as_deref())));
+            };
+            let thread = thread::Builder::new().name("quorate-probe".to_owned());
+            thread.spawn(probe).map_err(host(PROBING))?;
         }
+        Ok(Self { results, deadline: Instant::now() + PROBE_TIMEOUT })
     }
-    Ok(None)
+
+    /// Whether all ports have proved closed. Fails if one is open or cannot be checked.
+    pub(in crate::runtime::node) fn has_passed(&self) -> Result<bool, SurvivorError> {
+        let error = loop {
+            match self.results.try_recv() {
+                Ok((_, Ok(false))) => {}
+                Ok((node, Ok(true))) => return Err(OverrideRefusal::Listening(node).into()),
+                Ok((_, Err(error))) => break error,
+                Err(TryRecvError::Disconnected) => return Ok(true),
+                Err(TryRecvError::Empty) if Instant::now() < self.deadline => return Ok(false),
+                Err(TryRecvError::Empty) => break ErrorKind::TimedOut.into(),
+            }
+        };
+        Err(host(PROBING)(error).into())
+    }
 }
 
 /// Tries `address`, and the other addresses of the DNS name.
