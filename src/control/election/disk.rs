@@ -33,6 +33,12 @@ impl Election {
         self.disk
     }
 
+    /// Whether this node leads, and rejects commands because its disk is full.
+    #[cfg(feature = "io")]
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.leads() && self.out_of_segments && self.disk == DiskState::Full
+    }
+
     /// Whether the disk is a reason to change leader. A stall is one only if commits wait for the leader's
     /// disk, or the log is out of segments.
     pub(super) fn has_disk_problem(&self) -> bool {

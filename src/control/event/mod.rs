@@ -454,8 +454,8 @@ impl fmt::Display for Text<'_> {
             }
             Event::SpaceLow { position } => write!(
                 f,
-                "cannot allocate the log segment after {position}; rejecting commands. Check free \
-                 space in node.data_dir and node.hot_dir"
+                "cannot allocate the log segment after {position} in time; rejecting commands. The \
+                 disk is slower than the load, or node.data_dir or node.hot_dir is full"
             ),
             Event::SpaceBack => write!(f, "a log segment is available again; accepting commands"),
             Event::Foreign { version: Some((found, own)), .. } => write!(

@@ -524,6 +524,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Destination::Node(following.leader)
         };
         while let Some(ReceiverOutput::Nak(ranges)) = self.as_follower.receiver.poll(now.at) {
+            // This node would drop the repairs, and the leader would take that for a small MTU.
+            if ranges.iter().all(|range| range.from.get() >= self.log.end_of_room().0) {
+                continue;
+            }
             let identity = &self.settings.identity;
             let mut header = DatagramHeader::new(
                 DatagramKind::Nak,

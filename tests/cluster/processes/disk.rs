@@ -163,6 +163,53 @@ fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
     group.replay_all().assert_holds(&caller);
 }
 
+#[test]
+fn leader_that_refuses_commands_for_lack_of_space_is_not_ready() {
+    if !has_mounts() {
+        return;
+    }
+    let mut group = on_small_disks(1);
+    let mut caller = group.client("one");
+    caller.load(10, 1000);
+    fill(&group, 0);
+    send_until_refused(&mut caller);
+    group.wait_until("it is alive but not ready", |all| {
+        let health = &all[0]["health"];
+        let names_space = health["problems"].to_string().contains("no space");
+        health["alive"] == true && health["ready"] == false && names_space
+    });
+    make_room(&group, 0);
+    group.wait_until("it is ready again", |all| all[0]["health"]["ready"] == true);
+}
+
+#[test]
+fn full_disk_of_a_follower_is_not_taken_for_a_small_mtu() {
+    if !has_mounts() {
+        return;
+    }
+    let mut group = on_small_disks(3);
+    let full = (leader(&mut group) + 1) % 3;
+    let mut caller = group.client("one");
+    group.load(&mut caller, 50, 1000);
+    fill(&group, full);
+    // It must lag so little that it asks for repairs, and does not catch up over TCP.
+    let deadline = Instant::now() + PATIENCE;
+    let stuck = format!("node {full} answers control messages but does not acknowledge");
+    while !(0..3).any(|node| group.told(node).contains(&stuck)) {
+        assert!(Instant::now() < deadline, "{}", group.told(full));
+        let tails = [0, 1, 2].map(|node| group.word(node, "verified"));
+        if tails.iter().all(|tail| *tail < tails[full] + 20_000) {
+            caller.load(20, 1000);
+        }
+        caller.turn();
+    }
+    for node in 0..3 {
+        assert!(!group.told(node).contains(&format!("the path to node {full} drops")));
+    }
+    make_room(&group, full);
+    group.settle();
+}
+
 /// Sends until there is no room for more; returns how many were taken.
 fn send_until_refused(caller: &mut Caller) -> u64 {
     let deadline = Instant::now() + PATIENCE;

@@ -203,6 +203,7 @@ impl<E: Storage> ControlThread<E> {
         self.service.look(now, words, election, &mut self.events);
         self.view.look(words, &self.controller);
         self.health.lag.look(election.leads(), self.view.quorum(), words);
+        self.health.lacks_space = election.lacks_space();
         self.latency.look(now, election.leads(), words);
         self.network.look(now, words, &self.members.addresses, &mut self.events);
         NetworkMonitor::share_absent_voters(words, election, self.controller.members());

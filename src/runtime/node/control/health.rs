@@ -9,17 +9,22 @@ use crate::types::Nanos;
 #[derive(Debug)]
 pub(crate) struct HealthHandler {
     pub(super) lag: Lag,
+    /// This node leads, and has no space for another command.
+    pub(super) lacks_space: bool,
 }
 
 impl HealthHandler {
     pub(crate) fn new(heartbeat_ns: u64) -> Self {
-        Self { lag: Lag::new(heartbeat_ns) }
+        Self { lag: Lag::new(heartbeat_ns), lacks_space: false }
     }
 
     pub(super) fn describe(&self, now: Nanos, words: &SharedWords, verdict: Verdict) -> Health {
         let mut problems = Vec::from_iter(core_problem(words, now));
         let alive = problems.is_empty();
         problems.extend(verdict.stale.map(|stale| stale.to_string()));
+        if self.lacks_space {
+            problems.push("the leader has no space for its log, and rejects commands".to_owned());
+        }
         Health {
             alive,
             ready: problems.is_empty(),

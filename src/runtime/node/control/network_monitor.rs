@@ -209,7 +209,7 @@ impl NetworkMonitor {
         };
         let text = format!(
             "node {node} answers control messages but does not acknowledge the log. {remedy}; \
-             `quorate doctor` tests the network"
+             `quorate doctor` tests the network. A full disk on that node has the same effect"
         );
         events.emit(EventCode::DATA_PATH_BLOCKED, text, json!({"peer": node.0}));
     }
