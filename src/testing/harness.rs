@@ -23,7 +23,8 @@ const CHAINED_TIMERS_MAX: usize = 100_000;
 /// files or a network.
 ///
 /// Time starts at 2030-01-01 00:00 UTC, and passes only in [`advance`](Self::advance). A panic of the
-/// service fails the test, and so does a message that cannot be decoded.
+/// service fails the test. So does a message that cannot be decoded, or a hook that overlooks a
+/// refused call.
 ///
 /// ```
 /// use quorate::service::Sequencer;
@@ -271,6 +272,9 @@ impl<S: Service + Clone + 'static> Harness<S> {
     fn append(&mut self, draft: &Draft) {
         self.last = self.instance.apply(&self.instance.header(draft, self.now), &draft.1);
         self.messages.extend_from_slice(&self.last.messages);
+        if let Some((_, rejection)) = self.instance.state.effects().outbox.dropped {
+            panic!("a call in a hook was {rejection}, and the hook did not check `Cx::failure`");
+        }
     }
 
     /// Makes the checks that a client makes before it sends a request.

@@ -62,3 +62,11 @@ fn simulation_finds_a_hook_that_overlooks_a_refused_call() {
     assert_eq!(careless.run([0]).unwrap_err().cause, Cause::Hook);
     Simulation::new(Loud::default).workload(|_| Tree::Leaf).run([0]).unwrap();
 }
+
+#[test]
+#[should_panic(expected = "a call in a hook was")]
+fn harness_fails_a_hook_that_overlooks_a_refused_call() {
+    let mut loud = Harness::new(Loud::default());
+    let session = loud.open(None);
+    loud.close(session, CloseReason::Silent);
+}
