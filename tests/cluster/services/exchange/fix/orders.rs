@@ -95,20 +95,50 @@ fn every_order_gets_a_final_report() {
     market.expect(&["11=a|150=C|39=C"]);
 }
 
+/// Sends a request with one more field, which a fuller dictionary admits.
+fn send_with(market: &mut Market, (kind, number): (&str, u64), request: &str, field: &str) {
+    let tag = field.split_once('=').unwrap().0;
+    let xml = XML.replace(r#""Order">"#, r#""Order"><field name="Extra" required="N"/>"#).replace(
+        "<fields>",
+        &format!(r#"<fields><field number="{tag}" name="Extra" type="STRING"/>"#),
+    );
+    let body = body("ALICE", TIME, kind, number, &format!("{request}|{field}"));
+    let input = Input::from_body(&Dictionary::parse(&xml).unwrap(), body.as_bytes()).unwrap();
+    market.exchange.execute(market.connection, &Command::Fix(input)).unwrap();
+}
+
 #[test]
 fn terms_that_only_a_fuller_dictionary_admits_are_refused() {
     let mut market = Market::open();
-    for (number, tag) in (2..).zip([65, 99, 126, 152, 168, 210, 211, 388, 389, 432]) {
-        let xml =
-            XML.replace(r#""Terms">"#, r#""Terms"><field name="Extra" required="N"/>"#).replace(
-                "<fields>",
-                &format!(r#"<fields><field number="{tag}" name="Extra" type="STRING"/>"#),
-            );
-        let body = body("ALICE", TIME, "D", number, &format!("{}|{tag}=1", order("a", 1, 5, "1")));
-        let input = Input::from_body(&Dictionary::parse(&xml).unwrap(), body.as_bytes()).unwrap();
-        market.exchange.execute(market.connection, &Command::Fix(input)).unwrap();
-        market.expect(&["150=8|103=11"]);
+    let refused = "15=EUR 18=6 48=X 63=1 65=WI 99=1 111=1 126=1 167=OPT 423=9 854=1 9999=1";
+    let mut numbers = 2..;
+    let mut number = || numbers.next().unwrap();
+    for field in ["15=USD", "167=CS", "423=2", "854=0", "63=0", "526=mine"] {
+        let id = field.split_once('=').unwrap().0;
+        send_with(&mut market, ("D", number()), &order(id, 1, 5, "1"), field);
+        market.expect(&["150=0"]);
     }
+    for field in refused.split(' ') {
+        send_with(&mut market, ("D", number()), &order("a", 1, 5, "1"), field);
+        market.expect(&["150=8|103=11"]);
+        let tag = field.split_once('=').unwrap().0;
+        assert_eq!(last_field(&market, "58"), format!("Unsupported field or value: tag {tag}"));
+        send_with(&mut market, ("G", number()), &format!("41=15|{}", order("a", 1, 5, "1")), field);
+        market.expect(&["35=9|102=99|39=0"]);
+    }
+}
+
+#[test]
+fn order_id_must_name_the_same_order_as_orig_cl_ord_id() {
+    let mut market = Market::open();
+    let [first, second] = [(2, "a"), (3, "b")].map(|(number, id)| {
+        market.send("D", number, &order(id, 1, 5, "1"), &["150=0"]);
+        last_field(&market, "37")
+    });
+    let replace = |id: &str| format!("37={id}|41=a|{}", order("c", 1, 9, "1"));
+    market.send("G", 4, &replace(&second), &["35=9|434=2|102=99|39=0"]);
+    market.send("F", 5, &format!("37=x|{}", cancel("c", "a")), &["35=9|434=1|102=99|39=0"]);
+    market.send("G", 6, &replace(&first), &["150=5|151=9"]);
 }
 
 #[test]

@@ -98,7 +98,7 @@ impl Fix {
         cx: &mut Context<'_>,
         to: IdentityName,
         order: Message<'_>,
-        (reason, text): Refusal,
+        Refusal { reason, text }: Refusal,
     ) {
         let mut report = self.start_report(cx, REJECTED, REJECTED);
         for tag in [tag::CL_ORD_ID, tag::SYMBOL, tag::SIDE, tag::ORDER_QTY] {
@@ -116,7 +116,7 @@ impl Fix {
         cx: &mut Context<'_>,
         (account, to): (u32, IdentityName),
         request: Message<'_>,
-        (reason, text): Refusal,
+        Refusal { reason, text }: Refusal,
     ) {
         let id = self.order_id(account, request);
         let open = id.and_then(|id| self.open.get(&(account, id))).map(Order::status);
