@@ -244,6 +244,11 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
+    /// Whether another line has been read already.
+    pub(crate) fn has_next(&self) -> bool {
+        !self.batch.as_slice().is_empty()
+    }
+
     /// Waits at most `wait` for a request. An invalid line ends the input, except on a terminal.
     pub(crate) fn next(&mut self, wait: Duration) -> Result<Next, Failure> {
         loop {

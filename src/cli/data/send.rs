@@ -213,8 +213,11 @@ impl Sender {
             if let Some(unanswered) = &mut self.replies.unanswered {
                 unanswered.push_back(request.bytes);
             }
-            self.client.poll(|answer| self.replies.take(&answer));
-            self.replies.output.flush();
+            // The client packs the commands that are queued between two polls.
+            if !requests.has_next() {
+                self.client.poll(|answer| self.replies.take(&answer));
+                self.replies.output.flush();
+            }
         }
         Err(Failure::new(EXIT_DONE, "stdout was closed; any further input was not sent"))
     }

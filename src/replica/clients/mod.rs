@@ -116,6 +116,8 @@ pub(super) struct Clients {
     scratch: Box<[u8]>,
     /// The run of commands that is being admitted. That can write replies, which have their own buffer.
     pub(super) run: Box<[u8]>,
+    /// Whether the commands of a run may share a frame.
+    pub(super) pack_runs: bool,
     reply_run: Box<[u8; RUN_BYTES_MAX]>,
     expiry_at: Nanos,
     /// Below this position the log may hold commands that no channel accounts for: those of earlier
@@ -184,6 +186,7 @@ impl Clients {
             owing: VecDeque::with_capacity(settings.lanes_max),
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             run: vec![0; RUN_BYTES_MAX].into(),
+            pack_runs: true,
             reply_run: Box::new([0; RUN_BYTES_MAX]),
             expiry_at: Nanos(0),
             untracked_end: Position(0),

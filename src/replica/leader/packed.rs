@@ -23,6 +23,12 @@ use crate::stream::packed::holds_commands;
 use crate::types::ClientSequence;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Without packing, each command gets its own frame, which older log readers understand.
+    #[cfg(feature = "io")]
+    pub(crate) fn set_pack_runs(&mut self, pack_runs: bool) {
+        self.clients.pack_runs = pack_runs;
+    }
+
     /// Takes the run at the front of a channel. Returns the number of commands, or `None` if there
     /// is no room for an answer.
     #[inline(never)]
@@ -55,8 +61,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 start = first;
             }
             // A new leader may not have applied the switch to level 4 yet.
-            let room =
-                if self.state.feature_level() < LEVEL_4 { 1 } else { room.min(self.event_room()) };
+            let packs = self.clients.pack_runs && self.state.feature_level() >= LEVEL_4;
+            let room = if packs { room.min(self.event_room()) } else { 1 };
             self.append_packed(now, lane, (request, bytes), start, room)
         });
         let count = match appended {

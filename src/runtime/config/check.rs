@@ -377,6 +377,7 @@ impl Reader<'_> {
             admin_socket: self
                 .path("node.admin_socket")
                 .unwrap_or_else(|| data_dir.join("admin.sock")),
+            pack_runs: self.flag("node.pack_runs"),
             stages_every: self.number("node.stages_every"),
             data_dir,
         }

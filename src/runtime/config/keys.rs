@@ -281,6 +281,12 @@ pub const KEYS: &[Key] = &[
         "Unix socket for `quorate status` and the other admin commands.",
     ),
     key(
+        "node.pack_runs",
+        Takes::Flag,
+        Default::Flag(true),
+        "Log queued commands as runs while leading. Turn this off on every node while log readers or edges older than 0.1.2 remain.",
+    ),
+    key(
         "node.stages_every",
         number(0, 1 << 32, "entries"),
         Default::Number(64),

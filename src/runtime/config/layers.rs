@@ -140,7 +140,9 @@ impl Layers {
     pub(super) fn without_node(mut self) -> Self {
         let own = ["node.", "members.", "output.listen", "output.mold."];
         self.values.retain(|name, _| {
-            name == "node.stages_every" || !own.iter().any(|prefix| name.starts_with(prefix))
+            name == "node.stages_every"
+                || name == "node.pack_runs"
+                || !own.iter().any(|prefix| name.starts_with(prefix))
         });
         self.members.clear();
         self

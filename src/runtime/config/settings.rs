@@ -145,6 +145,8 @@ pub struct NodeSettings {
     pub admin_socket: PathBuf,
     /// One entry in this many gets latency timestamps; 0 disables.
     pub stages_every: u64,
+    /// Whether this node, as leader, may log several commands in one frame.
+    pub(crate) pack_runs: bool,
 }
 
 /// The `[keys]` section.

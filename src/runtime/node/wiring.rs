@@ -294,6 +294,7 @@ fn equip<E: Environment, S: Service>(
     options: &NodeOptions,
 ) -> CoreOf<E, S> {
     core.set_outlet(options.outlet.clone());
+    core.set_pack_runs(settings.node.pack_runs);
     core.set_query_runner(query_shield::run);
     core.keep_stages(settings.node.stages_every, || HostClock.now());
     core

@@ -27,6 +27,7 @@ mod member_rules;
 mod modules;
 mod node_state;
 mod observers;
+mod packing;
 mod partition;
 mod plugins;
 mod quorum;
