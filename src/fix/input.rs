@@ -14,7 +14,11 @@ const CLOCK_DIFFERENCE_NS_MAX: u64 = 120 * Nanos::SECOND;
 /// A command from a gateway. Give it a variant in the service's command type, and pass it to
 /// [`apply`](super::apply).
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Input(pub(crate) Request);
+pub struct Input {
+    pub(crate) request: Request,
+    /// The last record of the counterparty's stream that the gateway has passed to its socket.
+    pub(crate) transmitted: u64,
+}
 
 impl Input {
     /// Makes the command for a message, for a test without a gateway. `body` has the fields from
@@ -24,10 +28,18 @@ impl Input {
     pub fn from_body(dictionary: &Dictionary, body: &[u8]) -> Option<Self> {
         let received = dictionary.validate(body)?.0;
         let policy = Policy { cancel_on_disconnect: true, ..Policy::default() };
-        Some(Self(match received.message().kind() {
+        let request = match received.message().kind() {
             "A" => Request::Logon(received, policy),
             _ => Request::Message(received),
-        }))
+        };
+        Some(Self { request, transmitted: u64::MAX })
+    }
+
+    /// Makes a command of [`Input::from_body`] come from a gateway that has transmitted nothing.
+    /// Otherwise all earlier messages count as transmitted.
+    #[must_use]
+    pub fn without_transmission(self) -> Self {
+        Self { transmitted: 0, ..self }
     }
 }
 

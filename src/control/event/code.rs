@@ -507,4 +507,10 @@ catalogue! {
     1544 FIX_MESSAGE_REJECTED Warning
         "A counterparty rejected a message, or the service rolled one back."
         "Check the named cause.",
+    1545 FIX_PORT_CLOSED Error
+        "A gateway cannot use the cluster, and has closed its port."
+        "Check the named cause.",
+    1546 FIX_PORT_REOPENED Info
+        "The gateway listens again."
+        "",
 }

@@ -1,7 +1,7 @@
 //! Decides whether a sequence reset may have discarded messages that the counterparty lacks.
 //!
-//! FIX has no acknowledgements, so this errs towards a needless notice. Answers to the counterparty's
-//! own messages are not tracked, because it notices their absence.
+//! FIX has no acknowledgements, so this errs towards a needless notice. A message is delivered once
+//! a gateway has transmitted it, and the counterparty has shown that its connection works.
 
 use core::time::Duration;
 
@@ -16,17 +16,28 @@ const TRANSIT: Duration = Duration::from_secs(10);
 pub(super) struct Delivery {
     /// The last message that was stored without a connection, until it is resent.
     missed: Option<u64>,
+    /// The stream record of the last message or resend, until a gateway has transmitted it.
+    untransmitted: Option<u64>,
     /// When the last message was sent, while it may be in transit.
     sent_at: Option<Timestamp>,
     /// Every message in transit answers a message of the current connection.
     only_answers: bool,
-    /// A reset has discarded either kind, or inbound messages, and no notice has been sent yet.
+    /// A reset has discarded such a message, or inbound messages, and no notice has been sent yet.
     pub(super) is_lost: bool,
 }
 
 impl Delivery {
     pub(super) fn stored(&mut self, number: u64) {
         self.missed = Some(number);
+    }
+
+    pub(super) fn queued(&mut self, record: u64) {
+        self.untransmitted = Some(record);
+    }
+
+    /// Returns whether that changes anything.
+    pub(super) fn transmitted_through(&mut self, record: u64) -> bool {
+        self.untransmitted.take_if(|last| *last <= record).is_some()
     }
 
     pub(super) fn sent(&mut self, now: Timestamp) {
@@ -38,8 +49,8 @@ impl Delivery {
         self.sent_at = Some(now);
     }
 
-    /// The gateway has ended the connection, after transmitting all answers.
-    pub(super) fn answers_transmitted(&mut self) {
+    /// Answers need no confirmation other than their transmission.
+    pub(super) fn trust_answers(&mut self) {
         self.sent_at.take_if(|_| self.only_answers);
     }
 
@@ -66,11 +77,12 @@ impl Delivery {
 
     /// The counterparty has stated that it lacks no message.
     pub(super) fn confirmed(&mut self) {
-        (self.missed, self.sent_at) = (None, None);
+        (self.missed, self.untransmitted, self.sent_at) = (None, None, None);
     }
 
     pub(super) fn reset(&mut self) {
-        let is_lost = self.is_lost || self.missed.is_some() || self.sent_at.is_some();
+        let is_lost =
+            self.is_lost || self.missed.or(self.untransmitted).is_some() || self.sent_at.is_some();
         *self = Self { is_lost, ..Self::default() };
     }
 }

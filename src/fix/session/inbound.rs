@@ -6,7 +6,6 @@ use core::time::Duration;
 use super::turn::{Turn, too_low};
 use super::{Application, BusinessReject, Gap, Party, PlantedBug, is_planted};
 use crate::fix::input::{Fault, Reason, Received, is_session_message};
-use crate::fix::record::Instruction;
 use crate::fix::{Message, Outgoing, tag};
 
 /// Limits on the messages that wait behind a gap. Others are dropped, and arrive again by the resend.
@@ -141,14 +140,14 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     fn resend(&mut self, request: Message<'_>) {
-        let Party { base, sent, .. } = self.party();
+        let sent = self.party().sent;
         let first = request.number(tag::BEGIN_SEQ_NO).unwrap_or_default();
         let last = request.number(tag::END_SEQ_NO).filter(|last| (1..sent).contains(last));
         let last = last.unwrap_or(sent);
         if (1..=last).contains(&first) {
             let now = self.cx.time;
             self.update(|party| party.delivery.resent_through(last, now));
-            self.instruct(Instruction::Resend { base, first, last });
+            self.instruct_resend(first, last);
         } else {
             self.reject(request, Reason::Value.at(tag::BEGIN_SEQ_NO));
         }

@@ -115,7 +115,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 .field(tag::NEXT_EXPECTED_MSG_SEQ_NUM, wanted.map(|_| party.received + 1)),
         );
         if let Some(first) = wanted.filter(|&first| first <= party.sent) {
-            self.instruct(Instruction::Resend { base: party.base, first, last: party.sent + 1 });
+            self.instruct_resend(first, party.sent + 1);
         }
         if number > party.received {
             self.hold(number, None);

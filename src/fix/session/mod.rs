@@ -159,6 +159,9 @@ impl Sessions {
                 party.reset(cx, to);
             }
             party.sent += 1;
+            if !is_session_message(message.kind()) {
+                party.delivery.queued(cx.last_published(StreamName::private(to)) + 1);
+            }
             match party.connection {
                 None => party.delivery.stored(party.sent),
                 Some(current) if current.session != cx.session => party.delivery.sent(cx.time),
@@ -208,9 +211,15 @@ fn publish<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, record: &[u8]) {
 pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input) {
     let Some(name) = cx.identity() else { return };
     let mut turn = Turn { service, cx, name };
-    let party = turn.party();
+    let mut party = turn.party();
     let is_current = party.connection.is_some_and(|current| current.session == turn.cx.session);
-    match &input.0 {
+    // A gateway reports once more after its connection has ended.
+    if (is_current || party.connection.is_none())
+        && party.delivery.transmitted_through(input.transmitted)
+    {
+        turn.update(|stored| stored.delivery = party.delivery);
+    }
+    match &input.request {
         Request::Logon(received, policy) if !is_current => turn.log_on(received, policy),
         _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
         _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),
@@ -228,7 +237,7 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
         && party.connection.is_some_and(|connection| connection.resets_on_logon)
         && turn.party().connection.is_none()
     {
-        turn.update(|party| party.delivery.answers_transmitted());
+        turn.update(|party| party.delivery.trust_answers());
     }
 }
 

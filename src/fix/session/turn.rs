@@ -7,7 +7,7 @@ use crate::fix::input::Fault;
 use crate::fix::record::Instruction;
 use crate::fix::value::to_buffer;
 use crate::fix::{FieldValue, Message, Outgoing, tag};
-use crate::service::IdentityName;
+use crate::service::{IdentityName, StreamName};
 use crate::typed::Cx;
 
 /// Each routing field of a reject, and the field of the rejected message that it repeats.
@@ -46,6 +46,14 @@ impl<A: Application> Turn<'_, '_, A> {
 
     pub(super) fn instruct(&mut self, instruction: Instruction<'_>) {
         publish(self.cx, self.name, &instruction.encode(self.cx.session));
+    }
+
+    /// Has the gateway resend the messages from `first` to `last`.
+    pub(super) fn instruct_resend(&mut self, first: u64, last: u64) {
+        let base = self.party().base;
+        self.instruct(Instruction::Resend { base, first, last });
+        let record = self.cx.last_published(StreamName::private(self.name));
+        self.update(|party| party.delivery.queued(record));
     }
 
     pub(super) fn reject(&mut self, message: Message<'_>, fault: Fault) {

@@ -14,6 +14,7 @@ use rustls::ServerConfig;
 use super::config::{Counterparty, GatewayConfig};
 use super::inbound::Inbound;
 use super::outbound::Outbound;
+use super::reach::Reach;
 use super::reader::Reader;
 use super::report::{Counters, Report};
 use super::socket::Socket;
@@ -37,6 +38,7 @@ const CONNECTIONS_PER_COUNTERPARTY_MAX: u64 = 16;
 pub(super) struct Shared {
     pub(super) config: GatewayConfig,
     pub(super) report: Report,
+    pub(super) reach: Reach,
     pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
     pub(super) describe_error: fn(&[u8]) -> Option<String>,
 }
@@ -71,6 +73,8 @@ pub(super) struct State {
     reason: OnceLock<String>,
     /// One thread has ended, so the other must end too.
     pub(super) has_ended: AtomicBool,
+    /// The last stream record that was passed to the socket since the Logon was accepted.
+    pub(super) transmitted: AtomicU64,
     /// On the monotonic clock.
     pub(super) written_at_ns: AtomicU64,
 }
@@ -177,12 +181,14 @@ fn authenticate<'a>(
 
 impl Link<'_> {
     fn relay(&self, reader: &mut Reader<'_>, logon: &Received, stop: &AtomicBool) -> Result {
-        let (mut inbound, session) = Inbound::connect(self)?;
+        let (mut inbound, session) =
+            Inbound::connect(self).inspect_err(|_| self.shared.reach.doubt())?;
         let (socket, state) = (reader.socket, &self.state);
         let outbound = Outbound::new(self, socket, session);
         thread::scope(|scope| {
             let mut relay = || {
-                let subscriber = outbound.subscribe(|| inbound.poll(Duration::ZERO))?;
+                let subscriber = outbound.subscribe(|| inbound.poll(Duration::ZERO));
+                let subscriber = subscriber.inspect_err(|_| self.shared.reach.doubt())?;
                 let outbound = &outbound;
                 let thread = thread::Builder::new().name("fix-outbound".to_owned());
                 thread.spawn_scoped(scope, move || {

@@ -75,6 +75,10 @@ impl<'a> Inbound<'a> {
     }
 
     pub(super) fn close(&mut self) {
+        if self.link.state.accepted.get().is_some() {
+            // This reports the last transmissions. Without it, a reset only causes a needless notice.
+            let _ = self.send(Request::Disconnect);
+        }
         self.host.close(Nanos::SECOND);
     }
 
@@ -212,7 +216,8 @@ impl<'a> Inbound<'a> {
             _ => None,
         };
         self.encoded.clear();
-        (self.link.shared.encode)(Input(request), &mut self.encoded)?;
+        let transmitted = self.link.state.transmitted.load(Relaxed);
+        (self.link.shared.encode)(Input { request, transmitted }, &mut self.encoded)?;
         while let Err(refusal) = self.host.client.send(&self.encoded) {
             if matches!(refusal, Refusal::TooLong { .. }) {
                 return Err(refusal.into());

@@ -13,6 +13,7 @@ use rustls::ServerConfig;
 
 use super::config::{GatewayConfig, GatewayError};
 use super::connection::{self, Shared, Stranger};
+use super::reach::{self, Reach};
 use super::report::Report;
 use super::{TICK, metrics};
 use crate::fix::Application;
@@ -53,6 +54,7 @@ impl Gateway {
         let shared = Shared {
             config,
             report,
+            reach: Reach::default(),
             encode: |input, bytes| A::command(input).encode(bytes),
             describe_error: |bytes| A::Error::decode(bytes)?.to_text(),
         };
@@ -85,6 +87,9 @@ impl Gateway {
                 let thread = thread::Builder::new().name("fix-metrics".to_owned());
                 thread.spawn_scoped(scope, move || server.run(shared, stop))?;
             }
+            let thread = thread::Builder::new().name("fix-reach".to_owned());
+            thread.spawn_scoped(scope, move || reach::watch(shared, stop))?;
+            let mut port = Some(listener);
             while !stop.load(Relaxed) {
                 if read_at.elapsed() >= CERTIFICATE_INTERVAL {
                     read_at = Instant::now();
@@ -95,6 +100,16 @@ impl Gateway {
                     }
                     problem = found;
                 }
+                if shared.reach.is_cut_off() {
+                    port = None;
+                } else if port.is_none() {
+                    let opened = listen(address).map_err(|why| shared.report.refusal(address, why));
+                    port = opened.ok().map(|(listener, _)| listener);
+                }
+                let Some(listener) = &port else {
+                    thread::sleep(TICK);
+                    continue;
+                };
                 let started = listener.accept().and_then(|(tcp, peer)| {
                     let (stranger, tls) = (admit(&mut strangers, tcp, peer), tls.clone());
                     let thread = thread::Builder::new().name("fix-inbound".to_owned());

@@ -11,6 +11,7 @@ mod metrics;
 mod outbound;
 #[cfg(feature = "cli")]
 pub(crate) mod program;
+mod reach;
 mod reader;
 mod report;
 mod socket;

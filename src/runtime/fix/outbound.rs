@@ -2,7 +2,7 @@
 
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
@@ -28,12 +28,14 @@ pub(super) struct Outbound<'a> {
     socket: &'a Socket,
     session: SessionId,
     route: Route<'a>,
+    /// The last stream record whose messages are written or wait for the next flush.
+    taken: AtomicU64,
 }
 
 impl<'a> Outbound<'a> {
     pub(super) fn new(link: &'a Link<'a>, socket: &'a Socket, session: SessionId) -> Self {
         let route = Route { sender: &link.shared.config.comp_id, target: &link.party.comp_id };
-        Self { link, socket, session, route }
+        Self { link, socket, session, route, taken: 0.into() }
     }
 
     /// Returns once the subscription's start is fixed, so that it cannot miss the Logon's answer.
@@ -102,6 +104,9 @@ impl<'a> Outbound<'a> {
                     state.record(Err(String::from_utf8_lossy(reason).into()));
                     return self.flush(&mut out);
                 }
+            }
+            if state.accepted.get().is_some() {
+                self.taken.store(record.number, Relaxed);
             }
         }
         Ok(())
@@ -179,6 +184,8 @@ impl<'a> Outbound<'a> {
     }
 
     fn flush(&self, out: &mut Vec<u8>) -> Result {
+        // Before the write, because the counterparty may answer before that returns.
+        self.link.state.transmitted.store(self.taken.load(Relaxed), Relaxed);
         if !out.is_empty() {
             self.socket.write(out)?;
             self.link.state.written_at_ns.store(HostClock.now().0, Relaxed);

@@ -19,7 +19,7 @@ pub(super) fn extended() -> String {
 fn command(kind: &str, fields: &str) -> serde_json::Value {
     let (dictionary, body) =
         (Dictionary::parse(&extended()).unwrap(), body("A", TIME, kind, 1, fields));
-    serde_json::to_value(Input::from_body(&dictionary, body.as_bytes()).unwrap()).unwrap()
+    serde_json::to_value(Input::from_body(&dictionary, body.as_bytes()).unwrap()).unwrap()["request"].take()
 }
 
 #[test]

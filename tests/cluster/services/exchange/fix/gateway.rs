@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Read;
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
@@ -213,4 +214,32 @@ fn gateway_checks_its_file_and_requires_tls_with_a_certificate() {
     alice.send("1", &long);
     alice.send("5", "");
     alice.expect_end(&["35=A|34=1", &long, "35=5"]);
+}
+
+#[test]
+fn answer_that_is_transmitted_after_a_logout_needs_no_notice() {
+    let mut venue = Venue::open(1, &[]);
+    let gateway = venue.gateway(PATIENT, "");
+    let mut alice = gateway.log_on("ALICE", 1, LOGON);
+    let both = alice.message("D", &order("a", 1, 5, "1")) + &alice.message("5", "");
+    alice.write(&both);
+    // The socket stays open, so it is the gateway that ends the connection.
+    alice.expect(&["35=A", "150=0", "35=5"]);
+    venue.group.wait_until("the gateway's session ends", |all| all[0]["words"]["sessions"] == 0);
+    let mut alice = gateway.log_on("ALICE", 1, RESET);
+    alice.send("1", "112=x");
+    alice.expect(&["35=A|34=1", "35=0|34=2"]);
+}
+
+#[test]
+fn gateway_without_a_cluster_closes_its_port_until_the_cluster_returns() {
+    let mut venue = Venue::open(1, &[]);
+    let gateway = venue.gateway("cluster_timeout_s = 3", "");
+    venue.group.stop(0);
+    gateway.log_on("ALICE", 1, LOGON).expect_end(&[]);
+    venue.wait_for_event("Q-1545", "the port is closed");
+    wait_until("a closed port", || TcpStream::connect(&gateway.address).is_err());
+    venue.start_node(0);
+    wait_until("an open port", || TcpStream::connect(&gateway.address).is_ok());
+    gateway.log_on("ALICE", 1, LOGON).expect(&["35=A|34=1"]);
 }

@@ -110,10 +110,10 @@ fn send_with(market: &mut Market, (kind, number): (&str, u64), request: &str, fi
 #[test]
 fn terms_that_only_a_fuller_dictionary_admits_are_refused() {
     let mut market = Market::open();
-    let refused = "15=EUR 18=6 48=X 63=1 65=WI 99=1 111=1 126=1 167=OPT 423=9 854=1 9999=1";
+    let refused = "15=EUR 18=6 48=X 63=1 65=WI 99=1 111=1 114=Y 126=1 167=OPT 423=9 854=1 9999=1";
     let mut numbers = 2..;
     let mut number = || numbers.next().unwrap();
-    for field in ["15=USD", "167=CS", "423=2", "854=0", "63=0", "526=mine"] {
+    for field in ["15=USD", "167=CS", "423=2", "854=0", "63=0", "114=N", "461=ESXXXX", "526=mine"] {
         let id = field.split_once('=').unwrap().0;
         send_with(&mut market, ("D", number()), &order(id, 1, 5, "1"), field);
         market.expect(&["150=0"]);

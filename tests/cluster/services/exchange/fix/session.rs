@@ -213,3 +213,20 @@ fn logout_and_next_expected_number_confirm_reports() {
     market.send("A", 3, &format!("{LOGON}|789=4"), &["#close*", "#open*", "35=A"]);
     market.reset(&[]);
 }
+
+#[test]
+fn counterparty_cannot_confirm_a_report_that_no_gateway_has_transmitted() {
+    let reset = format!("{LOGON}|141=Y");
+    for (kind, fields) in [("5", ""), ("0", ""), ("A", reset.as_str())] {
+        let mut market = Market::with_unsolicited_report();
+        market.exchange.advance(Duration::from_secs(20)).unwrap();
+        let first = (market.connection, kind, if kind == "A" { 1 } else { 3 }, fields);
+        let second = (market.exchange.open(Some("alice")), "A", 1, reset.as_str());
+        for (connection, kind, number, fields) in [first, second] {
+            let input = input_at(TIME, kind, number, fields).without_transmission();
+            market.exchange.execute(connection, &Command::Fix(input)).unwrap();
+        }
+        let last = market.exchange.messages().last().unwrap();
+        assert_has(&message_text(&last.bytes).unwrap(), "35=B|148=Messages lost");
+    }
+}

@@ -32,9 +32,9 @@ const HONOURED: [u32; 9] = [
     tag::SYMBOL,
     tag::TIME_IN_FORCE,
 ];
-/// `Account`, `HandlInst`, `Text`, `TransactTime`, `EncodedText` and its length, `NoPartyIDs`,
-/// `SecondaryClOrdID` and `OrderCapacity`.
-const INFORMATIVE: [u32; 9] = [1, 21, 58, 60, 354, 355, 453, 526, 528];
+/// `Account`, `HandlInst`, `Text`, `TransactTime`, `PositionEffect`, `EncodedText` and its length,
+/// `ComplianceID`, `SolicitedFlag`, `NoPartyIDs`, `SecondaryClOrdID`, `OrderCapacity`, `AccountType`.
+const INFORMATIVE: [u32; 13] = [1, 21, 58, 60, 77, 354, 355, 376, 377, 453, 526, 528, 581];
 const OTHER: u32 = 99;
 const UNSUPPORTED: u32 = 11;
 const SYMBOL: Refusal = refusal(1, "Unknown symbol");
@@ -182,9 +182,13 @@ impl Exchange {
 fn is_supported(field: Field<'_>) -> bool {
     match field.tag {
         15 | 120 => field.value == b"USD", // Currency, SettlCurrency
-        63 | 854 => field.value == b"0",   // SettlType: regular; QtyType: units
+        63 | 78 | 110 | 854 => field.value == b"0", // SettlType, NoAllocs, MinQty, QtyType
+        114 => field.value == b"N",        // LocateReqd
+        128 => false,                      // DeliverToCompID, in the header
         167 => field.value == b"CS",       // SecurityType: common stock
         423 => field.value == b"2",        // PriceType: per unit
+        460 => field.value == b"5",        // Product: equity
+        461 => field.value.starts_with(b"ES"), // CFICode: common shares
         tag => !field.is_in_body() || HONOURED.contains(&tag) || INFORMATIVE.contains(&tag),
     }
 }

@@ -1,0 +1,79 @@
+//! Decides whether the gateway is cut off from the cluster. It then closes its port, because
+//! initiators and load balancers try another gateway only if they cannot connect.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+
+use super::config::Counterparty;
+use super::connection::Shared;
+use super::{Result, TICK};
+use crate::runtime::security::credential::Credential;
+use crate::runtime::subscription::subscriber::Subscriber;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::service::StreamName;
+use crate::subscription::history::Start;
+use crate::types::Nanos;
+
+/// One counterparty's bad credential must not close the port for the others.
+const FAILED_PROBES_MIN: usize = 2;
+
+#[derive(Default)]
+pub(super) struct Reach {
+    is_doubted: AtomicBool,
+    is_cut_off: AtomicBool,
+}
+
+impl Reach {
+    /// Starts probing, because a connection could not use the cluster.
+    pub(super) fn doubt(&self) {
+        self.is_doubted.store(true, Relaxed);
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Relaxed)
+    }
+}
+
+/// While there is a doubt, probes the cluster with each counterparty's credential in turn.
+pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
+    let Shared { config, report, reach, .. } = shared;
+    let (mut next, mut failures) = (0, 0);
+    while !stop.load(Relaxed) {
+        thread::sleep(4 * TICK);
+        let party = config.counterparties.get(next).filter(|_| reach.is_doubted.load(Relaxed));
+        let Some(party) = party else { continue };
+        if let Err(why) = probe(shared, party) {
+            (next, failures) = ((next + 1) % config.counterparties.len(), failures + 1);
+            let is_unused = report.parties.iter().all(|party| party.logged_on.get() == 0);
+            if failures >= FAILED_PROBES_MIN && is_unused && !reach.is_cut_off.swap(true, Relaxed) {
+                let subject = "the port is closed until the cluster answers";
+                report.event(EventCode::FIX_PORT_CLOSED, subject, why);
+            }
+        } else {
+            failures = 0;
+            reach.is_doubted.store(false, Relaxed);
+            if reach.is_cut_off.swap(false, Relaxed) {
+                report.event(
+                    EventCode::FIX_PORT_REOPENED,
+                    "the port reopens",
+                    "the cluster answers",
+                );
+            }
+        }
+    }
+}
+
+/// Subscribes and opens a session, as a connection does. Each waits for at most the cluster timeout.
+fn probe(shared: &Shared, party: &Counterparty) -> Result {
+    let mut client = shared.config.client.clone();
+    client.credential_file = Some(party.credential.clone());
+    let stream = StreamName::private(Credential::load(&party.credential)?.name());
+    let mut subscriber = Subscriber::begin(&client, stream, Start::New)?;
+    while subscriber.position().is_none() {
+        subscriber.recv(TICK)?;
+    }
+    let mut host = client.polled_client()?;
+    host.connect(client.timeout.as_nanos() as u64)?;
+    host.close(Nanos::SECOND);
+    Ok(())
+}
