@@ -141,7 +141,8 @@ pub(crate) struct Controller {
     intake: IntakeLimiter,
     site_progress: Progress,
     site_switch: Switch,
-    is_switching_sites: bool,
+    /// During a site switch: the end of the first member list of it that this node saw.
+    site_switch_start: Option<Position>,
     /// The log syncs that the current take-over has started.
     take_over_syncs: u8,
     disk: DiskWatch,
@@ -184,7 +185,7 @@ impl Controller {
             intake: IntakeLimiter::new(own, mutants),
             site_progress: Progress::default(),
             site_switch: Switch::new(own, leader_timeout_ns, mutants),
-            is_switching_sites: false,
+            site_switch_start: None,
             take_over_syncs: 0,
             disk: DiskWatch::new(settings.disk),
             view: View::new(now),

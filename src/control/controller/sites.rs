@@ -31,7 +31,7 @@ impl Controller {
 
     /// Whether another site than the active one has voters, or may get them back by a truncation.
     pub(crate) const fn is_switching_sites(&self) -> bool {
-        self.is_switching_sites
+        self.site_switch_start.is_some()
     }
 
     pub(crate) fn switch_site(&mut self, now: Nanos, site: SiteName) -> Result<(), SwitchRefusal> {
@@ -83,14 +83,23 @@ impl Controller {
         }
         self.report_progress(now);
         let begun = self.members.list().outgoing_voters().next().is_some();
-        if begun != self.is_switching_sites && (begun || self.members.is_committed(self.commit())) {
-            self.is_switching_sites = begun;
+        if begun != self.is_switching_sites() && (begun || self.members.is_committed(self.commit()))
+        {
+            self.site_switch_start = begun.then(|| self.members.list_end());
             let report = if begun { Report::SiteSwitchBegun } else { Report::SiteSwitchDone };
             self.outputs.report(report(sites.active()));
         }
         if !self.election.leads() {
             return self.site_switch.resign();
         }
+        // A truncation may have removed the list that this node saw first.
+        let start = self.site_switch_start.unwrap_or_default().min(self.members.list_end());
+        let has_synced = |node: NodeId| {
+            self.shared.words().followers.iter().any(|row| {
+                row.node.load(Relaxed) == u64::from(node.0) + 1
+                    && row.durable.load(Relaxed) >= start.0
+            })
+        };
         let step = self.site_switch.tick(&Situation {
             now,
             list: self.members.list(),
@@ -100,6 +109,7 @@ impl Controller {
                 && self.election.handing().is_none()
                 && !self.cluster_stop.is_under_way(),
             never_leads: &|node| self.overwrite.never_leads(node),
+            has_synced: &has_synced,
         });
         match step {
             None => {}
@@ -122,6 +132,11 @@ impl Controller {
             applied: words.applied_sequence.load(Relaxed),
             follows: self.view.quorum() && !self.histories.has_diverged(),
             cannot_write: self.disk.state() >= DiskState::Full,
+            is_isolated: !self.site_progress.hears_majorities(
+                now,
+                (self.own, self.election.leads()),
+                self.members.list(),
+            ),
             ..ProgressReport::default()
         };
         self.site_progress.sample(now, self.own, own);

@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! * At most one request is in progress.
-//! * A new list has an electable voter, and a majority of its voters responds.
+//! * A new list has an electable voter. Unless only sites change, a majority of its voters responds.
 //! * A designated primary's permission starts when its entry commits, and ends when a revoking entry is appended.
 
 use core::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole,
 use crate::limits::{LISTED_MAX, NODES_MAX};
 use crate::link::{ControlToCore, ListInForce, ListOrder, Weighed};
 use crate::mutants::Mutants;
-use crate::types::{Commit, Nanos, NodeId, Sequence};
+use crate::types::{Commit, Nanos, NodeId, Position, Sequence};
 
 /// Interval between checks of an open request, ns.
 const AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -357,6 +357,11 @@ impl Changes {
         self.asked.is_none()
     }
 
+    /// The end of the entry that holds the list.
+    pub(crate) const fn list_end(&self) -> Position {
+        self.now.end
+    }
+
     pub(crate) fn is_committed(&self, commit: Commit) -> bool {
         self.now.end <= commit.0
     }
@@ -518,7 +523,9 @@ impl Changes {
         }
         let live = voters().filter(|member| member.node == self.own || live(member.node)).count();
         let needed = voters().count() / 2 + 1;
-        if live < needed {
+        // This lets an operator reverse a switch to members that acknowledge, but whose disks hang.
+        let keeps_voters = matches!(wish, Wish::Sites(_));
+        if live < needed && !keeps_voters {
             return Err(WishRefusal::NoMajority { live, needed });
         }
         let mut list = self.written(wish, &after);

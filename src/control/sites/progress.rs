@@ -8,12 +8,14 @@ use core::cmp::Ordering;
 use zerocopy::{FromBytes, FromZeros};
 
 use crate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, is_ours};
+use crate::frame::members::{ListedMember, MemberList};
 use crate::limits::NODES_MAX;
 use crate::types::{Generation, GroupId, Nanos, NodeId};
 
 const KIND_PROGRESS: u8 = 24;
 const FLAG_FOLLOWS: u16 = 4;
 const FLAG_CANNOT_WRITE: u16 = 8;
+const FLAG_ISOLATED: u16 = 16;
 
 const REPORT_NS: u64 = 200 * Nanos::MILLISECOND;
 const PROBE_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -31,6 +33,8 @@ pub(crate) struct ProgressReport {
     pub(crate) follows: bool,
     /// Its disk is full or stalled.
     pub(crate) cannot_write: bool,
+    /// It hears too few members to lead: see [`Progress::hears_majorities`].
+    pub(crate) is_isolated: bool,
     /// Unless 0: the sender's time, which the receiver returns at once as `echo`.
     pub(crate) probe: Nanos,
     pub(crate) echo: Nanos,
@@ -42,8 +46,11 @@ impl ProgressReport {
         (wire.magic, wire.version) = (CONTROL_MAGIC.into(), CONTROL_VERSION);
         (wire.group, wire.node, wire.kind) = (group.0.into(), from.0.into(), KIND_PROGRESS);
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        wire.flags
-            .set(flag(self.follows, FLAG_FOLLOWS) | flag(self.cannot_write, FLAG_CANNOT_WRITE));
+        wire.flags.set(
+            flag(self.follows, FLAG_FOLLOWS)
+                | flag(self.cannot_write, FLAG_CANNOT_WRITE)
+                | flag(self.is_isolated, FLAG_ISOLATED),
+        );
         wire.generation.set(self.generation.to_u64());
         wire.first.set(self.applied);
         wire.second.set(self.probe.0);
@@ -59,6 +66,7 @@ impl ProgressReport {
             applied: wire.first.get(),
             follows: wire.flags.get() & FLAG_FOLLOWS != 0,
             cannot_write: wire.flags.get() & FLAG_CANNOT_WRITE != 0,
+            is_isolated: wire.flags.get() & FLAG_ISOLATED != 0,
             probe: Nanos(wire.second.get()),
             echo: Nanos(wire.round.get()),
         };
@@ -190,6 +198,28 @@ impl Progress {
 
     pub(crate) fn cannot_write(&self, now: Nanos, node: NodeId) -> bool {
         self.fresh(now, node).is_some_and(|heard| heard.report.cannot_write)
+    }
+
+    /// Whether this node hears a majority of the present voters, and of its own site's. It needs the
+    /// first to win an election, unless it leads, and the second to keep its quorum after a switch.
+    pub(in crate::control) fn hears_majorities(
+        &self,
+        now: Nanos,
+        (own, leads): (NodeId, bool),
+        list: &MemberList,
+    ) -> bool {
+        let hears_most = |nodes: Vec<NodeId>| {
+            let heard = nodes.iter().filter(|node| **node == own || self.is_reachable(now, **node));
+            heard.count() > nodes.len() / 2
+        };
+        let voters = list.members().filter(|member| member.is_voter()).map(ListedMember::node);
+        let neighbours = list.sites().and_then(|sites| Some(sites.electorate(sites.of(own)?)));
+        (leads || hears_most(voters.collect()))
+            && hears_most(neighbours.into_iter().flatten().collect())
+    }
+
+    pub(crate) fn is_isolated(&self, now: Nanos, node: NodeId) -> bool {
+        self.fresh(now, node).is_some_and(|heard| heard.report.is_isolated)
     }
 
     /// Whether the member follows the leader closely enough to vote, and can store more of the log.

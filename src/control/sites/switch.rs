@@ -14,6 +14,8 @@
 //!
 //! * A request that is refused has changed nothing.
 //! * Steps 2 and 3 wait until a majority of the active site is current and votes.
+//! * During a switch, a member counts only once it has told this leader that it has synced the
+//!   switch's first entry. Reports alone would hide a broken link or a hung disk for a while.
 
 use core::cmp::Reverse;
 
@@ -57,7 +59,9 @@ pub(crate) enum SwitchRefusal {
     CannotWrite(NodeId),
     #[error("site {site} lags: node {node} is {entries} entries behind, or does not get the log")]
     Lags { site: SiteName, node: NodeId, entries: u64 },
-    #[error("no current member of site {0} may lead; check their priorities")]
+    #[error(
+        "no current member of site {0} may lead; check their priorities, and the links between them"
+    )]
     NobodyLeads(SiteName),
     #[error(
         "a round trip to site {0} takes {1} ms; set timing.leader_timeout_ms to more than \
@@ -85,6 +89,8 @@ pub(in crate::control) struct Situation<'a> {
     /// No member change or leadership transfer is in progress.
     pub(in crate::control) is_idle: bool,
     pub(in crate::control) never_leads: &'a dyn Fn(NodeId) -> bool,
+    /// Whether a follower has reported to this leader that the switch's first entry is on its disk.
+    pub(in crate::control) has_synced: &'a dyn Fn(NodeId) -> bool,
 }
 
 impl Situation<'_> {
@@ -97,7 +103,9 @@ impl Situation<'_> {
     }
 
     fn may_lead(&self, node: NodeId) -> bool {
-        self.priority(node) > 0 && !(self.never_leads)(node)
+        self.priority(node) > 0
+            && !(self.never_leads)(node)
+            && !self.progress.is_isolated(self.now, node)
     }
 }
 
@@ -234,10 +242,13 @@ impl Switch {
 
     /// The possible step that was tried least often, so that one stuck member blocks nothing.
     fn next_step(&mut self, at: &Situation<'_>, sites: Sites) -> Option<Step> {
-        let current = sites.electorate(sites.active()).filter(|node| at.is_current(*node));
+        let mut outgoing: Vec<_> = at.list.outgoing_voters().collect();
+        let is_proven = |node| outgoing.is_empty() || node == self.own || (at.has_synced)(node);
+        let current = sites
+            .electorate(sites.active())
+            .filter(|node| at.is_current(*node) && is_proven(*node));
         let (mut voters, observers): (Vec<_>, Vec<_>) =
             current.partition(|node| at.list.votes(*node));
-        let mut outgoing: Vec<_> = at.list.outgoing_voters().collect();
         let majority = sites.majority(sites.active());
         // More voters at a site that cannot take over would only endanger the quorum.
         if !outgoing.is_empty() && voters.len() + observers.len() < majority {

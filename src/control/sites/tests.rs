@@ -45,6 +45,7 @@ fn changed(
     leader: NodeId,
     wish: Wish,
     edit: Option<SiteEdit>,
+    live: &[u16],
 ) -> Result<MemberList, Fate> {
     let mut changes = Changes::new(leader, *list, ListInForce::default());
     changes.ask(Nanos(0), wish, Nanos::SECOND).unwrap();
@@ -60,7 +61,7 @@ fn changed(
             provisional: false,
             promised,
         };
-        changes.weighed(&known, |_| true);
+        changes.weighed(&known, |node| live.contains(&node.0));
         if let Some(ChangeOutput::List(order)) = changes.poll() {
             return Ok(MemberList::read(order.list.payload()));
         }
@@ -77,6 +78,8 @@ struct Rig {
     progress: Progress,
     /// What the members of site b report, and how long their answers take.
     distant: (ProgressReport, u64),
+    /// The members that have told the leader that they have synced the switch.
+    synced: &'static [u16],
 }
 
 impl Rig {
@@ -91,6 +94,7 @@ impl Rig {
             switch,
             progress: Progress::default(),
             distant,
+            synced: &ALL,
         };
         assert_eq!(rig.run(&ALL, 20), "");
         rig.switch.request(rig.now, &rig.list, name("b")).unwrap();
@@ -119,10 +123,11 @@ impl Rig {
             progress,
             is_idle: true,
             never_leads: &|_| false,
+            has_synced: &|node| self.synced.contains(&node.0),
         })?;
         Some(match step {
             Step::Change(wish, edit) => {
-                self.list = changed(&self.list, self.leader, wish, Some(edit)).unwrap();
+                self.list = changed(&self.list, self.leader, wish, Some(edit), live).unwrap();
                 self.sequence.0 += 1;
                 match wish {
                     Wish::Promote { node, .. } => format!("+{node}"),
@@ -167,6 +172,43 @@ fn switch_that_loses_its_target_is_reported_and_can_be_reversed() {
 }
 
 #[test]
+fn switch_can_be_reversed_while_half_of_the_voters_are_silent() {
+    let mut rig = Rig::asked_for_b((report(100), MS));
+    assert_eq!(rig.run(&ALL, 4), "b +3 +4 +5");
+    rig.progress = Progress::default();
+    rig.switch.request(rig.now, &rig.list, name("a")).unwrap();
+    assert_eq!(rig.run(&[0, 1, 2], 50), "a -3 -4 -5");
+}
+
+#[test]
+fn votes_move_only_to_members_that_have_synced_for_this_leader() {
+    let mut rig = Rig::asked_for_b((report(100), MS));
+    for (synced, ticks, steps) in [
+        (&ALL[..3], 20, "b"),
+        (&ALL, 4, "+3 +4 +5 >4"),
+        (&ALL[..3], 20, ""),
+        (&ALL, 20, "-0 -1 -2"),
+    ] {
+        rig.synced = synced;
+        assert_eq!(rig.run(&ALL, ticks), steps);
+    }
+}
+
+#[test]
+fn leadership_never_moves_to_a_member_that_cannot_reach_a_majority() {
+    let mut rig = Rig::asked_for_b((report(100), MS));
+    assert_eq!(rig.run(&ALL, 4), "b +3 +4 +5");
+    for (heard, steps) in [(&[0, 1, 2][..], ""), (&[0, 3], ""), (&[0, 1, 3], ">4")] {
+        let mut there = Progress::default();
+        for &node in heard {
+            there.receive(rig.now, NodeId(node), report(100));
+        }
+        rig.distant.0.is_isolated = !there.hears_majorities(rig.now, (NodeId(4), false), &rig.list);
+        assert_eq!(rig.run(&ALL, 1), steps, "{heard:?}");
+    }
+}
+
+#[test]
 fn site_that_is_not_ready_is_refused_without_a_change() {
     let (site, node) = (name("b"), NodeId(3));
     let older = ProgressReport { generation: Generation { counter: 1, random: 1 }, ..report(500) };
@@ -206,7 +248,7 @@ fn lag_of_a_silent_member_grows_and_is_unknown_without_a_leader() {
 
 #[test]
 fn member_changes_at_a_standby_site_decide_who_votes_after_a_switch() {
-    let change = |list: &MemberList, wish, edit| changed(list, NodeId(0), wish, edit);
+    let change = |list: &MemberList, wish, edit| changed(list, NodeId(0), wish, edit, &ALL);
     let is_refused = |result| matches!(result, Err(Fate::Refused(WishRefusal::Site(_))));
     let of_b = |list: &MemberList| -> Vec<_> {
         list.sites().unwrap().electorate(name("b")).map(|node| node.0).collect()

@@ -20,7 +20,8 @@ pub struct Site {
     pub current: Vec<u16>,
     /// Reachable members whose log ends in another generation.
     pub other_history: Vec<u16>,
-    /// Whether `current` is a majority of the members that vote while the site is active.
+    /// Whether `current` is a majority of the members that vote while the site is active, and
+    /// one of them hears enough members to lead.
     pub ready: bool,
     /// The lag of the site's most advanced member, if it is known.
     pub lag_entries: Option<u64>,

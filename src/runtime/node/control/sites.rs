@@ -36,7 +36,8 @@ pub(super) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
             voters: those(&|node| list.votes(node)),
             reachable: those(&|node| progress.is_reachable(now, node)),
             other_history: those(&|node| progress.has_other_history(now, node)),
-            ready: current.len() >= sites.majority(site),
+            ready: current.len() >= sites.majority(site)
+                && current.iter().any(|node| !progress.is_isolated(now, NodeId(*node))),
             current,
             lag_entries: lag.map(|lag| lag.entries),
             lag_seconds: lag.map(|lag| (lag.ns / Nanos::MILLISECOND) as f64 / 1e3),
