@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, Progress};
+use quorate::runtime::terminal::complain;
 use quorate::text::escape;
 use serde_json::json;
 
@@ -15,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The node replays its log twice before it leads.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(600);
+const SILENCE_NOTICE: Duration = Duration::from_secs(15);
 
 /// Returns the node's plan, and the token that confirms it.
 pub(super) fn plan(node: Admin<'_>, request: &PlanRequest) -> Result<(Plan, String), Failure> {
@@ -41,11 +43,16 @@ pub(super) fn await_plan(node: Admin<'_>, line: &str) -> Result<(Plan, String), 
 /// Confirms a plan, waits until the node leads, and returns the new generation.
 pub(super) fn confirm(node: Admin<'_>, token: &str) -> Result<String, Failure> {
     node.accepted(node.ask(&format!("recover confirm {token}"))?)?;
-    let begin = Instant::now();
+    let (begin, mut notice_after) = (Instant::now(), Some(SILENCE_NOTICE));
     while begin.elapsed() < RESULT_TIMEOUT {
         sleep(POLL_INTERVAL);
         // The node does not answer while it restarts.
-        let Ok(answer) = node.ask("recover result") else { continue };
+        let Ok(answer) = node.ask("recover result") else {
+            if notice_after.take_if(|after| begin.elapsed() > *after).is_some() {
+                complain(&"still waiting: the node is replaying, or has exited; check its events");
+            }
+            continue;
+        };
         match decode::<Progress>(&answer)? {
             Progress::Done { opened } if node.status().is_ok_and(|status| status.quorum) => {
                 return Ok(escape::text(&opened).into_owned());

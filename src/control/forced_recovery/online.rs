@@ -51,6 +51,8 @@ pub(crate) enum Refusal {
     Led(NodeId),
     #[error("a quorum answers and can elect a leader; wait for the election")]
     Quorum,
+    #[error("node {0} has the log of a later generation; run the command there")]
+    LaterGeneration(NodeId),
     #[error("this node runs with DELTACONTROL_ALWAYS_SLAVE=YES; restart it without that first")]
     AlwaysFollower,
     #[error(
@@ -87,7 +89,12 @@ pub(crate) fn recovery_list(
     }
     match is_needed(list, (node, opinion), said, astray) {
         Err(OverrideRefusal::Led(by)) => return Err(Refusal::Led(by)),
-        Err(OverrideRefusal::Electable | OverrideRefusal::Alone(_)) => return Err(Refusal::Quorum),
+        Err(OverrideRefusal::Electable | OverrideRefusal::Alone(_)) => {
+            // Such a member no longer votes by this node's member list.
+            let generation = |opinion: &Opinion| opinion.recency.last.generation.counter;
+            let later = said.iter().find(|(_, theirs)| generation(theirs) > generation(&opinion));
+            return Err(later.map_or(Refusal::Quorum, |(from, _)| Refusal::LaterGeneration(*from)));
+        }
         Err(OverrideRefusal::Agreed(primary)) if answers(primary) => return Err(Refusal::Quorum),
         Err(OverrideRefusal::Agreed(_) | OverrideRefusal::Behind { .. }) if request.overwrite => {}
         other => other?,

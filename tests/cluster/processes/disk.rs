@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::group::{Caller, Group, PATIENCE, SMALL, numbered};
 use crate::programs::installed;
+use crate::services::forced::{refused, succeeds, wait_without_quorum};
 use quorate::client::{ClientState, Refusal};
 
 /// Set in the process that has mounts of its own.
@@ -208,6 +209,23 @@ fn full_disk_of_a_follower_is_not_taken_for_a_small_mtu() {
     }
     make_room(&group, full);
     group.settle();
+}
+
+#[test]
+fn survivor_with_a_full_disk_refuses_a_recovery_and_keeps_running() {
+    if !has_mounts() {
+        return;
+    }
+    let mut group = on_small_disks(2);
+    group.settle();
+    group.kill(1);
+    wait_without_quorum(&mut group);
+    fill(&group, 0);
+    state(&mut group, 0, "full");
+    refused(&group, 0, "recover", &[], "disk is full");
+    make_room(&group, 0);
+    state(&mut group, 0, "good");
+    succeeds(&group, 0, "recover", &["--yes"]);
 }
 
 /// Sends until there is no room for more; returns how many were taken.

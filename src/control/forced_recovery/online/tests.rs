@@ -46,12 +46,15 @@ fn recovery_is_refused_while_a_quorum_answers() {
     let led = [(NodeId(1), Opinion { hears: true, ..opinion(64) })];
     let observer = [(NodeId(5), opinion(64))];
     let behind = OverrideRefusal::Behind { node: NodeId(1), tail: recency(2, 96).tail };
+    let mut later = level;
+    later[0].1.recency.last.generation.counter += 1;
     let too_few = Refusal::TooFew { required: 2, answering: 1 };
     for (voters, said, request, refusal) in [
         (3, &[][..], ONE, None),
         (2, &[][..], ONE, None),
         (1, &[][..], OVERWRITE, Some(Refusal::Quorum)),
         (3, &level[..], ONE, Some(Refusal::Quorum)),
+        (3, &later[..], OVERWRITE, Some(Refusal::LaterGeneration(NodeId(1)))),
         (3, &newer[..], OVERWRITE, Some(Refusal::Quorum)),
         (5, &led[..], OVERWRITE, Some(Refusal::Led(NodeId(1)))),
         (5, &newer[..], ONE, Some(Refusal::Other(behind))),

@@ -9,6 +9,7 @@ use super::address_book::AddressBook;
 use crate::control::controller::Controller;
 use crate::control::forced_recovery::online::Request;
 use crate::control::forced_recovery::survivor;
+use crate::control::monitor::disk::DiskState;
 use crate::frame::members::ListedMember;
 use crate::io::random::random_u64;
 use crate::limits::NODES_MAX;
@@ -64,6 +65,12 @@ impl RecoveryHandler {
     ) -> Result<Value, Value> {
         let (step, rest) = argument.split_once(' ').unwrap_or((argument, ""));
         match (step, rest.trim()) {
+            // The node would stop for the recovery, and could not start again.
+            ("plan" | "take-over" | "confirm", _)
+                if controller.election().disk() >= DiskState::Full =>
+            {
+                Err(refused("this node's disk is full or stalled; free space, or repair the disk"))
+            }
             ("plan" | "take-over", rest) => {
                 let (request, down) = parse(rest)?;
                 if let Some(held) = self.held.take()
