@@ -8,13 +8,16 @@ use crate::failure::{Exit, Failure, with_output};
 use crate::render::json_line;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::io::beside::BesideDisk;
+use quorate::io::files::LOCK_NAME;
 use quorate::journal::backup::{Checked, MANIFEST_NAME, check};
 use quorate::journal::description::Description;
 use quorate::text::escape;
 
-/// Whether this is a backup: a manifest is there.
+/// Whether this is a backup: it has a manifest, or has lost it. A restored data directory has a
+/// backup's description too, but also a lock file.
 pub(crate) fn is_one(path: &Path) -> bool {
-    path.join(MANIFEST_NAME).exists()
+    let is_described = matches!(Description::of_backup(&BesideDisk::new(path)), Ok(Some(_)));
+    path.join(MANIFEST_NAME).exists() || is_described && !path.join(LOCK_NAME).exists()
 }
 
 /// Reads all of it, and names what is wrong.

@@ -19,6 +19,7 @@ use quorate::journal::{Disk, service_name};
 use quorate::runtime::config::{Settings, units};
 use quorate::runtime::node::description;
 use quorate::runtime::state_limits;
+use quorate::runtime::status::Status;
 use quorate::runtime::terminal::complain;
 use quorate::service::Echo;
 use quorate::session::State;
@@ -92,7 +93,11 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
             &"warning: this node has diverged (Q-1182); the backup has its history, not the group's",
         );
     }
-    let holes = output_holes(&settings);
+    let status = Admin(&settings.node.admin_socket).status().ok();
+    if status.as_ref().is_some_and(|status| !status.quorum) {
+        complain(&"warning: this node has no quorum; the backup may lack recent commands");
+    }
+    let holes = status.and_then(output_holes);
     let service = service_name::owner(&from, settings.group.id);
     let service = service.as_deref().unwrap_or_else(|| program.codec(&settings.group).name());
     let context = Context {
@@ -131,9 +136,9 @@ fn published(disk: &impl Disk, settings: &Settings, position: Position) -> Optio
     total.inspect_err(warn).ok()
 }
 
-/// The output messages that the node lacks, if it runs.
-fn output_holes(settings: &Settings) -> Option<Flaw> {
-    let missing = Admin(&settings.node.admin_socket).status().ok()?.output_history?.missing;
+/// The output messages that a running node lacks.
+fn output_holes(status: Status) -> Option<Flaw> {
+    let missing = status.output_history?.missing;
     let what = format!("the node lacks {missing} output messages, so the backup may lack them too");
     (missing > 0).then(|| Flaw { file: OUTPUT_FOLDER.to_owned(), what })
 }

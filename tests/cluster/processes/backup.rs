@@ -561,3 +561,27 @@ fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
     let log = group.replay_all();
     log.assert_holds(&caller);
 }
+
+#[test]
+fn backup_without_its_manifest_fails_verification() {
+    let mut group = Group::start(1, "echo", SMALL);
+    group.client("load").call(b"command");
+    group.stop_all();
+    let to = group.path().join("backup");
+    backup(&group, 0, &to);
+    fs::remove_file(to.join("backup.manifest")).unwrap();
+    let verified = verify(&to);
+    assert_eq!(verified.status.code(), Some(3), "{verified:?}");
+    assert!(err(&verified).contains("backup.manifest is missing"), "{verified:?}");
+}
+
+#[test]
+fn backup_of_a_node_without_a_quorum_warns() {
+    let mut group = Group::start(2, "echo", SMALL);
+    group.client("load").call(b"command");
+    group.settle();
+    group.kill(1);
+    crate::services::forced::wait_without_quorum(&mut group);
+    let taken = group.run(0, "backup", &["--to", group.path().join("backup").to_str().unwrap()]);
+    assert!(taken.status.success() && err(&taken).contains("has no quorum"), "{taken:?}");
+}
