@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use super::connection::{ClientFlags, Connection};
 use super::input::{Format, Input, InputFlags, Next, Requests};
 use super::output::Output;
 use super::session_file::SavedSession;
+use crate::cli::cluster::node::stop_on_signals;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::program::Program;
 
@@ -51,8 +54,8 @@ pub(crate) struct Args {
     timeout: u64,
     /// Save unanswered commands in this file, and resend those saved by an earlier run
     ///
-    /// A resent command is applied at most once. The file holds the session's secret, and is removed when every command has a
-    /// reply.
+    /// A resent command is applied at most once. The file holds the session's secret. It is written at exit, unless by
+    /// SIGKILL, and removed when every command has a reply.
     #[arg(long, value_name = "FILE", conflicts_with = "query")]
     session: Option<PathBuf>,
     /// Print one JSON object per reply
@@ -132,7 +135,13 @@ pub(super) fn run_with(
         own_queries,
         counts: Counts::default(),
     };
-    let mut sender = Sender { client, replies, timeout_ns };
+    let is_interrupted = Arc::default();
+    if args.session.is_some()
+        && let Err(code) = stop_on_signals(&is_interrupted)
+    {
+        return Ok(code);
+    }
+    let mut sender = Sender { client, replies, timeout_ns, is_interrupted };
     let sent = sender.resend(&saved.commands).and_then(|()| sender.send_all(&mut requests));
     let stopped = sent.map(|()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE }).exit_code();
     let Sender { client, replies, .. } = sender.close();
@@ -172,6 +181,8 @@ struct Sender {
     client: HostClient,
     replies: Replies,
     timeout_ns: u64,
+    /// A signal has arrived, and the session must be saved.
+    is_interrupted: Arc<AtomicBool>,
 }
 
 impl Sender {
@@ -184,6 +195,9 @@ impl Sender {
     fn send_all(&mut self, requests: &mut Requests) -> Result<(), Failure> {
         let Format { service, queries, .. } = self.replies.format;
         while !self.replies.output.is_closed() {
+            if self.is_interrupted.load(Relaxed) {
+                return Err(Failure::failed("interrupted; any further input was not sent"));
+            }
             let idle = self.client.client.unanswered() == 0;
             let next = if self.replies.output.is_backed_up() {
                 Next::Pending
@@ -240,10 +254,14 @@ impl Sender {
             match if query { client.query(bytes).map(drop) } else { client.send(bytes).map(drop) } {
                 Ok(()) => return Ok(()),
                 Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => return Err(refusal),
-                Err(refusal) if self.client.now() >= deadline => return Err(refusal),
+                Err(refusal) if !self.may_wait(deadline) => return Err(refusal),
                 Err(_) => self.wait(),
             }
         }
+    }
+
+    fn may_wait(&self, deadline: Nanos) -> bool {
+        self.client.now() < deadline && !self.is_interrupted.load(Relaxed)
     }
 
     /// Prints the replies so far, and waits briefly for more.
@@ -254,7 +272,7 @@ impl Sender {
 
     fn wait_for_replies(&mut self) {
         let deadline = self.client.now().plus(self.timeout_ns);
-        while self.client.client.unanswered() > 0 && self.client.now() < deadline {
+        while self.client.client.unanswered() > 0 && self.may_wait(deadline) {
             self.wait();
         }
     }
@@ -289,6 +307,19 @@ struct Counts {
 }
 
 impl Counts {
+    fn add(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Applied => {}
+            Outcome::Rejected { code } => {
+                self.rejected += 1;
+                self.crossing += u64::from(Rejection(code) == WOULD_CROSS);
+            }
+            Outcome::TooLong => self.rejected += 1,
+            // A forgotten reply may have been a rejection.
+            Outcome::Unknown | Outcome::Forgotten => self.unknown += 1,
+        }
+    }
+
     fn exit_code(&self) -> u8 {
         match (self.unknown, self.rejected) {
             (0, 0) => EXIT_DONE,
@@ -326,8 +357,11 @@ impl Replies {
         if let Some(unanswered) = self.unanswered.as_mut().filter(|_| known) {
             unanswered.pop_front(); // replies arrive in order
         }
-        self.count(answer);
+        self.counts.add(answer.outcome);
         let service = self.format.service;
+        if answer.outcome == Outcome::Applied && service.is_book() {
+            self.counts.stale_dropped += report::stale_dropped(answer.reply);
+        }
         let (outcome, text) = match answer.outcome {
             Outcome::Applied => ("applied", None),
             Outcome::Rejected { code } => {
@@ -362,22 +396,6 @@ impl Replies {
         self.output.line(&line);
     }
 
-    fn count(&mut self, answer: &Answer<'_>) {
-        let counts = &mut self.counts;
-        match answer.outcome {
-            Outcome::Applied if self.format.service.is_book() => {
-                counts.stale_dropped += report::stale_dropped(answer.reply);
-            }
-            Outcome::Applied | Outcome::Forgotten => {}
-            Outcome::Rejected { code } => {
-                counts.rejected += 1;
-                counts.crossing += u64::from(Rejection(code) == WOULD_CROSS);
-            }
-            Outcome::TooLong => counts.rejected += 1,
-            Outcome::Unknown => counts.unknown += 1,
-        }
-    }
-
     fn summarize(&self) {
         let Counts { crossing, stale_dropped, .. } = self.counts;
         if stale_dropped > 0 {
@@ -395,4 +413,16 @@ impl Replies {
 /// The `reply` value of a JSON line.
 pub(super) fn reply_json(reply: &Description) -> Value {
     serde_json::from_str(&reply.to_json()).unwrap_or_else(|_| reply.text.as_str().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forgotten_reply_is_not_a_success() {
+        let mut counts = Counts::default();
+        counts.add(Outcome::Forgotten);
+        assert_eq!(counts.exit_code(), EXIT_FAILURE);
+    }
 }

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::fs;
+use std::io::{BufRead, BufReader, Write as _};
 use std::path::Path;
+use std::process::Stdio;
 
-use crate::group::{CALM, Group, SMALL, err, out};
+use crate::group::{CALM, Group, SMALL, err, out, quorate, send_signal};
 use quorate::client::{ClientState, Outcome};
 use serde_json::Value;
 
@@ -115,4 +117,30 @@ fn what_was_unknown_when_a_client_gave_up_is_asked_later_and_was_applied_once() 
     assert!(places.len() == 6 && places.is_subset(&in_log), "{places:?} {in_log:?}");
     let sessions: BTreeSet<_> = log.commands.keys().map(|(session, _)| *session).collect();
     assert_eq!(sessions.len(), 2, "whoever asked later had the session of before");
+}
+
+#[test]
+fn send_saves_its_session_on_sigterm() {
+    let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
+    let (lead, session) = (leader(&mut group), group.path().join("session"));
+    let mut send = quorate();
+    send.args(["send", "--timeout", "60", "--session"]).arg(&session);
+    send.arg("--config").arg(&group.nodes[0].file).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut send = send.spawn().unwrap();
+    let mut input = send.stdin.take().unwrap();
+    let mut replies = BufReader::new(send.stdout.take().unwrap()).lines();
+    writeln!(input, "answered").unwrap();
+    assert_eq!(replies.next().unwrap().unwrap(), "answered");
+
+    group.kill(1 - lead);
+    let (long, end) = ("x".repeat(2000), group.word(lead, "verified"));
+    writeln!(input, "{long}").unwrap();
+    group.wait_until("it is logged", |all| all[0]["words"]["verified"].as_u64() > Some(end + 2000));
+    send_signal(send.id(), "TERM");
+    assert_eq!(send.wait().unwrap().code(), Some(3));
+    group.start_node(1 - lead);
+    leader(&mut group);
+    let resume = ["--input", "/dev/null", "--session", session.to_str().unwrap()];
+    let resumed = group.run(0, "send", &resume);
+    assert!(resumed.status.success() && out(&resumed).starts_with("xxx"), "{resumed:?}");
 }
