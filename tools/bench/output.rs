@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, PERCENTILES, Unit};
 use crate::failure::Failure;
+use crate::page::SHOWN;
 use crate::percentiles;
 use crate::run_file::{LONGEST, RUN_FILE, Rounds};
 
@@ -162,7 +163,7 @@ impl Kept {
             begin_s: Vec::new(),
             ns: keys.map(|key| (key.to_owned(), Vec::new())).collect(),
             lasted_s: Vec::new(),
-            spread: Vec::new(),
+            ..Rounds::default()
         };
         Self { name: name.to_owned(), unit, rounds, all: Distribution::new(), start: None }
     }
@@ -173,6 +174,10 @@ impl Kept {
         let rounds = &mut self.rounds;
         rounds.begin_s.push(since_epoch(when.begin).as_secs_f64());
         rounds.lasted_s.push(when.lasted.as_secs_f64());
+        let overall = |(name, quantile): (&str, _)| {
+            (name.to_owned(), self.all.histogram().value_at_quantile(quantile))
+        };
+        rounds.overall_ns = SHOWN.into_iter().map(overall).collect();
         rounds.spread.push(distribution.spread());
         for percentile in &PERCENTILES {
             let values = rounds.ns.entry(percentile.key.to_owned()).or_default();

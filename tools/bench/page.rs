@@ -17,7 +17,7 @@ const STYLE: &str = include_str!("page.css");
 /// Characters of the longest bar.
 const BAR: u32 = 48;
 /// The percentiles that are shown. Each but the maximum needs `BEYOND_MIN` samples beyond it.
-const SHOWN: [(&str, f64); 7] = [
+pub(crate) const SHOWN: [(&str, f64); 7] = [
     ("50 %", 0.5),
     ("75 %", 0.75),
     ("90 %", 0.9),
@@ -94,9 +94,11 @@ impl Curve {
     }
 
     /// The value at a quantile; `None` if there are too few samples.
-    fn at(&self, quantile: f64) -> Option<f64> {
-        let point = self.points.iter().find(|point| point.quantile >= quantile);
-        point.filter(|_| quantile >= 1.0 || self.supports(quantile)).map(|point| point.value)
+    fn at(&self, (name, quantile): (&str, f64)) -> Option<f64> {
+        let exact = self.rounds.overall_ns.get(name).map(|ns| *ns as f64 / self.rounds.unit.1);
+        // Runs of earlier releases have only the rows.
+        let row = || Some(self.points.iter().find(|point| point.quantile >= quantile)?.value);
+        exact.or_else(row).filter(|_| quantile >= 1.0 || self.supports(quantile))
     }
 
     /// Whether enough samples lie beyond the quantile.
@@ -115,7 +117,7 @@ fn bars(curves: &[Curve]) -> String {
     for curve in curves {
         let _ = writeln!(text, "{}", curve.title()); // writing to a `String` cannot fail
         for (name, quantile) in SHOWN {
-            let Some(value) = curve.at(quantile) else { continue };
+            let Some(value) = curve.at((name, quantile)) else { continue };
             let share = (value.max(1e-3) / first).ln() / (last / first).ln().max(1e-9);
             let filled = (0..=BAR).filter(|place| f64::from(*place) <= share * f64::from(BAR));
             let bar: String = filled.map(|_| '#').collect();
@@ -285,9 +287,8 @@ fn by_round(curves: &[Curve], start_s: f64) -> Vec<Line> {
 fn table(curves: &[Curve]) -> String {
     let head = SHOWN.iter().map(|(name, _)| format!("<th>{name}</th>"));
     let rows = curves.iter().map(|curve| {
-        let cell =
-            |quantile| curve.at(quantile).map_or("-".to_owned(), |value| format!("{value:.1}"));
-        let cells = SHOWN.iter().map(|(_, quantile)| format!("<td>{}</td>", cell(*quantile)));
+        let cell = |shown| curve.at(shown).map_or("-".to_owned(), |value| format!("{value:.1}"));
+        let cells = SHOWN.iter().map(|shown| format!("<td>{}</td>", cell(*shown)));
         format!("<tr><th>{}</th>{}</tr>\n", escape(&curve.title()), cells.collect::<String>())
     });
     format!(

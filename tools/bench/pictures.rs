@@ -197,6 +197,7 @@ mod tests {
             unit: ("us".to_owned(), 1e3),
             begin_s: (0..count).map(|round| 100.0 + 2.0 * round as f64).collect(),
             ns: BTreeMap::new(),
+            overall_ns: BTreeMap::new(),
             lasted_s: vec![2.0; count],
             spread: (0..count).map(steps).collect(),
         }

@@ -73,6 +73,9 @@ pub(crate) struct Rounds {
     /// Per round, the sample count of each non-empty step (see [`crate::distribution::STEPS`]).
     #[serde(default)]
     pub(crate) spread: Vec<Vec<(u32, u64)>>,
+    /// The percentiles that `report` shows, over all rounds. An `.hgrm` file has no exact row for some.
+    #[serde(default)]
+    pub(crate) overall_ns: BTreeMap<String, u64>,
 }
 
 /// The record of one injected fault.

@@ -82,14 +82,21 @@ fn failover_is_charged_to_the_commands_that_it_delayed() {
 #[test]
 fn cluster_that_stops_ends_the_run_and_its_backlog_is_counted() {
     let mut group = Group::start(1, "echo", &[]);
-    let bench =
-        start(&group, "--rates 500,600 --payload 1000 --seconds 600 --timeout 5 --in-flight 7");
+    let bench = start(
+        &group,
+        "--rates 500,600 --payload 1000 --seconds 600 --timeout 5 --in-flight 7 --out run",
+    );
     wait_for_load(&mut group);
     group.kill(0);
     let (last, why) = finish(bench);
     assert!(last["unsent"].as_u64() > Some(2_000) && last["keeps_up"] == false, "{last}");
     assert!(last["unanswered"].as_u64() <= Some(7), "{last}");
     assert!(last["us"]["p99"].as_f64() > Some(4e6), "{last}");
+    let mut report = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    let report = out(&report.arg("report").arg(group.path().join("run")).output().unwrap());
+    let p99 = report.lines().find_map(|line| line.strip_prefix("  99 %")).expect(&report);
+    let p99: f64 = p99.split_whitespace().next().unwrap().parse().unwrap();
+    assert!((p99 - last["us"]["p99"].as_f64().unwrap()).abs() < 0.11, "{last}\n{report}");
     for text in ["waited over 5 s", "lower bounds", "600/s: not measured"] {
         assert!(why.contains(text), "{why}");
     }
