@@ -154,7 +154,8 @@ pub(crate) fn say_end(reader: &LogReader, end: End) {
         Some(shared) => shared.verified().position() > limit,
         None => reader.bytes_at(limit, &mut word).is_ok_and(|read| read == 4 && word != [0; 4]),
     };
-    if end.why == Why::Limit && more {
+    // Retention can carry a reader past its limit, which is then not where it stopped.
+    if end.why == Why::Limit && more && end.at.position <= limit {
         complain(&format_args!(
             "stopped at the commit position {} (sequence {}); use --uncommitted to read further",
             end.at.position, end.at.sequence
