@@ -63,17 +63,17 @@ pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
     }
 }
 
-/// Subscribes and opens a session, as a connection does. Each waits for at most the cluster timeout.
+/// Opens a session and subscribes, as a connection does. Both fail after the cluster timeout.
 fn probe(shared: &Shared, party: &Counterparty) -> Result {
     let mut client = shared.config.client.clone();
     client.credential_file = Some(party.credential.clone());
+    let mut host = client.polled_client()?;
+    host.connect(client.timeout.as_nanos() as u64)?;
+    host.close(Nanos::SECOND);
     let stream = StreamName::private(Credential::load(&party.credential)?.name());
     let mut subscriber = Subscriber::begin(&client, stream, Start::New)?;
     while subscriber.position().is_none() {
         subscriber.recv(TICK)?;
     }
-    let mut host = client.polled_client()?;
-    host.connect(client.timeout.as_nanos() as u64)?;
-    host.close(Nanos::SECOND);
     Ok(())
 }
