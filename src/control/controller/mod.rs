@@ -388,7 +388,9 @@ impl Controller {
     fn limit_intake(&mut self, now: Nanos) {
         let (leads, words) = (self.election.leads(), self.shared.words());
         if let Some(limit) = self.intake.tick(now, leads, words, &mut self.outputs)
-            && self.member_below(LIMIT_FEATURE_LEVEL).is_none()
+            // After a restart, only the log shows the level of a member that is down.
+            && (self.levels.in_use() >= LIMIT_FEATURE_LEVEL
+                || self.member_below(LIMIT_FEATURE_LEVEL).is_none())
             && let Some(leader) = self.view.leader()
         {
             self.send(leader, &Datagram::IntakeLimit(self.own, limit));

@@ -12,6 +12,7 @@ use quorate::{Engine, Service};
 use serde_json::Value;
 
 use crate::group::{Caller, Group, PATIENCE};
+use crate::services::forced::wait_until_whole;
 
 const COMMAND_BYTES: usize = 32 * 1024;
 const MIB: u64 = 1024 * 1024;
@@ -83,20 +84,37 @@ fn load_until(
     }
 }
 
+const SETTINGS: &[&str] = &[
+    "group.command_bytes_max=65536",
+    "group.window_bytes=1MiB",
+    "group.segment_bytes=2MiB",
+    "group.durability.leader=memory",
+    "members.1.priority=0",
+    "snapshot.interval_bytes=1MiB",
+    "snapshot.bytes_per_second=64KiB",
+    "snapshot.backlog_bytes=2MiB",
+    "retention.size_bytes=2MiB",
+];
+
+#[test]
+fn restarted_follower_slows_the_leader_while_another_member_is_down() {
+    let mut group = Group::start(3, "echo", &[SETTINGS, &["members.2.priority=0"]].concat());
+    group.wait_for_event(1, "Q-1315");
+    wait_until_whole(&mut group);
+    group.stop_all();
+    group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
+    let follower = Engine::node_of(Layers::new().file(&group.nodes[1].file));
+    let _follower = follower.open(SlowReplay::default()).unwrap();
+    group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
+    let mut caller = group.client("load");
+    load_until(&group, &mut caller, (0, "the follower slows the leader"), |status| {
+        status["snapshot"]["slowed_by"] == 1
+    });
+}
+
 #[test]
 fn setting_snapshot_backlog_bytes() {
-    let set = [
-        "group.command_bytes_max=65536",
-        "group.window_bytes=1MiB",
-        "group.segment_bytes=2MiB",
-        "group.durability.leader=memory",
-        "members.1.priority=0",
-        "snapshot.interval_bytes=1MiB",
-        "snapshot.bytes_per_second=64KiB",
-        "snapshot.backlog_bytes=2MiB",
-        "retention.size_bytes=2MiB",
-    ];
-    let mut group = Group::found(2, "echo", &set);
+    let mut group = Group::found(2, "echo", SETTINGS);
     group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
     let service = SlowReplay::default();
     let hangs = Arc::clone(&service.hangs);
