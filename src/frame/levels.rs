@@ -5,6 +5,9 @@ use super::output::OUTPUT_LEVEL;
 /// The cluster feature level of the log records and messages that release 0.1.1 lacks.
 pub const LEVEL_4: u64 = 4;
 
+/// The cluster feature level of the log records and messages that release 0.1.2 lacks.
+pub const LEVEL_5: u64 = 5;
+
 /// The highest level up to `level` that the log can switch to, or 0. Levels 1 and 2 have no switch.
 pub(crate) const fn switched_level(level: u64) -> u64 {
     match level {
