@@ -6,7 +6,7 @@
 //! of a device rejects all but the highest. [`Masters`] and [`Outpost`] add connections and timers.
 //!
 //! This protocol is not part of Raft: the edge does not vote, and ownership is an ordinary log entry.
-//! `docs/concepts/edge-handoff.md` gives the rules and the behaviour under each fault.
+//! `docs/edges/edge-handoff.md` gives the rules and the behaviour under each fault.
 //!
 //! # Invariants
 //!

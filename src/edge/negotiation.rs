@@ -1,5 +1,5 @@
 //! Chooses the owner of a location when its edge connects. Both sides evaluate the same pure function
-//! on the same facts. `docs/concepts/edge-handoff.md` lists its rules in order.
+//! on the same facts. `docs/edges/edge-handoff.md` lists its rules in order.
 
 use core::fmt;
 

@@ -482,7 +482,7 @@ pub const KEYS: &[Key] = &[
         "edge.drivers",
         Takes::Path,
         Default::Absent("this node runs no modules"),
-        "File that maps the driver names in the log to programs on this host, for running the modules of locations. See docs/how-to/run-an-edge.md.",
+        "File that maps the driver names in the log to programs on this host, for running the modules of locations. See docs/edges/run-an-edge.md.",
     ),
     key(
         "edge.guard_key",

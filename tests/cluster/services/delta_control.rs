@@ -1,4 +1,4 @@
-//! The files and modes of KX Delta Control, following docs/how-to/migrate-from-delta-control.md.
+//! The files and modes of KX Delta Control, following docs/edges/migrate-from-delta-control.md.
 
 use std::fs;
 
