@@ -16,7 +16,7 @@ pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 /// Version of the control protocol.
 pub const CONTROL_VERSION: u8 = 4;
 /// Highest cluster feature level that this build understands. `cluster/feature_level.rs` lists them.
-pub(crate) const FEATURE_LEVEL: u64 = crate::frame::levels::LEVEL_4;
+pub(crate) const FEATURE_LEVEL: u64 = crate::frame::levels::LEVEL_5;
 /// The size of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 

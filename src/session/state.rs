@@ -17,7 +17,7 @@ use super::schema::RecordedSchema;
 use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::identities::{Change, SessionCredential};
-use crate::frame::levels::{LEVEL_4, switched_level};
+use crate::frame::levels::{LEVEL_4, LEVEL_5, switched_level};
 use crate::frame::lineage::{Stamp, UncertainTail};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
@@ -47,8 +47,10 @@ use crate::types::{
 };
 
 const MAGIC: [u8; 4] = *b"QSTA";
-/// The image version from feature level 4 on.
-const VERSION: u32 = 8;
+/// The image version from feature level 5 on.
+const VERSION: u32 = 9;
+/// The image version at feature level 4.
+const VERSION_AT_LEVEL_4: u32 = 8;
 /// The image version at feature level 3.
 const VERSION_AT_LEVEL_3: u32 = 7;
 /// The image version below feature level 3, which older releases read.
@@ -62,7 +64,8 @@ const BEFORE_LOCATIONS_BYTES: usize =
 fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
     let version = read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=VERSION)?;
     Ok(match version {
-        VERSION => LEVEL_4,
+        VERSION => LEVEL_5,
+        VERSION_AT_LEVEL_4 => LEVEL_4,
         VERSION_AT_LEVEL_3 => OUTPUT_LEVEL,
         _ => 0,
     })
@@ -196,7 +199,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0, [`OUTPUT_LEVEL`] or [`LEVEL_4`]. The state does not record levels 1 and 2.
+    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_5`]. The state does not record levels 1 and 2.
     feature_level: u64,
     sequence: Sequence,
     time: Timestamp,
@@ -297,7 +300,7 @@ impl<S: Service> State<S> {
     pub fn has_published(&mut self) -> bool {
         self.output.get_mut().entry_bytes() > 0
     }
-    /// The level that the applied entries have switched to: 0, [`OUTPUT_LEVEL`] or [`LEVEL_4`].
+    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_5`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -562,7 +565,8 @@ impl<S: Service> State<S> {
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         let version = match self.feature_level {
-            LEVEL_4.. => VERSION,
+            LEVEL_5.. => VERSION,
+            LEVEL_4 => VERSION_AT_LEVEL_4,
             OUTPUT_LEVEL => VERSION_AT_LEVEL_3,
             _ => VERSION_WITHOUT_OUTPUT,
         };

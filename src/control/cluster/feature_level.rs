@@ -7,6 +7,7 @@
 //! | 2 | service versions, and new commands of built-in services | the version is raised, or such a command is applied |
 //! | 3 | output streams, identities, encryption | the leader has appended the switch |
 //! | 4 | the records and messages that release 0.1.1 lacks | the leader has appended the switch |
+//! | 5 | the records and messages that release 0.1.2 lacks | an operator has finalized the upgrade |
 //!
 //! # Invariants
 //!
@@ -21,7 +22,7 @@
 use crate::control::election::Election;
 use crate::control::message::{Announce, FEATURE_LEVEL, Message, Standing};
 use crate::control::output::{Output, Outputs, Record, Report};
-use crate::frame::levels::switched_level;
+use crate::frame::levels::{LEVEL_4, switched_level};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::limits::NODES_MAX;
@@ -31,6 +32,8 @@ use crate::types::{Nanos, NodeId};
 
 pub(crate) const NAMES_LEVEL: u64 = 1;
 pub(crate) const SERVICE_LEVEL: u64 = 2;
+/// The highest level to which a leader switches without an operator.
+const AUTOMATIC_LEVEL: u64 = LEVEL_4;
 /// The pause between a leader's requests for the switch, ns.
 const SWITCH_RETRY_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The pause before a marker that could not be stored is tried again, ns.
@@ -224,9 +227,10 @@ impl FeatureLevels {
         members: &MemberList,
         outputs: &mut Outputs,
     ) {
-        if self.in_force < self.supported && election.leads() && now >= self.switch_at {
+        let wanted = self.supported.min(AUTOMATIC_LEVEL);
+        if self.in_force < wanted && election.leads() && now >= self.switch_at {
             self.switch_at = now.plus(SWITCH_RETRY_NS);
-            let level = self.common_level(members, |node| election.is_present(node));
+            let level = self.common_level(members, |node| election.is_present(node)).min(wanted);
             if level > self.in_force {
                 outputs.push(Output::ToCore(ControlToCore::RaiseLevel(level)));
             }
@@ -265,8 +269,8 @@ mod tests {
             let common = levels.common_level(&members, |node| node != other || responds);
             (levels.bootstrap_level(&members), common)
         };
-        assert_eq!(decide(&levels, true), (4, 0));
-        for (reported, common) in [(2, 0), (3, 3), (4, 4), (5, 4)] {
+        assert_eq!(decide(&levels, true), (5, 0));
+        for (reported, common) in [(2, 0), (3, 3), (4, 4), (5, 5), (6, 5)] {
             levels.record(other, reported);
             assert_eq!(decide(&levels, true), (common, common));
             assert_eq!(decide(&levels, false), (common, 0));

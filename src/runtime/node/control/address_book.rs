@@ -24,11 +24,12 @@ use crate::types::{Nanos, NodeId};
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(super) const LEVEL_MARKERS: [&str; 4] = [
+pub(super) const LEVEL_MARKERS: [&str; 5] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
     "needs-newer-quorate-feature-level-4",
+    "needs-newer-quorate-feature-level-5",
 ];
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
@@ -40,6 +41,7 @@ pub const MARKER_NAMES: &[&str] = &[
     LEVEL_MARKERS[1],
     LEVEL_MARKERS[2],
     LEVEL_MARKERS[3],
+    LEVEL_MARKERS[4],
     UNAPPLIED_NAME,
     PAUSE_NAME,
     SKIPPED_NAME,
