@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Prints Rust code that compiles only while a release's public API is intact.
 
-Usage: generate.py DEFAULT.json SIM.json [EARLIER.rs.in ...] > COMMIT.rs.in
+Usage: generate.py DEFAULT.json FULL.json [EARLIER.rs.in ...] > COMMIT.rs.in
 
-The inputs are the rustdoc JSON of the release (Rust 1.95), without and with the `sim` feature:
+The inputs are the rustdoc JSON of the release (Rust 1.95), without and with the features `fix` and `sim`:
 
-    RUSTC_BOOTSTRAP=1 cargo rustdoc --lib [--features sim] -- -Zunstable-options --output-format json --document-hidden-items
+    RUSTC_BOOTSTRAP=1 cargo rustdoc --lib [--features fix,sim] -- -Zunstable-options --output-format json --document-hidden-items
 
 Each output line is one check: a path, a signature, a field, a variant, a trait's required items or a type's traits.
 Checks that the files of earlier releases already have are left out.
@@ -23,12 +23,14 @@ ROOTS = """runtime::Engine runtime::EngineBuilder runtime::HostClient runtime::H
            runtime::config::Founding io::LogReader frame::Kind runtime::environment::Environment
            runtime::environment::Transport runtime::environment::Storage
            Client main client::ClientConfig client::Credential client::Pending service::OutputRecorder
-           service::TextForm""".split()
+           service::TextForm client::PolledClient client::SharedGateway Program""".split()
 ROOT_MODULES = tuple(
-    f"quorate::{module}::" for module in "admin config conformance environment events locations log subscribe typed".split()
+    f"quorate::{module}::" for module in "admin config conformance environment events fix locations log subscribe typed".split()
 )
 # What the threads of a node say to each other may grow in place.
 INTERNAL_MODULE = "quorate::link::"
+# The features of FULL.json.
+OPTIONAL = 'feature = "fix", feature = "sim"'
 DERIVED = set("Clone Copy Debug Default Display Eq Error Hash Ord PartialEq PartialOrd".split())
 # Rustdoc names the module that defines an item, which may be private.
 FOREIGN = {"Receiver": "crossbeam_channel::Receiver", "Sender": "crossbeam_channel::Sender"}
@@ -252,6 +254,9 @@ class Api:
             lifetimes.append(self.elided)
         returned = f" -> {self.type(output)}" if output else ""
         self.elided = None
+        if not any("&" in type or "'" in type for type in types):
+            # No argument lends the result its lifetime.
+            returned = returned.replace("'_", "'static")
         header = function["header"]
         turbofish = "::" + angled(self.names(own[1])) if own[1] else ""
         body = f"{callee}{turbofish}({', '.join(f'a{n}' for n in range(len(types)))})" + ".await" * header["is_async"]
@@ -396,9 +401,10 @@ def main():
         with open(file, encoding="utf-8") as text:
             earlier.update(text.read().splitlines())
     earlier_paths = {path for line in earlier for path in re.findall(r"\{ use (\S+); \}", line)}
-    default, sim = (dict.fromkeys(Api(file, earlier_paths).lines()) for file in sys.argv[1:3])
-    lines = [line if line in sim else f'#[cfg(not(feature = "sim"))] {line}' for line in default if line not in earlier]
-    lines += [f'#[cfg(feature = "sim")] {line}' for line in sim if line not in default and line not in earlier]
+    default, full = (dict.fromkeys(Api(file, earlier_paths).lines()) for file in sys.argv[1:3])
+    lines = [line if line in full else f"#[cfg(not(any({OPTIONAL})))] {line}" for line in default if line not in earlier]
+    earlier_checks = {line[line.find("const _") :] for line in earlier}
+    lines += [f"#[cfg(all({OPTIONAL}))] {line}" for line in full if line not in default and line not in earlier_checks]
     print("// Written by generate.py. Never edit this file: if it does not compile, restore the API.")
     print("\n".join(line for line in lines if line not in earlier))
 

@@ -1,0 +1,198 @@
+//! NewOrderSingle, OrderCancelRequest and OrderCancelReplaceRequest.
+
+use quorate::fix::{Field, Message, tag};
+
+use super::super::ouch::{
+    Conditions, IMMEDIATE, Replacement, Request, Symbol, Terms, UNTIL_CLOSE, code,
+};
+use super::super::wire::Text;
+use super::super::{Context, Exchange, TOKENS_PER_ACCOUNT_MAX};
+use super::{ClientId, Order, PRICE_PLACES};
+
+#[derive(Clone, Copy)]
+pub(super) struct Refusal {
+    /// The value of `OrdRejReason` or `CxlRejReason`.
+    pub(super) reason: u32,
+    /// The text, and a tag to append to it.
+    pub(super) text: (&'static str, Option<u32>),
+}
+
+const fn refusal(reason: u32, text: &'static str) -> Refusal {
+    Refusal { reason, text: (text, None) }
+}
+
+const HONOURED: [u32; 9] = [
+    tag::CL_ORD_ID,
+    tag::ORDER_ID,
+    tag::ORDER_QTY,
+    tag::ORD_TYPE,
+    tag::ORIG_CL_ORD_ID,
+    tag::PRICE,
+    tag::SIDE,
+    tag::SYMBOL,
+    tag::TIME_IN_FORCE,
+];
+/// `Account`, `HandlInst`, `Text`, `TransactTime`, `PositionEffect`, `EncodedText` and its length,
+/// `ComplianceID`, `SolicitedFlag`, `NoPartyIDs`, `SecondaryClOrdID`, `OrderCapacity`, `AccountType`.
+const INFORMATIVE: [u32; 13] = [1, 21, 58, 60, 77, 354, 355, 376, 377, 453, 526, 528, 581];
+const OTHER: u32 = 99;
+const UNSUPPORTED: u32 = 11;
+const SYMBOL: Refusal = refusal(1, "Unknown symbol");
+const QUANTITY: Refusal = refusal(13, "OrderQty must be a whole number from 1 to 999999");
+const PRICE: Refusal =
+    refusal(OTHER, "Price must be from 0.0001 to 199999.99, with at most 4 decimals");
+const LIMIT: Refusal = refusal(3, "The account has too many orders");
+const CONDITIONS: Conditions =
+    Conditions { capacity: code(b'P'), sweep: code(b'N'), minimum: 0, cross: code(b'N') };
+
+impl Exchange {
+    pub(super) fn enter(
+        &mut self,
+        cx: &mut Context<'_>,
+        account: u32,
+        message: Message<'_>,
+    ) -> Result<(), Refusal> {
+        let client_id = self.unused_id(account, message)?;
+        let (mut terms, side) = self.terms(account, message, self.book.count(account))?;
+        let order = Order {
+            id: self.fix.next_id(cx),
+            replacements: 0,
+            client_id,
+            previous_id: None,
+            symbol: terms.symbol,
+            side,
+            quantity: terms.shares,
+            price: terms.price,
+            executed: 0,
+            turnover: 0,
+        };
+        terms.token = order.token();
+        let request = Request::Enter { terms, conditions: CONDITIONS, customer: None };
+        self.submit(cx, account, &order, &request);
+        Ok(())
+    }
+
+    /// Cancels or replaces an order. Unlike in OUCH, an invalid replacement leaves it as it is.
+    pub(super) fn change(
+        &mut self,
+        cx: &mut Context<'_>,
+        account: u32,
+        message: Message<'_>,
+    ) -> Result<(), Refusal> {
+        let client_id = self.unused_id(account, message)?;
+        let id = self.fix.order_id(account, message).ok_or(refusal(1, "Unknown order"))?;
+        let old =
+            *self.fix.open.get(&(account, id)).ok_or(refusal(0, "The order is no longer open"))?;
+        if ClientId::read(message, tag::ORIG_CL_ORD_ID) != Some(old.client_id) {
+            return Err(refusal(OTHER, "OrigClOrdID has been replaced"));
+        }
+        if message.get(tag::ORDER_ID).is_some() && message.number(tag::ORDER_ID) != Some(id) {
+            return Err(refusal(OTHER, "OrderID is not that of the order that OrigClOrdID names"));
+        }
+        if symbol(message) != Some(old.symbol) || message.get(tag::SIDE) != Some(&[old.side as u8])
+        {
+            return Err(refusal(OTHER, "Symbol and Side must be those of the order"));
+        }
+        let mut order = Order { client_id, previous_id: Some(old.client_id), ..old };
+        let mut request = Request::Cancel { token: old.token(), shares: 0 };
+        if message.kind() == "G" {
+            let (terms, _) =
+                self.terms(account, message, 0).map_err(|why| Refusal { reason: OTHER, ..why })?;
+            let Terms { shares, price, time_in_force, display, .. } = terms;
+            if shares <= old.executed {
+                return Err(refusal(0, "OrderQty must exceed the executed quantity"));
+            }
+            order = Order { quantity: shares, price, replacements: old.replacements + 1, ..order };
+            let (token, Conditions { sweep, minimum, .. }) = (order.token(), CONDITIONS);
+            let new = Replacement { token, shares, price, time_in_force, display, sweep, minimum };
+            request = Request::Replace { old: old.token(), new };
+        }
+        self.submit(cx, account, &order, &request);
+        Ok(())
+    }
+
+    fn submit(&mut self, cx: &mut Context<'_>, account: u32, order: &Order, request: &Request) {
+        self.fix.ids.insert((account, order.client_id), order.id);
+        self.fix.open.insert((account, order.id), *order);
+        self.handle(cx, account, request).expect("`terms` has checked the limit of tokens");
+    }
+
+    fn unused_id(&self, account: u32, message: Message<'_>) -> Result<ClientId, Refusal> {
+        match ClientId::read(message, tag::CL_ORD_ID) {
+            None => Err(refusal(OTHER, "ClOrdID must have 1 to 40 characters")),
+            Some(id) if self.fix.ids.contains_key(&(account, id)) => {
+                Err(refusal(6, "Duplicate ClOrdID"))
+            }
+            Some(id) => Ok(id),
+        }
+    }
+
+    /// Returns valid terms without a token, and the value of `Side`.
+    fn terms(
+        &self,
+        account: u32,
+        message: Message<'_>,
+        resting: u32,
+    ) -> Result<(Terms, char), Refusal> {
+        if message.get(tag::ORD_TYPE) != Some(b"2") {
+            return Err(refusal(UNSUPPORTED, "OrdType must be 2"));
+        }
+        if let Some(field) = message.fields().find(|field| !is_supported(*field)) {
+            let text = ("Unsupported field or value: tag ", Some(field.tag));
+            return Err(Refusal { reason: UNSUPPORTED, text });
+        }
+        let (side, letter) = match message.get(tag::SIDE) {
+            Some(b"1") => ('1', b'B'),
+            Some(b"2") => ('2', b'S'),
+            Some(b"5") => ('5', b'T'),
+            Some(b"6") => ('6', b'E'),
+            _ => return Err(refusal(UNSUPPORTED, "Side must be 1, 2, 5 or 6")),
+        };
+        let time_in_force = match message.get(tag::TIME_IN_FORCE) {
+            None | Some(b"0") => UNTIL_CLOSE,
+            Some(b"3") => IMMEDIATE,
+            _ => return Err(refusal(UNSUPPORTED, "TimeInForce must be 0 or 3")),
+        };
+        let positive =
+            |tag, places| message.decimal(tag, places).filter(|&it| it > 0)?.try_into().ok();
+        let terms = Terms {
+            token: Text([0; 14]),
+            side: code(letter),
+            shares: positive(tag::ORDER_QTY, 0).ok_or(QUANTITY)?,
+            symbol: symbol(message).ok_or(SYMBOL)?,
+            price: positive(tag::PRICE, PRICE_PLACES).ok_or(PRICE)?,
+            time_in_force,
+            firm: Text(*b"    "),
+            display: code(b'Y'),
+        };
+        let tokens = self.accounts.get(&account).map_or(0, |account| account.tokens);
+        match self.check(&terms, CONDITIONS, resting) {
+            Ok(_) if tokens < TOKENS_PER_ACCOUNT_MAX => Ok((terms, side)),
+            Err(b'C') => Err(refusal(2, "The market is closed")),
+            Err(b'S') => Err(SYMBOL),
+            Err(b'X') => Err(PRICE),
+            Err(b'Z') => Err(QUANTITY),
+            _ => Err(LIMIT),
+        }
+    }
+}
+
+/// Whether the exchange honours a field of an order, or the field cannot change the order's terms.
+/// Ignoring any other field could trade on terms that the sender did not mean.
+fn is_supported(field: Field<'_>) -> bool {
+    match field.tag {
+        15 | 120 => field.value == b"USD", // Currency, SettlCurrency
+        63 | 78 | 110 | 854 => field.value == b"0", // SettlType, NoAllocs, MinQty, QtyType
+        114 => field.value == b"N",        // LocateReqd
+        128 => false,                      // DeliverToCompID, in the header
+        167 => field.value == b"CS",       // SecurityType: common stock
+        423 => field.value == b"2",        // PriceType: per unit
+        460 => field.value == b"5",        // Product: equity
+        461 => field.value.starts_with(b"ES"), // CFICode: common shares
+        tag => !field.is_in_body() || HONOURED.contains(&tag) || INFORMATIVE.contains(&tag),
+    }
+}
+
+fn symbol(message: Message<'_>) -> Option<Symbol> {
+    Symbol::new(message.text(tag::SYMBOL)?)
+}
