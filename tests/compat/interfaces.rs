@@ -1,34 +1,58 @@
 //! The names that scripts, dashboards and configuration files use still exist. Each release has lists of them, one item a line.
 //!
-//! With `QUORATE_WRITE_LISTS=DIR`, the tests write the lists of this build to `DIR`, for a new release. Write `routes.txt` by
-//! hand, and remove the status keys that depend on timing.
+//! With `QUORATE_WRITE_LISTS=DIR`, the tests write the lists of this build to `DIR`, for a new release. Write `routes.txt` and
+//! `exit-codes.txt` by hand, and remove the status keys that depend on timing.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate::events::EventCode;
+use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::runtime::config::KEYS;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
 
-use crate::group::{Folder, Group, PATIENCE, err, out, quorate_at};
+use crate::group::{Folder, Group, PATIENCE, SMALL, err, out, quorate_at};
 
-const RELEASES: &[&str] = &["64d6fc3b"];
+const RELEASES: &[&str] = &["64d6fc3b", "d5a20ae4"];
 const PROGRAMS: &[(&str, &str)] = &[
     ("quorate", env!("CARGO_BIN_EXE_quorate")),
     ("quorate-log", env!("CARGO_BIN_EXE_quorate-log")),
     ("quorate-bench", env!("CARGO_BIN_EXE_quorate-bench")),
 ];
 /// Metric labels whose values are not a fixed set. The lists have only their names.
-const OPEN_LABELS: &[&str] =
-    &["code", "group", "group_name", "le", "member", "mode", "name", "node", "service", "version"];
+const OPEN_LABELS: &[&str] = &[
+    "code",
+    "counterparty",
+    "group",
+    "group_name",
+    "le",
+    "member",
+    "mode",
+    "name",
+    "node",
+    "service",
+    "version",
+];
+/// Subcommands of `quorate` and of `quorate-log` whose JSON keys are listed.
+const NODE_REPORTS: &[&str] = &[
+    "status",
+    "status --group",
+    "members",
+    "site list",
+    "operator list",
+    "replay",
+    "tail --no-follow",
+];
+const LOG_REPORTS: &[&str] =
+    &["info", "ls", "dump", "verify", "stats", "sessions", "terms", "snapshots", "hash", "export"];
 
 type Lines = BTreeSet<String>;
 
@@ -84,17 +108,60 @@ fn node_serves_released_routes_metrics_and_json_keys() {
     }
 }
 
+#[test]
+fn released_exit_codes_keep_their_meaning() {
+    let mut group = Group::start(1, "book", SMALL);
+    let folder = group.nodes[0].file.parent().unwrap().to_owned();
+    for (name, text) in [
+        ("accepted", "new buy 1 @ 1 id 1"),
+        ("rejected", "cancel 1 id 99"),
+        ("invalid", "no such order"),
+        ("query", "depth 1"),
+    ] {
+        fs::write(folder.join(name), text).unwrap();
+    }
+    group.client("compat").call(b"command");
+    let (cases, mut changed) = (released("exit-codes.txt"), Lines::new());
+    for state in ["running", "stopped"] {
+        if state == "stopped" {
+            group.stop_all();
+            damage_first_entry(&group);
+        }
+        for case in cases.iter().filter_map(|case| case.strip_prefix(state)) {
+            let (code, line) = case.trim_start().split_once(' ').unwrap();
+            let mut command = program(line);
+            let output = command.current_dir(&folder).output().unwrap();
+            if output.status.code() != code.parse().ok() {
+                changed.insert(format!("{state}{case}: {}: {}", output.status, err(&output)));
+            }
+        }
+    }
+    assert_none(&changed);
+}
+
+/// Leaves a copy of the stopped node's first segment in `damaged`, with one wrong bit.
+fn damage_first_entry(group: &Group) {
+    const SEGMENT: &str = "0000000000000000.qlog";
+    let mut bytes = fs::read(group.data(0).join(SEGMENT)).unwrap();
+    bytes[SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES] ^= 1;
+    let folder = group.nodes[0].file.with_file_name("damaged");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join(SEGMENT), bytes).unwrap();
+}
+
 /// The lines of the list `name` in all releases.
 fn released(name: &str) -> Lines {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat");
-    let read = |commit: &&str| fs::read_to_string(folder.join(commit).join(name)).unwrap();
-    let lists: Vec<_> = RELEASES.iter().map(read).collect();
+    let read = |commit: &&str| fs::read_to_string(folder.join(commit).join(name)).ok();
+    // A list that a release has not changed, or that is newer than the release, has no file.
+    let lists: Vec<_> = RELEASES.iter().filter_map(read).collect();
+    assert!(!lists.is_empty(), "no release has {name}");
     let lines = lists.iter().flat_map(|list| list.lines());
     lines.filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 /// The released lines that this build lacks.
-fn missing(name: &str, current: &Lines) -> Lines {
+pub(crate) fn missing(name: &str, current: &Lines) -> Lines {
     if let Some(folder) = std::env::var_os("QUORATE_WRITE_LISTS") {
         let lines = current.iter().cloned().collect::<Vec<_>>().join("\n");
         let text = format!("# Checked by interfaces.rs. Never edit this file.\n{lines}\n");
@@ -104,7 +171,7 @@ fn missing(name: &str, current: &Lines) -> Lines {
 }
 
 #[track_caller]
-fn assert_none(lost: &Lines) {
+pub(crate) fn assert_none(lost: &Lines) {
     assert!(lost.is_empty(), "released, but missing from this build: {lost:#?}");
 }
 
@@ -114,12 +181,18 @@ fn succeeded(output: &Output) -> String {
     out(output)
 }
 
-/// Runs a command line whose first word is one of `PROGRAMS`.
 fn run(line: &str) -> Output {
+    program(line).output().unwrap()
+}
+
+/// A command line whose first word is one of `PROGRAMS`.
+fn program(line: &str) -> Command {
     let mut words = line.split(' ');
     let name = words.next().unwrap();
     let (_, program) = PROGRAMS.iter().find(|(known, _)| *known == name).unwrap();
-    quorate_at(Path::new(program)).args(words).output().unwrap()
+    let mut command = quorate_at(Path::new(program));
+    command.args(words);
+    command
 }
 
 /// Adds `command`, and the flags and subcommands that its help lists, recursively.
@@ -162,7 +235,7 @@ fn is_hidden_alias(line: &str) -> bool {
 }
 
 /// Each metric with its type, and each series with its labels in alphabetical order.
-fn metrics(response: &str) -> Lines {
+pub(crate) fn metrics(response: &str) -> Lines {
     let mut lines = Lines::new();
     for line in response.lines() {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
@@ -183,7 +256,7 @@ fn metrics(response: &str) -> Lines {
     lines
 }
 
-/// The key paths that the monitoring subcommands print with `--json`.
+/// The key paths that the reporting subcommands print with `--json`.
 fn json_keys(group: &Group, node: usize) -> Lines {
     fn add(path: &str, value: &Value, lines: &mut Lines) {
         for item in value.as_array().into_iter().flatten() {
@@ -196,11 +269,17 @@ fn json_keys(group: &Group, node: usize) -> Lines {
         }
     }
     let mut lines = Lines::new();
-    for command in ["status", "status --group", "members"] {
-        let words: Vec<_> = command.split(' ').chain(["--json"]).collect();
-        let output = group.run(node, words[0], &words[1..]);
-        let value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        add(&format!("{command} "), &value, &mut lines);
+    let mut add_output = |command: &str, output: Output| {
+        for value in serde_json::Deserializer::from_slice(&output.stdout).into_iter().flatten() {
+            add(&format!("{command} "), &value, &mut lines);
+        }
+    };
+    for command in NODE_REPORTS {
+        add_output(command, group.run(node, command, &["--json"]));
+    }
+    for command in LOG_REPORTS {
+        let line = format!("quorate-log {command}");
+        add_output(&line, program(&line).arg(group.data(node)).arg("--json").output().unwrap());
     }
     lines
 }

@@ -4,8 +4,15 @@
 
 #[path = "../support/group.rs"]
 mod group;
+#[cfg(feature = "fix")]
+#[path = "../support/programs.rs"]
+mod programs;
 
 mod api;
+#[cfg(feature = "fix")]
+#[path = "../cluster/services/example.rs"]
+#[allow(dead_code)] // the cluster tests use the rest
+mod example;
 mod examples;
 #[path = "f03a5c2/guide.rs"]
 #[allow(deprecated, clippy::all, clippy::pedantic)] // frozen, so it cannot follow new lints

@@ -3,14 +3,16 @@
 #
 # Usage: write-fixtures.sh RELEASE PROGRAMS OUTPUT
 #   RELEASE   the release's commit; write-fixtures/RELEASE.sh describes its fixtures
-#   PROGRAMS  folder with the release's `quorate` and `quorate-log`, and from 64d6fc3b on its example `ledger`
+#   PROGRAMS  folder with the release's `quorate` and `quorate-log`, from 64d6fc3b on its example `ledger`,
+#             and from d5a20ae4 on its example `exchange` with the feature `fix`
 #   OUTPUT    new folder for the archives, such as tests/compat/fixtures/f03a5c2
 #
 # Each archive holds a group's configuration, keys and data directories, and in expected/ what the release reported about them.
-# The keys protect nothing. Needs faketime.
+# The keys protect nothing. Needs faketime and python3.
 set -euo pipefail
 [ $# -eq 3 ] || { echo "usage: $0 RELEASE PROGRAMS OUTPUT" >&2; exit 2; }
 recipe=$(realpath -e "$(dirname "$0")/write-fixtures/$1.sh")
+compat=$(realpath "$(dirname "$0")")
 PATH=$(realpath "$2"):$PATH
 mkdir "$3"
 output=$(realpath "$3")
@@ -83,6 +85,67 @@ pack() {
 }
 
 trimmed() { [ ! -e "node-$1/0000000000000000.qlog" ]; }
+
+# ask QUERY: records a query and its answer.
+ask() {
+  echo "$1" > expected/query
+  at 0 send --query --input expected/query > expected/answer
+}
+
+# prints TEXT COMMAND...: succeeds if the command's output contains the text.
+prints() { [[ $("${@:2}") == *"$1"* ]]; }
+
+# fill NODE: appends more than two segments of commands that the service rejects and that compress well.
+fill() {
+  local line
+  for ((line = 0; line < 80; line++)); do printf '%04000d\n' 0; done > "$work/filler"
+  at "$1" send --set group.service=echo --input "$work/filler" > /dev/null 2>&1 || [ $? -eq 1 ]
+}
+
+# abandon NAME FIRST SECOND [FLAG...]: leaves NAME.session with a command that the node applied after its client had given up.
+abandon() {
+  local client input
+  mkfifo "$work/$1"
+  at 0 send --session "$1.session" --timeout 3 --set transport.shared_memory=false "${@:4}" < "$work/$1" > "$work/replies" &
+  client=$!
+  exec {input}> "$work/$1"
+  echo "$2" >&"$input"
+  eventually test -s "$work/replies"
+  kill -STOP "${nodes[0]}"
+  eventually prints T ps -o state= -p "${nodes[0]}"
+  echo "$3" >&"$input"
+  exec {input}>&-
+  wait "$client" || [ $? -eq 3 ]
+  kill -CONT "${nodes[0]}"
+  rm "$work/replies"
+  eventually prints "$3" at 0 tail --no-follow
+}
+
+# sessions HOST: writes the fixture `sessions`, whose session files have commands without a reply.
+sessions() {
+  create sessions book 1 "$1"
+  start 0
+  eventually at 0 status --is-leader
+  at 0 identity issue alice
+  abandon alice 'new sell 50 @ 100.00 id 1' 'new buy 7 @ 100.00 id 2' --credential alice.credential
+  at 0 snapshot
+  abandon anonymous 'new sell 50 @ 101.00 id 3' 'new buy 9 @ 100.00 id 4'
+  ask 'depth 20'
+  at 0 stop
+  wait
+  record 0 book
+  # The release resumes both sessions in a copy.
+  cp -a . "$work/resumed"
+  cd "$work/resumed"
+  start 0
+  eventually at 0 status --is-leader
+  at 0 send --json --input /dev/null --session alice.session --credential alice.credential > ../sessions/expected/alice.json
+  at 0 send --json --input /dev/null --session anonymous.session > ../sessions/expected/anonymous.json
+  at 0 stop
+  wait
+  cd ../sessions
+  pack
+}
 
 # shellcheck source=/dev/null
 source "$recipe"

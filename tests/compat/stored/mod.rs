@@ -2,16 +2,30 @@
 
 mod release_0_1_0;
 mod release_0_1_1;
+mod release_0_1_2;
 
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
+use quorate::frame::crc::crc32c;
 use serde_json::Value;
 
-use crate::group::{Folder, Group, PATIENCE, err, out, quorate_at};
+use crate::group::{Folder, Group, PATIENCE, err, out, quorate, quorate_at};
+
+const CLUSTER: [&str; 3] = ["node-0.toml", "node-1.toml", "node-2.toml"];
+
+/// A program that is killed when the test ends.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
 
 /// An unpacked fixture.
 struct Fixture {
@@ -29,6 +43,7 @@ impl Fixture {
         tar.args(["--extract", "--no-same-owner", "--file", &archive]).current_dir(folder.path());
         succeeded(&tar.output().unwrap());
         let group = Group::of_files(folder, files);
+        (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
         let mut lock = group.nodes[0].settings.members[0].data;
         lock.set_port(lock.port() - 1);
         let deadline = Instant::now() + PATIENCE;
@@ -110,6 +125,91 @@ impl Fixture {
         self.group.settle();
         self.group.stop_all();
     }
+
+    /// `quorate` in the fixture's folder, with arguments that are separated by spaces.
+    fn command(&self, line: &str) -> Command {
+        let mut command = quorate();
+        command.current_dir(self.group.path()).args(line.split(' '));
+        command
+    }
+
+    fn run(&self, line: &str) -> Output {
+        self.command(line).output().unwrap()
+    }
+
+    fn stdout(&self, line: &str) -> String {
+        succeeded(&self.run(line))
+    }
+
+    /// Checks that a command fails for this reason.
+    fn assert_refused(&self, line: &str, reason: &str) {
+        let output = self.run(line);
+        let printed = out(&output) + &err(&output);
+        assert!(!output.status.success() && printed.contains(reason), "{line}: {printed}");
+    }
+
+    /// Repeats a command until it prints `text`.
+    fn wait_for_output(&self, line: &str, text: &str) {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let output = self.run(line);
+            if out(&output).contains(text) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{line}: {}{}", out(&output), err(&output));
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// Runs `quorate subscribe` up to the end of the stream.
+    fn messages(&self, flags: &str) -> Vec<Value> {
+        json_lines(&self.stdout(&format!("subscribe --no-follow --json --timeout 40 {flags}")))
+    }
+
+    /// Checks that no node rebuilt a snapshot or an output file, which would hide that it cannot read them.
+    fn assert_nothing_was_repaired(&self) {
+        for node in 0..self.group.nodes.len() {
+            let events = self.group.events(node);
+            for code in ["Q-1131", "Q-1230", "Q-1322", "Q-1323", "Q-1324"] {
+                assert!(!events.contains(code), "node {node} reported {code}: {events}");
+            }
+        }
+    }
+}
+
+/// Checks that the session files of a release get the replies to their applied commands.
+fn assert_sessions_resume(release: &str) {
+    let fixture = Fixture::unpack(release, "sessions", &["node-0.toml"]);
+    fixture.assert_replays("node-0");
+    let fixture = fixture.start();
+    let resume = "send --config node-0.toml --json --input /dev/null --timeout 40";
+    for (name, login) in [("alice", " --credential alice.credential"), ("anonymous", "")] {
+        let replies = fixture.stdout(&format!("{resume} --session {name}.session{login}"));
+        let recorded = json_lines(&fixture.expected(&format!("{name}.json")));
+        assert_lines(&json_lines(&replies), &recorded, name);
+    }
+    // Either order would trade again if it were applied twice.
+    assert_eq!(fixture.send(&["--query"], &fixture.expected("query")), fixture.expected("answer"));
+    fixture.assert_nothing_was_repaired();
+}
+
+/// Makes an unpacked data directory look like one that has stayed in place. From 0.1.2 on, a node
+/// records when its `node.state` was created, and starts a new generation if it finds a copy.
+fn forget_creation_time(data: &Path) {
+    const EXTENT_AT: usize = 8192;
+    const SLOT_BYTES: usize = 512;
+    const CREATED_AT: usize = 24;
+    const CRC_AT: usize = 508;
+
+    let file = data.join("node.state");
+    let Ok(mut state) = fs::read(&file) else { return };
+    let slots = state.chunks_exact_mut(SLOT_BYTES).skip(EXTENT_AT / SLOT_BYTES);
+    for slot in slots.filter(|slot| slot.starts_with(b"QUOREXT1")) {
+        slot[CREATED_AT..][..size_of::<u64>()].fill(0);
+        let crc = crc32c(0, &slot[..CRC_AT]);
+        slot[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
+    }
+    fs::write(file, state).unwrap();
 }
 
 fn succeeded(output: &Output) -> String {
@@ -119,6 +219,18 @@ fn succeeded(output: &Output) -> String {
 
 fn last_json(text: &str) -> Value {
     serde_json::from_str(text.lines().last().unwrap()).unwrap()
+}
+
+fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn assert_lines(found: &[Value], recorded: &[Value], place: &str) {
+    assert!(!recorded.is_empty(), "{place}: nothing was recorded");
+    assert_eq!(found.len(), recorded.len(), "{place}: number of lines");
+    for (index, (found, recorded)) in found.iter().zip(recorded).enumerate() {
+        assert_contains(found, recorded, &format!("{place}[{index}]"));
+    }
 }
 
 /// Checks for equality, except that objects may have gained keys.

@@ -7,8 +7,6 @@
 mod ledger;
 
 use std::fs::{self, File};
-use std::process::{Child, Command, Output};
-use std::time::{Duration, Instant};
 
 use quorate::client::{ClientConfig, ClientError};
 use quorate::config::Layers;
@@ -20,77 +18,17 @@ use quorate::{Client, Engine, EngineError};
 use serde_json::Value;
 
 use self::ledger::Ledger;
-use super::{Fixture, assert_contains, last_json, succeeded};
-use crate::group::{PATIENCE, err, out, quorate};
+use super::{
+    CLUSTER, Fixture, Process, assert_contains, assert_lines, assert_sessions_resume, json_lines,
+    last_json, succeeded,
+};
+use crate::group::PATIENCE;
 
 const RELEASE: &str = "64d6fc3b";
-const CLUSTER: [&str; 3] = ["node-0.toml", "node-1.toml", "node-2.toml"];
 
 impl Fixture {
-    /// `quorate` in the fixture's folder, with arguments that are separated by spaces.
-    fn command(&self, line: &str) -> Command {
-        let mut command = quorate();
-        command.current_dir(self.group.path()).args(line.split(' '));
-        command
-    }
-
-    fn run(&self, line: &str) -> Output {
-        self.command(line).output().unwrap()
-    }
-
-    fn stdout(&self, line: &str) -> String {
-        succeeded(&self.run(line))
-    }
-
-    /// Checks that a command fails for this reason.
-    fn assert_refused(&self, line: &str, reason: &str) {
-        let output = self.run(line);
-        let printed = out(&output) + &err(&output);
-        assert!(!output.status.success() && printed.contains(reason), "{line}: {printed}");
-    }
-
-    /// Repeats a command until it prints `text`.
-    fn wait_for_output(&self, line: &str, text: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let output = self.run(line);
-            if out(&output).contains(text) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{line}: {}{}", out(&output), err(&output));
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    }
-
-    /// Runs `quorate subscribe` up to the end of the stream.
-    fn messages(&self, flags: &str) -> Vec<Value> {
-        json_lines(&self.stdout(&format!("subscribe --no-follow --json --timeout 40 {flags}")))
-    }
-
-    /// Checks that no node rebuilt a snapshot or an output file, which would hide that it cannot read them.
-    fn assert_nothing_was_repaired(&self) {
-        for node in 0..self.group.nodes.len() {
-            let events = self.group.events(node);
-            for code in ["Q-1131", "Q-1322", "Q-1323", "Q-1324"] {
-                assert!(!events.contains(code), "node {node} reported {code}: {events}");
-            }
-        }
-    }
-
     fn open_ledger(&self) -> Result<Engine, EngineError> {
         Engine::node_of(Layers::new().file(&self.group.nodes[0].file)).open(Ledger::default())
-    }
-}
-
-fn json_lines(text: &str) -> Vec<Value> {
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
-
-fn assert_lines(found: &[Value], recorded: &[Value], place: &str) {
-    assert!(!recorded.is_empty(), "{place}: nothing was recorded");
-    assert_eq!(found.len(), recorded.len(), "{place}: number of lines");
-    for (index, (found, recorded)) in found.iter().zip(recorded).enumerate() {
-        assert_contains(found, recorded, &format!("{place}[{index}]"));
     }
 }
 
@@ -199,28 +137,7 @@ fn backup_restores_with_identities_module_settings_and_its_last_messages() {
 
 #[test]
 fn saved_sessions_resume_and_get_the_replies_of_their_applied_commands() {
-    let fixture = Fixture::unpack(RELEASE, "sessions", &["node-0.toml"]);
-    fixture.assert_replays("node-0");
-    let fixture = fixture.start();
-    let resume = "send --config node-0.toml --json --input /dev/null --timeout 40";
-    for (name, login) in [("alice", " --credential alice.credential"), ("anonymous", "")] {
-        let replies = fixture.stdout(&format!("{resume} --session {name}.session{login}"));
-        let recorded = json_lines(&fixture.expected(&format!("{name}.json")));
-        assert_lines(&json_lines(&replies), &recorded, name);
-    }
-    // Either order would trade again if it were applied twice.
-    assert_eq!(fixture.send(&["--query"], &fixture.expected("query")), fixture.expected("answer"));
-    fixture.assert_nothing_was_repaired();
-}
-
-/// A running `quorate edge`.
-struct Edge(Child);
-
-impl Drop for Edge {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    assert_sessions_resume(RELEASE);
 }
 
 #[test]
@@ -236,7 +153,7 @@ fn edge_starts_without_its_cluster_and_later_delivers_its_queued_change() {
     );
     edge.args(["--with-parent", &std::process::id().to_string()]);
     let log = File::create(fixture.group.path().join("edge.out")).unwrap();
-    let _edge = Edge(edge.stderr(log.try_clone().unwrap()).stdout(log).spawn().unwrap());
+    let _edge = Process(edge.stderr(log.try_clone().unwrap()).stdout(log).spawn().unwrap());
     let exec = |module: &str, client: &str| {
         format!("client exec {module} settings --file {client}.client")
     };

@@ -1,22 +1,6 @@
 # shellcheck shell=bash
 # The fixtures of release 0.1.1. write-fixtures.sh runs this file.
 
-# ask QUERY: records a query and its answer.
-ask() {
-  echo "$1" > expected/query
-  at 0 send --query --input expected/query > expected/answer
-}
-
-# prints TEXT COMMAND...: succeeds if the command's output contains the text.
-prints() { [[ $("${@:2}") == *"$1"* ]]; }
-
-# fill NODE: appends more than two segments of commands that the service rejects and that compress well.
-fill() {
-  local line
-  for ((line = 0; line < 80; line++)); do printf '%04000d\n' 0; done > "$work/filler"
-  at "$1" send --set group.service=echo --input "$work/filler" > /dev/null 2>&1 || [ $? -eq 1 ]
-}
-
 # Three nodes with encrypted datagrams, identities and output streams. The log is trimmed, so only the snapshots hold the first
 # identities and orders, and only the output files hold the first messages.
 host=127.0.27.5
@@ -73,48 +57,8 @@ tail -n 20 ../cluster/expected/market.jsonl > expected/market.jsonl
 quorate-log replay backup --service book --config node-0.toml --json | tail -n 1 > expected/backup.json
 pack
 
-# abandon NAME FIRST SECOND [FLAG...]: leaves NAME.session with a command that the node applied after its client had given up.
-abandon() {
-  local client input
-  mkfifo "$work/$1"
-  at 0 send --session "$1.session" --timeout 3 --set transport.shared_memory=false "${@:4}" < "$work/$1" > "$work/replies" &
-  client=$!
-  exec {input}> "$work/$1"
-  echo "$2" >&"$input"
-  eventually test -s "$work/replies"
-  kill -STOP "${nodes[0]}"
-  eventually prints T ps -o state= -p "${nodes[0]}"
-  echo "$3" >&"$input"
-  exec {input}>&-
-  wait "$client" || [ $? -eq 3 ]
-  kill -CONT "${nodes[0]}"
-  rm "$work/replies"
-  eventually prints "$3" at 0 tail --no-follow
-}
-
 # One node with two open sessions: an authenticated one in the snapshot, and an anonymous one in the log after it.
-create sessions book 1 127.0.27.7
-start 0
-eventually at 0 status --is-leader
-at 0 identity issue alice
-abandon alice 'new sell 50 @ 100.00 id 1' 'new buy 7 @ 100.00 id 2' --credential alice.credential
-at 0 snapshot
-abandon anonymous 'new sell 50 @ 101.00 id 3' 'new buy 9 @ 100.00 id 4'
-ask 'depth 20'
-at 0 stop
-wait
-record 0 book
-# The release resumes both sessions in a copy.
-cp -a . "$work/resumed"
-cd "$work/resumed"
-start 0
-eventually at 0 status --is-leader
-at 0 send --json --input /dev/null --session alice.session --credential alice.credential > ../sessions/expected/alice.json
-at 0 send --json --input /dev/null --session anonymous.session > ../sessions/expected/anonymous.json
-at 0 stop
-wait
-cd ../sessions
-pack
+sessions 127.0.27.7
 
 # An edge that lost its cluster, acted alone and queued a change. The module `lamp` has its settings from the cluster, and
 # `screen` from that change.

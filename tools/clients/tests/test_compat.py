@@ -16,7 +16,7 @@ from conftest import ROOT
 import quorate
 
 PREFIX = Path(os.environ["QUORATE_PREFIX"])
-RELEASES = ["64d6fc3b"]
+RELEASES = ["64d6fc3b", "d5a20ae4"]
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
@@ -105,7 +105,7 @@ def python_line_holds(line):
             return set(detail.split()) <= set(value.__dataclass_fields__)
         case "default":
             return repr(value) == detail
-        case "constructor":
+        case "constructor" | "function":
             return accepts_released_calls(value, detail[1:-1])
         case _:
             return kind == kind_of(owner, member) and accepts_released_calls(value, detail[1:-1])
