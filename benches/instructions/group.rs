@@ -213,6 +213,12 @@ impl Group {
         group
     }
 
+    /// Makes the leader log each command in a frame of its own. The client still sends runs.
+    pub(crate) fn without_packing(mut self) -> Self {
+        self.nodes[0].core.set_pack_runs(false);
+        self
+    }
+
     /// Sends `commands`, `batch` at a time, each batch when the one before is answered; what `party` does for them counts.
     pub(crate) fn run(&mut self, commands: u64, batch: u64, party: Party) {
         self.send(WARM_UP, batch, None);

@@ -125,6 +125,12 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         times: 6_400,
         run: |times| Group::start().run(times, BATCH, Party::Client),
     },
+    Operation {
+        name: "leader, not packing",
+        what: "Leader, per command with 256 in flight and `node.pack_runs=false`",
+        times: 6_400,
+        run: |times| Group::start().without_packing().run(times, 256, Party::Leader),
+    },
 ];
 
 fn commit(times: u64) {

@@ -1,4 +1,5 @@
-//! Appends a client's [packed](crate::stream::packed) commands as one [frame](crate::frame::run).
+//! Appends a client's [packed](crate::stream::packed) commands as one [frame](crate::frame::run),
+//! or as one frame each while packing is off.
 //!
 //! The commands that the log already has are trimmed by number, so a client may cut a resent run
 //! differently. If only part of a run may be appended, the message stays in its channel, and the
@@ -24,8 +25,7 @@ use crate::types::ClientSequence;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Without packing, each command gets its own frame, which older log readers understand.
-    #[cfg(feature = "io")]
-    pub(crate) fn set_pack_runs(&mut self, pack_runs: bool) {
+    pub fn set_pack_runs(&mut self, pack_runs: bool) {
         self.clients.pack_runs = pack_runs;
     }
 
@@ -62,8 +62,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             // A new leader may not have applied the switch to level 4 yet.
             let packs = self.clients.pack_runs && self.state.feature_level() >= LEVEL_4;
-            let room = if packs { room.min(self.event_room()) } else { 1 };
-            self.append_packed(now, lane, (request, bytes), start, room)
+            let room = room.min(self.event_room());
+            if packs {
+                self.append_packed(now, lane, (request, bytes), start, room)
+            } else {
+                self.append_singly(now, lane, (request, bytes), start, room)
+            }
         });
         let count = match appended {
             Ok(count) => count,
@@ -128,6 +132,44 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.frames_joined(before, now);
         self.clients.ingress[lane.0 as usize].appended = ClientSequence(start + count - 1);
         Ok(count)
+    }
+
+    /// As [`Self::append_packed`], but each command gets a frame of its own.
+    #[inline(never)]
+    fn append_singly(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        (request, bytes): (&RequestHeader, usize),
+        start: u64,
+        room: u64,
+    ) -> Result<u64, NotAppended> {
+        let mut commands = Items(&self.clients.run[..bytes]);
+        commands.by_ref().take((start - request.client_sequence.get()) as usize).for_each(drop);
+        let first_bytes = COMMAND_PREFIX_BYTES + commands.clone().next().map_or(0, <[u8]>::len);
+        let session = self.clients.ingress[lane.0 as usize].session.0.into();
+        let received_through = request.received_through;
+        let (before, stamp) = (self.log.tail(), (self.fence.term, self.cluster_time(now)));
+        let mut next = start;
+        let appended = self.log.append_run(stamp, first_bytes, |frames| {
+            for command in commands.take(room as usize) {
+                let prefix =
+                    CommandPrefix { session, client_sequence: next.into(), received_through };
+                let write = |payload: &mut [u8]| {
+                    let (front, rest) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
+                    front.copy_from_slice(prefix.as_bytes());
+                    rest.copy_from_slice(command);
+                };
+                if !frames.push(Kind::Command, COMMAND_PREFIX_BYTES + command.len(), write) {
+                    break;
+                }
+                next += 1;
+            }
+        });
+        appended.map_err(|_| self.no_room())?;
+        self.frames_joined(before, now);
+        self.clients.ingress[lane.0 as usize].appended = ClientSequence(next - 1);
+        Ok(next - start)
     }
 }
 

@@ -4,6 +4,7 @@ use super::clients::network;
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address, settings};
 use crate::client::{Client, ClientSettings, ClientState, Outcome, Refusal, Request};
 use crate::frame::levels::LEVEL_4;
+use crate::frame::{FrameHeader, Kind};
 use crate::limits::PIPELINE_MAX;
 use crate::link::ControlToCore;
 use crate::replica::CoreSettings;
@@ -75,6 +76,44 @@ fn queued_commands_share_a_frame_only_from_level_4() {
         assert_eq!(collect(&mut world, &mut client, 1), 40);
         assert_eq!(runs_in_log(&world), runs);
     }
+}
+
+#[test]
+fn without_packing_one_duty_cycle_appends_several_runs_of_a_client() {
+    let mut world = world(LEVEL_4, Faults::default());
+    world.nodes[0].core.set_pack_runs(false);
+    let mut client = connect(&mut world, client_settings());
+    let before = world.nodes[0].core.log.tail().sequence.0;
+    (1..=600).for_each(|number| _ = client.send(&command(number)).unwrap());
+    client.flush(world.now);
+    let (mut last, mut most) = (before, 0);
+    assert!(world.run(1000, |world| {
+        let tail = world.nodes[0].core.log.tail().sequence.0;
+        (last, most) = (tail, most.max(tail - last));
+        tail >= before + 600
+    }));
+    // A duty cycle looks at the channels 256 times. It must append more than one command each time.
+    assert!(most > 256, "{most}");
+    assert_eq!(collect(&mut world, &mut client, 1), 600);
+    assert!(runs_in_log(&world).is_empty());
+}
+
+#[test]
+fn without_packing_resent_commands_of_a_run_are_trimmed() {
+    let mut world = world(LEVEL_4, Faults::default());
+    world.nodes[0].core.set_pack_runs(false);
+    let mut client = connect(&mut world, client_settings());
+    let resume = client.ticket();
+    let before = world.nodes[0].core.log.tail().sequence.0;
+    (1..=10).for_each(|number| _ = client.send(&command(number)).unwrap());
+    collect(&mut world, &mut client, 1);
+    let mut client = connect(&mut world, ClientSettings { resume, ..client_settings() });
+    (1..=17).for_each(|number| _ = client.send(&command(number)).unwrap());
+    assert_eq!(collect(&mut world, &mut client, 1), 17);
+    let frames = world.nodes[0].core.log.frames(Position(0), Position(u64::MAX));
+    let is_command =
+        |header: &FrameHeader| header.kind() == Some(Kind::Command) && header.sequence().0 > before;
+    assert_eq!(frames.filter(|(_, header, _)| is_command(header)).count(), 17);
 }
 
 #[test]

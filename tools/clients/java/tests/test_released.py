@@ -1,6 +1,7 @@
 """Java programs that were compiled against a release keep working. See docs/reference/compatibility.md.
 
-The released API is `java.txt` in tests/compat/COMMIT. Never edit it. To write the list of a new release, run this file with its jar.
+The released API is `java.txt` in tests/compat/COMMIT. Never edit it.
+To write the list of a new release, run this file with its jar.
 """
 
 import os
