@@ -1,4 +1,5 @@
 //! Every link in the manual resolves, including its anchor, and every page can be reached from the README.
+//! Every shipped alert has a runbook.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,6 +9,8 @@ use super::source::{files, root};
 
 /// Markdown text by path from the package root.
 type Pages = BTreeMap<PathBuf, String>;
+
+const RUNBOOKS: &str = "docs/how-to/respond-to-alerts.md";
 
 #[test]
 fn links_and_anchors_resolve() {
@@ -34,6 +37,22 @@ fn missing_files_missing_anchors_and_orphans_are_found() {
         ["README.md:2: docs/a.md#gone", "README.md:3: missing.md"]
     );
     assert_eq!(orphans(&pages), [Path::new("docs/b.md")]);
+}
+
+#[test]
+fn every_alert_links_to_its_runbook() {
+    let read = |path| fs::read_to_string(root().join(path)).unwrap();
+    let (rules, page) = (read("tools/deploy/alerts.yml"), read(RUNBOOKS));
+    let mut alerts = BTreeSet::new();
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        let link = format!("runbook: \"{RUNBOOKS}#{}\"", name.to_lowercase());
+        assert!(rule.contains(&link), "{name} lacks the annotation {link}");
+        alerts.insert(name);
+    }
+    let sections: BTreeSet<_> =
+        prose(&page).filter_map(|(_, line)| line.strip_prefix("### ")).collect();
+    assert_eq!(sections, alerts, "{RUNBOOKS} needs one section for each alert");
 }
 
 fn manual() -> Pages {

@@ -17,7 +17,9 @@ tests:
         alertname: QuorateNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate}
-            exp_annotations: {summary: "No node of quorate has a quorum. The group commits nothing."}
+            exp_annotations:
+              summary: "No node of quorate has a quorum. The cluster commits nothing."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
   - name: NoQuorum, when no node answers
     interval: 10s
     input_series:
@@ -30,7 +32,9 @@ tests:
         alertname: QuorateNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate}
-            exp_annotations: {summary: "No node of quorate has a quorum. The group commits nothing."}
+            exp_annotations:
+              summary: "No node of quorate has a quorum. The cluster commits nothing."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
   - name: NodeDown
     interval: 10s
     input_series:
@@ -41,7 +45,9 @@ tests:
         alertname: QuorateNodeDown
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "a does not answer scrapes."}
+            exp_annotations:
+              summary: "a does not answer scrapes."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratenodedown"
   - name: NodeNotReady
     interval: 10s
     input_series:
@@ -53,7 +59,9 @@ tests:
         alertname: QuorateNodeNotReady
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "a is not ready, although its group has a quorum. Run quorate health."}
+            exp_annotations:
+              summary: "a is not ready, although its cluster has a quorum. Run quorate health."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratenodenotready"
   - name: Diverged
     interval: 10s
     input_series:
@@ -64,7 +72,9 @@ tests:
         alertname: QuorateDiverged
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
-            exp_annotations: {summary: "The log of a contradicts the group. Choose a history with quorate recover."}
+            exp_annotations:
+              summary: "The log of a contradicts the cluster. Choose a history with quorate recover."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratediverged"
   - name: SplitBrain
     interval: 10s
     input_series:
@@ -75,7 +85,9 @@ tests:
         alertname: QuorateSplitBrain
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
-            exp_annotations: {summary: "a hears a second cluster with another history. Stop one with quorate stop --group."}
+            exp_annotations:
+              summary: "a hears a second cluster with another history. Stop one with quorate stop --group."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesplitbrain"
   - name: TimerFailing
     interval: 10s
     input_series:
@@ -86,7 +98,9 @@ tests:
         alertname: QuorateTimerFailing
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
-            exp_annotations: {summary: "A timer keeps failing on a. See event Q-1501."}
+            exp_annotations:
+              summary: "A timer keeps failing on a. See event Q-1501."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratetimerfailing"
   - name: QueryPanicked
     interval: 10s
     input_series:
@@ -97,7 +111,9 @@ tests:
         alertname: QuorateQueryPanicked
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "The service panicked on a query on a. See event Q-1500."}
+            exp_annotations:
+              summary: "The service panicked on a query on a. See event Q-1500."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratequerypanicked"
   - name: ConsumerStalled
     interval: 10s
     input_series:
@@ -108,7 +124,9 @@ tests:
         alertname: QuorateConsumerStalled
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "No consumer acknowledges the service events of a."}
+            exp_annotations:
+              summary: "No consumer acknowledges the service events of a."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateconsumerstalled"
   - name: StateDisputed
     interval: 10s
     input_series:
@@ -119,7 +137,9 @@ tests:
         alertname: QuorateStateDisputed
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
-            exp_annotations: {summary: "The state of a differs from another node. Start the absent voters."}
+            exp_annotations:
+              summary: "The state of a differs from another node. Start the absent voters."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratestatedisputed"
   - name: CoreStalled
     interval: 10s
     input_series:
@@ -130,7 +150,9 @@ tests:
         alertname: QuorateCoreStalled
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
-            exp_annotations: {summary: "The core thread of a does not cycle. The service may hang."}
+            exp_annotations:
+              summary: "The core thread of a does not cycle. The service may hang."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratecorestalled"
   - name: ControlStalled
     interval: 10s
     input_series:
@@ -141,7 +163,9 @@ tests:
         alertname: QuorateControlStalled
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
-            exp_annotations: {summary: "The control thread of a does not cycle, so the node cannot vote."}
+            exp_annotations:
+              summary: "The control thread of a does not cycle, so the node cannot vote."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratecontrolstalled"
   - name: FrequentLeaderChanges
     interval: 10s
     input_series:
@@ -152,7 +176,9 @@ tests:
         alertname: QuorateFrequentLeaderChanges
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate}
-            exp_annotations: {summary: "quorate changed its leader more than 3 times in 15 minutes."}
+            exp_annotations:
+              summary: "quorate changed its leader more than 3 times in 15 minutes."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefrequentleaderchanges"
   - name: MemberLagging
     interval: 10s
     input_series:
@@ -163,7 +189,9 @@ tests:
         alertname: QuorateMemberLagging
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a, name: b}
-            exp_annotations: {summary: "Member b is more than 16 MiB behind the leader."}
+            exp_annotations:
+              summary: "Member b is more than 16 MiB behind the leader."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratememberlagging"
   - name: SlowCommits
     interval: 10s
     input_series:
@@ -176,7 +204,9 @@ tests:
         alertname: QuorateSlowCommits
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "The 99th percentile of commits on a is above 25 ms."}
+            exp_annotations:
+              summary: "The 99th percentile of commits on a is above 25 ms."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateslowcommits"
   - name: SlowSyncs
     interval: 10s
     input_series:
@@ -189,7 +219,9 @@ tests:
         alertname: QuorateSlowSyncs
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "The 99th percentile of disk syncs on a is above 100 ms."}
+            exp_annotations:
+              summary: "The 99th percentile of disk syncs on a is above 100 ms."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateslowsyncs"
   - name: RefusingClients
     interval: 10s
     input_series:
@@ -200,7 +232,9 @@ tests:
         alertname: QuorateRefusingClients
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a, reason: no_space}
-            exp_annotations: {summary: "a keeps refusing clients: no_space."}
+            exp_annotations:
+              summary: "a keeps refusing clients: no_space."
+              runbook: "docs/how-to/respond-to-alerts.md#quoraterefusingclients"
   - name: DiskLow
     interval: 10s
     input_series:
@@ -211,7 +245,9 @@ tests:
         alertname: QuorateDiskLow
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a, state: low}
-            exp_annotations: {summary: "The disk of a has little free space."}
+            exp_annotations:
+              summary: "The disk of a has little free space."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratedisklow"
   - name: DiskUnusable
     interval: 10s
     input_series:
@@ -222,7 +258,9 @@ tests:
         alertname: QuorateDiskUnusable
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a, state: full}
-            exp_annotations: {summary: "The disk of a is full."}
+            exp_annotations:
+              summary: "The disk of a is full."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratediskunusable"
   - name: SnapshotFailing
     interval: 10s
     input_series:
@@ -233,7 +271,9 @@ tests:
         alertname: QuorateSnapshotFailing
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "Snapshots fail on a, so its log cannot be deleted."}
+            exp_annotations:
+              summary: "Snapshots fail on a, so its log cannot be deleted."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesnapshotfailing"
   - name: SiteLagging
     interval: 10s
     input_series:
@@ -244,7 +284,9 @@ tests:
         alertname: QuorateSiteLagging
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, site: b}
-            exp_annotations: {summary: "Site b is more than 5 s behind. A take-over would lose those commands."}
+            exp_annotations:
+              summary: "Site b is more than 5 s behind. A take-over would lose those commands."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesitelagging"
   - name: SiteNotReady
     interval: 10s
     input_series:
@@ -255,7 +297,9 @@ tests:
         alertname: QuorateSiteNotReady
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, site: b}
-            exp_annotations: {summary: "Site b has no current majority. Run quorate site list."}
+            exp_annotations:
+              summary: "Site b has no current majority. Run quorate site list."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesitenotready"
   - name: SiteSwitchStalled
     interval: 10s
     input_series:
@@ -266,7 +310,9 @@ tests:
         alertname: QuorateSiteSwitchStalled
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "a sees an unfinished site switch. Run quorate site list."}
+            exp_annotations:
+              summary: "a sees an unfinished site switch. Run quorate site list."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesiteswitchstalled"
   - name: Corruption
     interval: 10s
     input_series:
@@ -277,7 +323,9 @@ tests:
         alertname: QuorateCorruption
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "a found corrupt files. Check its disk."}
+            exp_annotations:
+              summary: "a found corrupt files. Check its disk."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratecorruption"
   - name: CertificateExpiring
     interval: 10s
     input_series:
@@ -288,7 +336,9 @@ tests:
         alertname: QuorateCertificateExpiring
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: a, certificate: node}
-            exp_annotations: {summary: "The node certificate of a expires within 30 days."}
+            exp_annotations:
+              summary: "The node certificate of a expires within 30 days."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratecertificateexpiring"
   - name: LocationIncident
     interval: 10s
     input_series:
@@ -299,4 +349,6 @@ tests:
         alertname: QuorateLocationIncident
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate}
-            exp_annotations: {summary: "A location of quorate has a new incident. Run quorate location incidents."}
+            exp_annotations:
+              summary: "A location of quorate has a new incident. Run quorate location incidents."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratelocationincident"

@@ -1,5 +1,6 @@
-# Prometheus alert rules. Give each group its own scrape job, with a name that starts with "quorate".
+# Prometheus alert rules. Give each cluster its own scrape job, with a name that starts with "quorate".
 # Adjust the latency and lag thresholds to your hardware. Test changes with: promtool test rules alerts.test.yml
+# Each `runbook` is a path in the Quorate repository. Put the address of your copy in front of it to get a link.
 groups:
   - name: quorate
     rules:
@@ -8,139 +9,164 @@ groups:
         for: 5s
         labels: {severity: critical}
         annotations:
-          summary: "No node of {{ $labels.job }} has a quorum. The group commits nothing."
+          summary: "No node of {{ $labels.job }} has a quorum. The cluster commits nothing."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer scrapes."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratenodedown"
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0 and on (job) sum by (job) (quorate_has_quorum) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is not ready, although its group has a quorum. Run quorate health."
+          summary: "{{ $labels.instance }} is not ready, although its cluster has a quorum. Run quorate health."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratenodenotready"
       - alert: QuorateDiverged
         expr: quorate_diverged == 1
         labels: {severity: critical}
         annotations:
-          summary: "The log of {{ $labels.instance }} contradicts the group. Choose a history with quorate recover."
+          summary: "The log of {{ $labels.instance }} contradicts the cluster. Choose a history with quorate recover."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratediverged"
       - alert: QuorateSplitBrain
         expr: quorate_split_brain == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} hears a second cluster with another history. Stop one with quorate stop --group."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesplitbrain"
       - alert: QuorateTimerFailing
         expr: rate(quorate_timer_failures_total[1m]) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "A timer keeps failing on {{ $labels.instance }}. See event Q-1501."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratetimerfailing"
       - alert: QuorateQueryPanicked
         expr: increase(quorate_query_panics_total[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The service panicked on a query on {{ $labels.instance }}. See event Q-1500."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratequerypanicked"
       - alert: QuorateConsumerStalled
         expr: sum without (code) (increase(quorate_events_total{code="Q-1502"}[3m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "No consumer acknowledges the service events of {{ $labels.instance }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateconsumerstalled"
       - alert: QuorateStateDisputed
         expr: sum without (code) (increase(quorate_events_total{code="Q-1503"}[3m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} differs from another node. Start the absent voters."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratestatedisputed"
       - alert: QuorateCoreStalled
         expr: quorate_core_cycle_age_seconds > 1
         for: 5s
         labels: {severity: critical}
         annotations:
           summary: "The core thread of {{ $labels.instance }} does not cycle. The service may hang."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratecorestalled"
       - alert: QuorateControlStalled
         expr: quorate_control_cycle_age_seconds > 5
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: "The control thread of {{ $labels.instance }} does not cycle, so the node cannot vote."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratecontrolstalled"
       - alert: QuorateFrequentLeaderChanges
         expr: max by (job) (increase(quorate_leader_changes_total[15m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} changed its leader more than 3 times in 15 minutes."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratefrequentleaderchanges"
       - alert: QuorateMemberLagging
         expr: quorate_member_lag_bytes > 16 * 1024 * 1024
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.name }} is more than 16 MiB behind the leader."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratememberlagging"
       - alert: QuorateSiteLagging
         expr: max by (job, site) (quorate_site_lag_seconds) > 5
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "Site {{ $labels.site }} is more than 5 s behind. A take-over would lose those commands."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesitelagging"
       - alert: QuorateSiteNotReady
         expr: max by (job, site) (quorate_site_ready) == 0
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "Site {{ $labels.site }} has no current majority. Run quorate site list."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesitenotready"
       - alert: QuorateSiteSwitchStalled
         expr: max by (job, instance) (quorate_site_active) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} sees an unfinished site switch. Run quorate site list."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesiteswitchstalled"
       - alert: QuorateSlowCommits
         expr: histogram_quantile(0.99, rate(quorate_commit_duration_seconds_bucket[5m])) > 0.025
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of commits on {{ $labels.instance }} is above 25 ms."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateslowcommits"
       - alert: QuorateSlowSyncs
         expr: histogram_quantile(0.99, rate(quorate_sync_duration_seconds_bucket[5m])) > 0.1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of disk syncs on {{ $labels.instance }} is above 100 ms."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateslowsyncs"
       - alert: QuorateRefusingClients
         expr: rate(quorate_refusals_total{reason=~"back_pressure|no_space|sessions_full"}[1m]) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps refusing clients: {{ $labels.reason }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quoraterefusingclients"
       - alert: QuorateDiskLow
         expr: quorate_disk_state{state="low"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has little free space."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratedisklow"
       - alert: QuorateDiskUnusable
         expr: quorate_disk_state{state=~"full|stalled"} == 1
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratediskunusable"
       - alert: QuorateSnapshotFailing
         expr: quorate_snapshot_failing == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Snapshots fail on {{ $labels.instance }}, so its log cannot be deleted."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesnapshotfailing"
       - alert: QuorateCorruption
         expr: quorate_corrupt_files > 0 or increase(quorate_corruptions_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found corrupt files. Check its disk."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratecorruption"
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratecertificateexpiring"
       - alert: QuorateLocationIncident
         expr: max by (job) (delta(quorate_location_incidents[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "A location of {{ $labels.job }} has a new incident. Run quorate location incidents."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratelocationincident"
