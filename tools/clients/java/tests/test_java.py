@@ -71,6 +71,15 @@ def test_exit_reports_the_failures_that_the_program_has_not_seen(java, sequencer
     assert "warning: 1 command(s) may not have been" in run([*java, *TESTS, "io.quorate.Program", ending, ""], sequencer)
 
 
+def test_every_future_ends_after_the_heap_was_full(java, sequencer):
+    assert "survived" in run([*java, "-Xmx16m", "-XX:+UseSerialGC", *TESTS, "io.quorate.FullHeap"], sequencer)
+
+
+def test_closing_releases_the_class_loader_and_keeps_the_warning(java, ledger):
+    output = run([*java, *TESTS, "io.quorate.Redeploy"], ledger)
+    assert "collected" in output and "warning: 1 command(s) may not have been" in output
+
+
 def test_polled_commands_are_applied_once_through_a_leader_crash(java, tmp_path):
     with FaultyCluster(tmp_path) as cluster:
         run([*java, *TESTS, "io.quorate.Program", "crash", "command", str(cluster.processes[cluster.leader()].pid)], cluster)

@@ -12,6 +12,8 @@ mod delivery;
 mod failure;
 mod jvm;
 mod polled;
+mod results;
 mod schema;
 mod shared;
 mod subscriber;
+mod unseen;

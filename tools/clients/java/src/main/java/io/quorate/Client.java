@@ -1,5 +1,6 @@
 package io.quorate;
 
+import java.lang.ref.Cleaner;
 import java.lang.ref.Reference;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -7,6 +8,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.function.Function;
 
 /**
  * A session that any number of platform or virtual threads can share. Each call queues a copy of
@@ -21,6 +23,9 @@ import java.util.concurrent.ExecutionException;
  * <p>One thread completes the futures in order, and runs their dependent actions. If an action
  * waits for a {@code CompletableFuture}, another thread continues with the later ones. Any other
  * blocking, such as on a latch, holds back all results, so use the {@code Async} methods for it.
+ * An interrupt flag that an action leaves set is cleared before the next future completes. While
+ * the heap is full, results wait. A future fails with the {@link OutOfMemoryError} if its result
+ * finds no room for 10 s, and its command may then have been applied.
  *
  * <p>A normal exit waits for queued commands, and reports on standard error the failures that the
  * program has neither waited for nor handled.
@@ -30,9 +35,17 @@ public final class Client implements AutoCloseable {
   private final long timeoutNanos;
 
   /** Shared by all views of the session, which is released when this becomes unreachable. */
-  private final Object owner;
+  private final Owner owner;
 
-  private Client(Session session, long timeoutNanos, Object owner) {
+  private static final class Owner {
+    final Cleaner.Cleanable release;
+
+    Owner(Session session) {
+      release = Native.CLEANER.register(this, session::release);
+    }
+  }
+
+  private Client(Session session, long timeoutNanos, Owner owner) {
     this.session = session;
     this.timeoutNanos = timeoutNanos;
     this.owner = owner;
@@ -46,21 +59,24 @@ public final class Client implements AutoCloseable {
    * @throws UnavailableException if no leader accepts the session; the message has the cause
    */
   public static Client connect(Config config) throws InterruptedException {
-    Session session = config.create(Session::start, Session::release);
-    Client client = new Client(session, config.timeoutNanos(), new Object());
+    return connect(config, Session::alone);
+  }
+
+  static Client connect(Config config, Function<Long, Session> start) throws InterruptedException {
+    Session session = config.create(start, Session::release);
+    Client client = new Client(session, config.timeoutNanos(), new Owner(session));
     try {
       client.submit(Native.OPEN, new byte[0]).get();
     } catch (InterruptedException interrupt) {
-      session.release();
+      client.owner.release.clean();
       throw interrupt;
     } catch (ExecutionException failure) {
-      session.release();
+      client.detach();
       if (failure.getCause().getCause() instanceof DeniedException denied) {
         throw new DeniedException(denied.getMessage());
       }
       throw new UnavailableException(failure.getCause().getMessage());
     }
-    Native.CLEANER.register(client.owner, session::release);
     return client;
   }
 
@@ -113,9 +129,9 @@ public final class Client implements AutoCloseable {
   }
 
   /**
-   * Waits for the queued requests, and closes the session. Later requests throw {@link
-   * IllegalStateException}. After an interrupt it returns with the thread's flag set, and the
-   * requests still complete.
+   * Waits for the queued requests, closes the session, and ends the client's threads. Later
+   * requests throw {@link IllegalStateException}. After an interrupt it returns with the thread's
+   * flag set, and the requests still complete.
    */
   @Override
   public void close() {
@@ -125,7 +141,7 @@ public final class Client implements AutoCloseable {
 
   /** Like {@link #close}, but leaves the session open if a {@link #ticket} was taken. */
   public void detach() {
-    session.release();
+    owner.release.clean();
     try {
       session.awaitEnd();
     } catch (InterruptedException interrupt) {

@@ -20,7 +20,10 @@ final class Native {
 
   static final long REQUEST_BYTES_MAX = requestBytesMax();
 
-  /** Frees the native objects that a program has dropped without closing them. */
+  /**
+   * Frees the native objects that a program has dropped without closing them. Its thread keeps the
+   * class loader alive while any object is registered, so closing must call {@code clean}.
+   */
   static final Cleaner CLEANER = Cleaner.create();
 
   private Native() {}
@@ -74,15 +77,29 @@ final class Native {
 
   static native void polledFree(long client);
 
-  static native long sharedNew(long config);
+  static native long resultsNew();
+
+  static native long resultsAwait(long results, long takenToken, long waitNanos);
+
+  static native byte[] resultsTake(long results, long delivery);
+
+  static native void resultsWake(long results);
+
+  static native void resultsFree(long results);
+
+  static native void failedUnseen(byte[] cause);
+
+  static native void failureSeen();
+
+  static native long gatewayNew(long config);
+
+  static native void gatewayFree(long gateway);
+
+  static native long sharedNew(long results, long gateway, long config);
 
   static native void sharedSubmit(
       long client, long token, int operation, byte[] request, boolean isJson, long timeoutNanos,
       long withinNanos, long atLeast, long waitNanos, int node);
-
-  static native long sharedAwait(long client, long waitNanos);
-
-  static native byte[] sharedTake(long client, long delivery);
 
   static native void sharedFree(long client);
 

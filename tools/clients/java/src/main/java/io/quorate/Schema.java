@@ -1,7 +1,11 @@
 package io.quorate;
 
+import java.lang.ref.PhantomReference;
 import java.lang.ref.Reference;
+import java.lang.ref.ReferenceQueue;
+import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
 
 /**
  * Converts between JSON and the bytes of a typed service. Threads can share it. After a service
@@ -22,12 +26,19 @@ public final class Schema {
     ANSWER
   }
 
+  // A new schema frees the unreachable ones. A Cleaner's thread would keep the class loader alive
+  // for as long as a static field holds a schema, which cannot be closed.
+  private static final ReferenceQueue<Schema> UNREACHABLE = new ReferenceQueue<>();
+  private static final Map<Reference<Schema>, Long> ADDRESSES = new ConcurrentHashMap<>();
+
   private final long address;
 
   Schema(byte[] answer) {
-    long created = Native.schemaNew(answer);
-    Native.CLEANER.register(this, () -> Native.schemaFree(created));
-    address = created;
+    for (Reference<?> old = UNREACHABLE.poll(); old != null; old = UNREACHABLE.poll()) {
+      Native.schemaFree(ADDRESSES.remove(old));
+    }
+    address = Native.schemaNew(answer);
+    ADDRESSES.put(new PhantomReference<>(this, UNREACHABLE), address);
   }
 
   /** Converts JSON to bytes, or throws {@link EncodeException}. */

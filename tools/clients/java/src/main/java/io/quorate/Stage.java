@@ -10,32 +10,29 @@ import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Function;
 
-/** A future that depends on a {@link Session}, and tells it before a thread waits. */
+/** A future that depends on a {@link Request}, and tells its thread before a wait. */
 class Stage<T> extends CompletableFuture<T> {
-  private final Session session;
+  private final Request request;
 
-  /** The request that this stage derives from, or null in the request itself. */
-  private final Stage<?> origin;
+  /** The stage that was derived from the same request before this one. */
+  Stage<?> older;
 
-  Stage(Session session, Stage<?> origin) {
-    this.session = session;
-    this.origin = origin;
-  }
-
-  /** Called when the program receives the result, or attaches an action that gets failures. */
-  void observe() {
-    origin.observe();
+  /** The request itself passes null. */
+  Stage(Request origin) {
+    this.request = origin == null ? (Request) this : origin;
   }
 
   @Override
   public <U> CompletableFuture<U> newIncompleteFuture() {
-    return new Stage<>(session, origin == null ? this : origin);
+    Stage<U> stage = new Stage<>(request);
+    request.track(stage);
+    return stage;
   }
 
   @Override
   public T join() {
     beforeWait();
-    observe();
+    request.markSeen();
     return super.join();
   }
 
@@ -45,7 +42,7 @@ class Stage<T> extends CompletableFuture<T> {
     try {
       return super.get();
     } catch (ExecutionException failure) {
-      observe();
+      request.markSeen();
       throw failure;
     }
   }
@@ -57,93 +54,93 @@ class Stage<T> extends CompletableFuture<T> {
     try {
       return super.get(timeout, unit);
     } catch (ExecutionException failure) {
-      observe();
+      request.markSeen();
       throw failure;
     }
   }
 
   @Override
   public <U> CompletableFuture<U> handle(BiFunction<? super T, Throwable, ? extends U> action) {
-    observe();
+    request.markSeen();
     return super.handle(action);
   }
 
   @Override
   public <U> CompletableFuture<U> handleAsync(
       BiFunction<? super T, Throwable, ? extends U> action) {
-    observe();
+    request.markSeen();
     return super.handleAsync(action);
   }
 
   @Override
   public <U> CompletableFuture<U> handleAsync(
       BiFunction<? super T, Throwable, ? extends U> action, Executor executor) {
-    observe();
+    request.markSeen();
     return super.handleAsync(action, executor);
   }
 
   @Override
   public CompletableFuture<T> whenComplete(BiConsumer<? super T, ? super Throwable> action) {
-    observe();
+    request.markSeen();
     return super.whenComplete(action);
   }
 
   @Override
   public CompletableFuture<T> whenCompleteAsync(BiConsumer<? super T, ? super Throwable> action) {
-    observe();
+    request.markSeen();
     return super.whenCompleteAsync(action);
   }
 
   @Override
   public CompletableFuture<T> whenCompleteAsync(
       BiConsumer<? super T, ? super Throwable> action, Executor executor) {
-    observe();
+    request.markSeen();
     return super.whenCompleteAsync(action, executor);
   }
 
   @Override
   public CompletableFuture<T> exceptionally(Function<Throwable, ? extends T> action) {
-    observe();
+    request.markSeen();
     return super.exceptionally(action);
   }
 
   @Override
   public CompletableFuture<T> exceptionallyAsync(Function<Throwable, ? extends T> action) {
-    observe();
+    request.markSeen();
     return super.exceptionallyAsync(action);
   }
 
   @Override
   public CompletableFuture<T> exceptionallyAsync(
       Function<Throwable, ? extends T> action, Executor executor) {
-    observe();
+    request.markSeen();
     return super.exceptionallyAsync(action, executor);
   }
 
   @Override
   public CompletableFuture<T> exceptionallyCompose(
       Function<Throwable, ? extends CompletionStage<T>> action) {
-    observe();
+    request.markSeen();
     return super.exceptionallyCompose(action);
   }
 
   @Override
   public CompletableFuture<T> exceptionallyComposeAsync(
       Function<Throwable, ? extends CompletionStage<T>> action) {
-    observe();
+    request.markSeen();
     return super.exceptionallyComposeAsync(action);
   }
 
   @Override
   public CompletableFuture<T> exceptionallyComposeAsync(
       Function<Throwable, ? extends CompletionStage<T>> action, Executor executor) {
-    observe();
+    request.markSeen();
     return super.exceptionallyComposeAsync(action, executor);
   }
 
   private void beforeWait() {
     if (!isDone()) {
-      session.beforeBlocking();
+      request.session.completer.beforeBlocking();
     }
   }
 }

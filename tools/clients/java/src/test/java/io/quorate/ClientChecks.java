@@ -164,6 +164,27 @@ class ClientChecks {
   }
 
   @Test
+  void interruptOfOneActionDoesNotReachTheNext() throws Throwable {
+    try (Client client = Client.connect(config())) {
+      List<Future<Boolean>> inherited = new ArrayList<>();
+      whileFrozen(() -> {
+        client.execute(COMMAND).thenRun(() -> Thread.currentThread().interrupt());
+        inherited.add(client.execute(COMMAND).thenApply(reply -> Thread.interrupted()));
+      });
+      assertFalse(inherited.get(0).get());
+    }
+  }
+
+  @Test
+  void fullQueueFailsTheFutureBeforeExecuteReturns() throws Exception {
+    try (Client client = Client.connect(config())) {
+      CompletableFuture<Reply> refused = client.execute(new byte[65 << 20]);
+      assertTrue(refused.isCompletedExceptionally());
+      assertTrue(failure(NotSentException.class, refused).getMessage().contains("64 MiB"));
+    }
+  }
+
+  @Test
   void revokedCredentialIsDenied() {
     Config revoked = config().withCredentialFile(Path.of("revoked.credential"));
     refused(DeniedException.class, "does not accept", revoked);

@@ -90,12 +90,16 @@ final class Fixture {
         + " while grep -q '^State:.[RS]' /proc/$node/task/*/status; do sleep 0.01; done; done");
   }
 
+  static void thaw() throws IOException, InterruptedException {
+    shell("kill -CONT $NODE_PROCESSES");
+  }
+
   static void whileFrozen(Executable body) throws Throwable {
     freeze();
     try {
       body.execute();
     } finally {
-      shell("kill -CONT $NODE_PROCESSES");
+      thaw();
     }
   }
 
