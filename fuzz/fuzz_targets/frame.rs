@@ -4,7 +4,6 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::payload::batch_items;
-use quorate::frame::run::Unpacker;
 use quorate::frame::{FrameError, Kind, Predecessor, check_frame, crc};
 use quorate::journal::reader::{SliceBytes, Walker};
 use quorate::types::{Chain, GroupId, Position, Sequence, Term};
@@ -29,20 +28,11 @@ fuzz_target!(|bytes: &[u8]| {
     let mut before = start;
     while let Ok(Some(found)) = walker.next_frame(limit) {
         assert_eq!(found.position, before.position);
-        assert!(found.header.span() >= 32);
+        assert!(found.header.span() > 0);
         let padding = found.header.kind() == Some(Kind::Padding);
         let sequence = if padding { before.sequence } else { before.sequence.next() };
-        assert_eq!(found.header.first_sequence(), sequence);
-        if found.header.is_run() {
-            let mut run = Unpacker::default();
-            run.load(found.position, &found.header, found.payload);
-            let mut end = before;
-            while let Some((position, header, _)) = run.next_entry() {
-                assert_eq!((position, header.sequence()), (end.position, end.sequence.next()));
-                end = end.after(&header);
-            }
-            assert_eq!(end, before.after(&found.header));
-        }
+        assert_eq!(found.header.sequence(), sequence);
+        assert!(!found.header.is_run());
         assert!(found.header.term() >= before.term);
         let _ = batch_items(found.payload).count();
         before = before.after(&found.header);

@@ -31,6 +31,10 @@ impl Predecessor {
     pub const fn is_possible(&self) -> bool {
         self.position.0 < LOG_MAX && self.sequence.0 < LOG_MAX && self.term.0 < u32::MAX
     }
+    /// Whether a stored frame can start at this position.
+    pub(crate) const fn is_between_frames(&self) -> bool {
+        self.position.0.is_multiple_of(FRAME_ALIGNMENT as u64)
+    }
     /// What stands before the frame that follows `header`.
     #[inline]
     #[must_use]
@@ -102,6 +106,18 @@ pub enum FrameError {
         /// The number in the header.
         commands: u64,
     },
+    /// A reader was asked to continue at a position that no entry has. The log itself is intact.
+    #[error(
+        "no entry has this position; the position after an entry is its own plus `header.span()`, \
+         which for a command in a run does not follow from its length"
+    )]
+    NoEntry,
+    /// A `Walker` was asked to continue inside a run, and lacks the preceding frame that verifies it.
+    #[error(
+        "this position is inside a run, and the frame before that run cannot be read; \
+         start at the beginning of the segment and seek, or use `LogReader`"
+    )]
+    InsideRun,
 }
 
 /// Judges the frame that starts `bytes`, which stand at `before.position` in a log of segments of `segment_bytes`.
@@ -109,6 +125,8 @@ pub enum FrameError {
 /// `word` is the frame's publish word, taken separately because a receiver keeps it out of the map until the frame is
 /// verified; readers pass the word they loaded. `bytes` may run on behind the frame and, for padding, need hold only the
 /// header. Returns the header, its length set to `word`.
+///
+/// This checks stored bytes, so the frame may be a whole [run]: see [`FrameHeader::is_run`].
 ///
 /// # Errors
 /// The first rule that is broken, in the order of [`FrameError`]'s variants.

@@ -142,7 +142,10 @@ impl FrameHeader {
     }
 }
 
-/// Bytes that a frame of `length` bytes takes in the log.
+/// Bytes that a stored frame of `length` bytes takes in the log.
+///
+/// Do not use it to find the position after an entry that a reader has returned. That is
+/// [`FrameHeader::span`], which differs for the commands of a [run](super::run).
 #[inline]
 #[must_use]
 pub const fn span(length: u32) -> u64 {

@@ -15,13 +15,15 @@ use zerocopy::FromBytes;
 use super::header::UNPACKED;
 use super::payload::CommandPrefix;
 use super::{FrameHeader, Predecessor};
-use crate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, RUN_BYTES_MAX};
+use crate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::types::{Position, Sequence};
 
 /// The size of the length before each command.
 pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
 /// The bytes of a run before its first command's length.
 const HEAD_BYTES: usize = FRAME_HEADER_BYTES + COMMAND_PREFIX_BYTES;
+/// Every inner position lies less than this after the start of its run.
+pub(crate) const INNER_REACH: u64 = 2 * RUN_COMMANDS_MAX as u64;
 const _: () = assert!(super::span((HEAD_BYTES + RUN_BYTES_MAX) as u32) < UNPACKED as u64);
 
 /// Whether `position` can only be that of a command inside a run.
@@ -47,6 +49,15 @@ pub(crate) fn entries_below(frame: Position, header: &FrameHeader, position: Pos
 pub(crate) fn index_at(frame: Position, header: &FrameHeader, position: Position) -> Option<u64> {
     let index = entries_below(frame, header, position);
     (index < header.entries() && entry_position(frame, index) == position).then_some(index)
+}
+
+/// Whether `position` lies in the run at `frame`, but is neither the position of one of its commands
+/// nor one more than that. Only arithmetic with byte lengths gives such a position.
+#[cfg(feature = "io")]
+pub(crate) fn is_past_commands(frame: Position, header: &FrameHeader, position: Position) -> bool {
+    header.is_run()
+        && position > entry_position(frame, header.entries() - 1).plus(1)
+        && position < frame.plus(header.frame_span())
 }
 
 /// The end of entry `sequence` of the frame at `frame`.
@@ -143,24 +154,34 @@ impl Unpacker {
         Some(entry_end(*position, header, sequence))
     }
 
+    /// The position and header of the next command, which stays the next one.
+    #[inline(always)]
+    pub(crate) fn peek(&self) -> Option<(Position, FrameHeader)> {
+        let (frame, run, _) = self.frame.as_ref()?;
+        let command = Items(&self.bytes[self.offset..]).next()?;
+        let length = ((HEAD_BYTES + command.len()) as u32).into();
+        let position = entry_position(*frame, self.index);
+        let sequence = run.first_sequence().0 + self.index;
+        let span = entry_end(*frame, run, Sequence(sequence)).position.since(position);
+        let version = (UNPACKED | span as u16).into();
+        let sequence = sequence.into();
+        Some((position, FrameHeader { length, flags: 0, version, sequence, ..*run }))
+    }
+
     /// The position, header and payload of the next command.
     #[inline]
     pub fn next_entry(&mut self) -> Option<(Position, FrameHeader, &[u8])> {
-        let (frame, run, mut prefix) = self.frame?;
-        let (index, start) = (self.index, self.offset + LENGTH_BYTES);
-        self.offset = start + Items(&self.bytes[self.offset..]).next()?.len();
+        let (position, header) = self.peek()?;
+        let (_, run, mut prefix) = self.frame?;
+        let start = self.offset + LENGTH_BYTES;
+        self.offset = start + header.length() as usize - HEAD_BYTES;
+        prefix.client_sequence += self.index;
         self.index += 1;
         if self.index == run.entries() {
             self.frame = None;
         }
         let payload = &mut self.bytes[start - COMMAND_PREFIX_BYTES..self.offset];
-        prefix.client_sequence += index;
         *CommandPrefix::mut_from_prefix(payload).ok()?.0 = prefix;
-        let length = ((size_of::<FrameHeader>() + payload.len()) as u32).into();
-        let (position, sequence) = (entry_position(frame, index), run.first_sequence().0 + index);
-        let span = entry_end(frame, &run, Sequence(sequence)).position.since(position);
-        let version = (UNPACKED | span as u16).into();
-        let header = FrameHeader { length, flags: 0, version, sequence: sequence.into(), ..run };
         Some((position, header, payload))
     }
 }

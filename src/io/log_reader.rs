@@ -21,7 +21,7 @@ use crate::frame::{FrameHeader, Predecessor, run};
 use crate::journal::end_marker::Remainder;
 use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state};
 use crate::journal::reader::{
-    Cause, Found, HeldFrames, LogBytes, Trouble, Walker, segment_of_sequence,
+    Cause, Found, FrameWalker, HeldFrames, LogBytes, Trouble, segment_of_sequence,
 };
 use crate::journal::seal::Seal;
 use crate::journal::segment_header::{Content, HeaderError, SegmentHeader};
@@ -161,7 +161,7 @@ pub struct LogReader {
     settled: Position,
     /// See [`LogReader::end_here`].
     end: Position,
-    walker: Walker<Files>,
+    walker: FrameWalker<Files>,
     runs: Runs,
 }
 
@@ -213,7 +213,7 @@ impl LogReader {
             marked: None,
             settled: Position(0),
             end: Position(u64::MAX),
-            walker: Walker::new(files, first.segment_bytes, first.before),
+            walker: FrameWalker::new(files, first.segment_bytes, first.before),
             runs: Runs::default(),
         };
         reader.find_page();
@@ -414,7 +414,7 @@ impl LogReader {
     /// Continues after the entry `before`, which is not verified. Use it to read past damage.
     pub fn restart(&mut self, before: Predecessor) {
         self.runs.restart(before);
-        if !run::is_inner(before.position) {
+        if before.is_between_frames() {
             self.walker.restart(before);
         }
     }
@@ -502,20 +502,25 @@ impl LogReader {
     pub fn seek_sequence(&mut self, sequence: Sequence) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = segment_of_sequence(&starts, sequence).unwrap_or(0);
-        self.seek_from(&starts, number, |at, header| {
+        self.seek_from(&starts, number, None, |at, header| {
             Target::Sequence(sequence).entries_before(at, header)
         })
     }
 
-    /// Moves to the first frame that starts at or after `position`.
+    /// Moves to the first entry whose position is at least `position`.
     /// Returns false if the [limit](Self::limit) comes first.
     ///
+    /// To continue after an entry, pass its position plus [`FrameHeader::span`], or plus 1.
+    ///
     /// # Errors
-    /// A frame on the way is damaged, deleted or unreadable.
+    /// A frame on the way is damaged, deleted or unreadable. In a [run], a position that is neither
+    /// a command's nor one more than that gives [`NoEntry`](crate::frame::FrameError::NoEntry).
     pub fn seek_position(&mut self, position: Position) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = starts.partition_point(|start| start.position <= position).saturating_sub(1);
-        self.seek_from(&starts, number, |at, header| run::entries_below(at, header, position))
+        self.seek_from(&starts, number, Some(position), |at, header| {
+            run::entries_below(at, header, position)
+        })
     }
 
     /// Moves to the first entry at or after `time`.
@@ -526,7 +531,9 @@ impl LogReader {
     pub fn seek_time(&mut self, time: Timestamp) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = self.number_before(&starts, time).saturating_sub(1);
-        self.seek_from(&starts, number, |at, header| Target::Time(time).entries_before(at, header))
+        self.seek_from(&starts, number, None, |at, header| {
+            Target::Time(time).entries_before(at, header)
+        })
     }
 
     /// The timestamp of a segment's first frame, if it is readable.
@@ -555,6 +562,7 @@ impl LogReader {
         &mut self,
         starts: &[Predecessor],
         number: usize,
+        position: Option<Position>,
         unwanted: impl Fn(Position, &FrameHeader) -> u64,
     ) -> Result<bool, Trouble> {
         let limit = self.limit();
@@ -562,7 +570,7 @@ impl LogReader {
             self.restart(start);
         }
         let mut pace = Pace::default();
-        self.advance_past(limit, |at, header| {
+        self.advance_past(limit, position, |at, header| {
             pace.give_way_at(at);
             unwanted(at, header)
         })

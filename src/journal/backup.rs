@@ -39,7 +39,7 @@ pub(crate) use take::{Context, take_with};
 pub use take::{Taken, Taking, take};
 
 use super::memory::DurableFile;
-use super::reader::{FileBytes, Found, Trouble, Walker};
+use super::reader::{FileBytes, Found, FrameWalker, Trouble};
 use super::seal::Seal;
 use super::segment_header::SegmentHeader;
 use super::{description, replay_hashes, service_name};
@@ -158,7 +158,8 @@ fn follow<F: DurableFile>(
 ) -> Result<Place, FollowError> {
     let base = header.before.position;
     let limit = limit.min(base.plus(header.segment_bytes));
-    let mut walker = Walker::new(FileBytes { base, file }, header.segment_bytes, header.before);
+    let mut walker =
+        FrameWalker::new(FileBytes { base, file }, header.segment_bytes, header.before);
     let mut place = Place { before: header.before, generation: header.generation };
     while let Some(found) = walker.next_frame(limit).map_err(FollowError::Log)? {
         let opened = found.leadership(place.generation);

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 
 use super::memory::{Disk, DurableFile, parse_segment_name, segment_name};
-use super::reader::{Cause, LogBytes, Trouble, Walker};
+use super::reader::{Cause, FrameWalker, LogBytes, Trouble};
 use super::segment_file::{file_offset, seal_base};
 use super::segment_header::SegmentHeader;
 use crate::frame::Predecessor;
@@ -128,7 +128,7 @@ impl<'a, D: Disk> LogFiles<'a, D> {
             let Some(before) = before else { return Ok(Standing::Unknown) };
             before
         };
-        let mut walker = Walker::new(self, self.segment_bytes, before);
+        let mut walker = FrameWalker::new(self, self.segment_bytes, before);
         loop {
             let found = walker.before();
             if found.position >= position {

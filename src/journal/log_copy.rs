@@ -16,7 +16,7 @@ use core::fmt;
 use std::io;
 
 use super::memory::{Disk, DurableFile, parse_segment_name, segment_name};
-use super::reader::{Cause, FileBytes, Trouble, Walker};
+use super::reader::{Cause, FileBytes, FrameWalker, Trouble};
 use super::seal::Seal;
 use super::segment_file::{file_bytes, file_offset, write_header, write_seal};
 use super::segment_header::{Content, SegmentHeader};
@@ -272,7 +272,7 @@ impl<F: DurableFile> Last<F> {
     /// Verifies the bytes received after the last complete frame.
     fn follow(&mut self) -> Result<(), CopyError> {
         let bytes = FileBytes { base: self.header.before.position, file: &self.file };
-        let mut walker = Walker::new(bytes, self.header.segment_bytes, self.end);
+        let mut walker = FrameWalker::new(bytes, self.header.segment_bytes, self.end);
         while let Some(found) = walker.next_frame(self.come)? {
             if let Some(opened) = found.leadership(self.header.generation) {
                 self.header.generation = opened.generation;

@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind};
 
 use super::memory::{Disk, DurableFile, segment_name};
-use super::reader::{Cause, FileBytes, Walker};
+use super::reader::{Cause, FileBytes, FrameWalker};
 use super::segment_header::SegmentHeader;
 use crate::frame::loss::Loss;
 use crate::limits::SEGMENT_HEADER_BYTES;
@@ -69,7 +69,7 @@ fn add<D: Disk>(
     let header = header.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
     let before = header.before;
     let bytes = FileBytes { base: before.position, file: &file };
-    let mut walker = Walker::new(bytes, header.segment_bytes, before);
+    let mut walker = FrameWalker::new(bytes, header.segment_bytes, before);
     loop {
         match walker.next_frame(to) {
             Ok(Some(found)) if found.position < from => {}

@@ -9,6 +9,7 @@
 //! * No byte at or above the caller's limit is read.
 
 pub mod proof;
+mod walker;
 
 use core::fmt;
 use std::io;
@@ -21,6 +22,8 @@ use crate::frame::payload::TermStart;
 use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place, run};
 use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use crate::types::{Generation, Leadership, Position, Sequence, Timestamp};
+
+pub use walker::Walker;
 
 /// Bytes read at once, unless a frame needs more.
 const READ_BYTES: usize = 256 * 1024;
@@ -185,9 +188,10 @@ impl std::error::Error for Trouble {
     }
 }
 
-/// Scans and verifies a log forwards from a known predecessor. A [run] is one frame.
+/// Scans and verifies a log forwards from a known predecessor. A [run] is one frame, as it is stored.
+/// Programs use [`Walker`], which returns its commands one by one.
 #[derive(Debug)]
-pub struct Walker<S> {
+pub(crate) struct FrameWalker<S> {
     source: S,
     segment_bytes: u64,
     before: Predecessor,
@@ -198,10 +202,9 @@ pub struct Walker<S> {
     read_below: Position,
 }
 
-impl<S: LogBytes> Walker<S> {
+impl<S: LogBytes> FrameWalker<S> {
     /// Starts a scan after the frame that `before` describes.
-    #[must_use]
-    pub fn new(source: S, segment_bytes: u64, before: Predecessor) -> Self {
+    pub(crate) fn new(source: S, segment_bytes: u64, before: Predecessor) -> Self {
         Self {
             source,
             segment_bytes,
@@ -214,24 +217,22 @@ impl<S: LogBytes> Walker<S> {
     }
 
     /// The predecessor of the next frame.
-    #[must_use]
-    pub fn before(&self) -> Predecessor {
+    pub(crate) fn before(&self) -> Predecessor {
         self.before
     }
 
-    #[must_use]
-    pub fn source(&self) -> &S {
+    pub(crate) fn source(&self) -> &S {
         &self.source
     }
 
     /// Mutable access to the source. Discards the buffered bytes, so they are read again.
-    pub fn source_mut(&mut self) -> &mut S {
+    pub(crate) fn source_mut(&mut self) -> &mut S {
         self.held = 0;
         &mut self.source
     }
 
     /// Moves the scan to the frame after `before`.
-    pub fn restart(&mut self, before: Predecessor) {
+    pub(crate) fn restart(&mut self, before: Predecessor) {
         self.before = before;
         self.held = 0;
     }
@@ -242,23 +243,42 @@ impl<S: LogBytes> Walker<S> {
     /// # Errors
     /// [`Trouble`]. Another call reads the bytes again.
     #[inline(always)]
-    pub fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, Trouble> {
+    pub(crate) fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, Trouble> {
+        Ok(if self.verify_next(limit)? { Some(self.take_verified()) } else { None })
+    }
+
+    /// Buffers and verifies the next frame. Returns false if it does not end at or below `limit`.
+    #[inline(always)]
+    fn verify_next(&mut self, limit: Position) -> Result<bool, Trouble> {
         if self.held_frame(limit).is_none() && self.judge_anew(limit)?.is_none() {
             // Drop the buffer: the next call will have another limit.
             self.held = 0;
-            return Ok(None);
+            return Ok(false);
         }
+        Ok(true)
+    }
+
+    /// The header of the frame that [`FrameWalker::verify_next`] has accepted.
+    #[inline(always)]
+    fn verified_header(&self) -> &FrameHeader {
+        let frame = &self.buffer[self.before.position.since(self.buffered) as usize..];
+        FrameHeader::ref_from_prefix(frame).expect("what was judged is held").0
+    }
+
+    /// Advances past the frame that [`FrameWalker::verify_next`] has accepted, and returns it.
+    #[inline(always)]
+    fn take_verified(&mut self) -> Found<'_> {
         let position = self.before.position;
         let frame = &self.buffer[position.since(self.buffered) as usize..];
         let (header, _) = FrameHeader::ref_from_prefix(frame).expect("what was judged is held");
         self.before = self.before.after(header);
-        Ok(Some(Found::in_bytes(position, header, frame)))
+        Found::in_bytes(position, header, frame)
     }
 
     /// Iterates over the valid frames that are already buffered. For a long scan this is cheaper than
-    /// [`Walker::next_frame`], which must then be called to read more or to report an error.
+    /// [`FrameWalker::next_frame`], which must then be called to read more or to report an error.
     #[inline(always)]
-    pub fn held_frames(&mut self) -> HeldFrames<'_> {
+    pub(crate) fn held_frames(&mut self) -> HeldFrames<'_> {
         let skip = self.before.position.0.checked_sub(self.buffered.0);
         let bytes = skip.and_then(|skip| self.buffer.get(skip as usize..self.held));
         HeldFrames {
@@ -275,7 +295,7 @@ impl<S: LogBytes> Walker<S> {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub fn seek(
+    pub(crate) fn seek(
         &mut self,
         limit: Position,
         mut reached: impl FnMut(Position, &FrameHeader) -> bool,
@@ -306,8 +326,7 @@ impl<S: LogBytes> Walker<S> {
     /// The limit of the last read, if the next frame starts in the buffer. All buffered bytes are
     /// below it.
     #[inline]
-    #[must_use]
-    pub fn held_limit(&self) -> Option<Position> {
+    pub(crate) fn held_limit(&self) -> Option<Position> {
         let ahead = self.before.position.0.checked_sub(self.buffered.0)?;
         (ahead < self.held as u64).then_some(self.read_below)
     }
@@ -322,7 +341,7 @@ impl<S: LogBytes> Walker<S> {
     }
 
     /// The fast path: the next frame's header, if the frame is fully buffered and valid.
-    /// [`Walker::judge_anew`] handles every other case.
+    /// [`FrameWalker::judge_anew`] handles every other case.
     #[inline(always)]
     fn held_frame(&self, limit: Position) -> Option<&FrameHeader> {
         let position = self.before.position;
@@ -416,7 +435,6 @@ pub struct HeldFrames<'a> {
 
 impl HeldFrames<'_> {
     /// Ends before the next run, or at once if the reader is `inside` one.
-    #[cfg(feature = "io")]
     #[inline(always)]
     pub(crate) fn stop_at_runs(&mut self, inside: bool) {
         self.stops_at_runs = true;
@@ -431,15 +449,22 @@ impl HeldFrames<'_> {
         (self.before.position, self.bytes)
     }
 
-    /// Advances to just before the last buffered frame. Calls `each` with every frame's predecessor,
-    /// including the last frame's.
+    /// Advances to just before the last buffered frame. Calls `each` with the predecessor of every
+    /// entry that it passes, and with that of the last frame.
     #[inline(always)]
     pub fn pass_all_but_last(&mut self, mut each: impl FnMut(Predecessor)) {
         let (mut last, (start, bytes)) = (self.before, (self.before.position, self.bytes));
         let stops_at_runs = core::mem::take(&mut self.stops_at_runs);
-        for (before, _) in self.by_ref() {
+        let mut last_run: Option<FrameHeader> = None;
+        for (before, found) in self.by_ref() {
+            if let Some(header) = last_run {
+                for sequence in header.first_sequence().0..header.sequence().0 {
+                    each(run::entry_end(last.position, &header, Sequence(sequence)));
+                }
+            }
             each(before);
             last = before;
+            last_run = (stops_at_runs && found.header.is_run()).then_some(found.header);
         }
         self.stops_at_runs = stops_at_runs;
         (self.before, self.bytes) = (last, &bytes[last.position.since(start) as usize..]);
@@ -496,7 +521,7 @@ pub fn follow_chain(
     generation: Generation,
     limit: Position,
 ) -> ChainEnd {
-    let mut walker = Walker::new(source, segment_bytes, before);
+    let mut walker = FrameWalker::new(source, segment_bytes, before);
     let mut end = ChainEnd { tail: before, frames: 0, terms: Vec::new(), stopped: None };
     let mut generation = generation;
     let mut first_of_term = before.position;

@@ -27,7 +27,7 @@ use std::io::{self, ErrorKind};
 
 use super::files::LogFiles;
 use super::memory::{Disk, DurableFile, segment_name};
-use super::reader::{LogBytes, Walker, follow_chain};
+use super::reader::{FrameWalker, LogBytes, follow_chain};
 use super::seal::Seal;
 use super::segment_file::{file_bytes, file_offset, write_header, write_zeroes};
 use super::segment_header::{Content, SEAL_OFFSETS, SegmentHeader};
@@ -208,7 +208,7 @@ impl Repair {
         let end = self.end();
         let enough = self.at.position.plus(STEP_BYTES);
         let (at, trouble) = {
-            let mut walker = Walker::new(self.bytes(disk), self.segment_bytes, self.at);
+            let mut walker = FrameWalker::new(self.bytes(disk), self.segment_bytes, self.at);
             let mut trouble = false;
             while !trouble && walker.before().position < end.min(enough) {
                 trouble = !matches!(walker.next_frame(end), Ok(Some(_)));
@@ -429,7 +429,7 @@ impl Repair {
     ) -> io::Result<(Predecessor, Generation)> {
         let Part { base, end, start, mut generation } = part;
         file.write_at(&self.page(part, old_page), 0)?;
-        let mut walker = Walker::new(self.bytes(disk), self.segment_bytes, start);
+        let mut walker = FrameWalker::new(self.bytes(disk), self.segment_bytes, start);
         let mut piece = Vec::with_capacity(2 * PIECE_BYTES);
         let mut written = base;
         while walker.before().position < end {

@@ -20,7 +20,7 @@ use std::io::{self, ErrorKind, Read};
 
 use super::files::LogFiles;
 use super::memory::{Disk, DurableFile, parse_segment_name, segment_name};
-use super::reader::{Cause, Trouble, Walker};
+use super::reader::{Cause, FrameWalker, Trouble};
 use super::seal::Seal;
 use super::segment_file::file_offset;
 use super::segment_header::{HeaderError, SEAL_OFFSETS, SegmentHeader};
@@ -300,7 +300,7 @@ impl<D: Disk> Scrubber<D> {
         let end = walk.base.plus(segment_bytes);
         let (limit, enough) = (end.min(reach), at.position.plus(STEP_BYTES));
         let files = LogFiles::new(&self.disk, segment_bytes);
-        let mut walker = Walker::new(files, segment_bytes, at);
+        let mut walker = FrameWalker::new(files, segment_bytes, at);
         let stopped = loop {
             if walker.before().position >= enough {
                 break None;

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::files::LogFiles;
-use super::reader::Walker;
+use super::reader::FrameWalker;
 use super::snapshot::{SnapshotReader, snapshots};
 use super::{Disk, DurableFile, small_file};
 use crate::frame::Predecessor;
@@ -49,7 +49,7 @@ pub fn check<D: Disk>(
         return Ok(());
     };
     let log = LogFiles::new(disk, segment_bytes);
-    let mut walker = Walker::new(log, segment_bytes, Predecessor::genesis(group));
+    let mut walker = FrameWalker::new(log, segment_bytes, Predecessor::genesis(group));
     if positions.is_empty() && !matches!(walker.next_frame(Position(u64::MAX)), Ok(Some(_))) {
         return Ok(());
     }

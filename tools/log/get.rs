@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use serde_json::json;
 
 use quorate::error::EXIT_DONE;
+use quorate::frame::FrameError;
 use quorate::io::log_reader::{IgnoredCommands, LogReader, Target};
-use quorate::journal::reader::{Found, Trouble};
+use quorate::journal::reader::{Cause, Found, Trouble};
 use quorate::types::{Position, Sequence};
 
 use crate::args::Source;
@@ -88,8 +89,18 @@ fn get(
     }
 }
 
-/// Explains why a lookup stopped before its target: corruption, retention, or the end of the log.
+/// Explains why a lookup stopped before its target: corruption, retention, the end of the log, or
+/// a position that no entry has.
 pub(crate) fn gone(reader: &mut LogReader, trouble: &Trouble) -> Failure {
+    if matches!(trouble.cause, Cause::Frame(FrameError::NoEntry)) {
+        let run = reader.before();
+        return Failure::finding(format_args!(
+            "no entry has position {}; it lies in the run of commands that starts with entry {} at position {}, so name the command by its sequence number",
+            trouble.position,
+            run.sequence.next(),
+            run.position
+        ));
+    }
     match damage(reader, trouble) {
         Some(problem) if problem.what == What::Left => Failure::finding(problem),
         Some(problem) => Failure::failed(problem),

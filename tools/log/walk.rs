@@ -5,7 +5,7 @@ use std::io;
 
 use quorate::frame::{FrameError, FrameHeader, Predecessor, crc};
 use quorate::io::background::Pace;
-use quorate::io::log_reader::{LogReader, Target};
+use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::{Cause, Found, HeldFrames, Trouble};
 use quorate::journal::segment_name;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
@@ -150,7 +150,7 @@ fn cut(reader: &mut LogReader, is_stuck: bool) -> Option<Problem> {
         return None;
     }
     let mut go_to = |position| {
-        let arrived = reader.go_to(Target::Position(position));
+        let arrived = reader.go_near(position);
         arrived.ok().map(|_| reader.before())
     };
     let is_other = is_shorter || go_to(before.position).is_some_and(|now| now != before);

@@ -22,7 +22,7 @@ const LAST_SEGMENTS: usize = 4;
 pub enum Target {
     /// The first entry with at least this sequence number.
     Sequence(Sequence),
-    /// The frame that holds this position.
+    /// The entry that holds this position. In a [run], it must be a command's position, or one more.
     Position(Position),
     /// The first entry at or after this time.
     Time(Timestamp),
@@ -158,13 +158,28 @@ impl LogReader {
     /// Returns false if the [limit](Self::limit) comes first.
     ///
     /// # Errors
-    /// A frame on the way is damaged, deleted or unreadable.
+    /// As for [`seek_position`](Self::seek_position).
     pub fn go_to(&mut self, target: Target) -> Result<bool, Trouble> {
+        let position = if let Target::Position(position) = target { Some(position) } else { None };
+        self.search(target, position)
+    }
+
+    /// Moves to the last entry whose position is at most `position`, which may be any number.
+    /// Use it to browse. To continue where reading has stopped, use [`go_to`](Self::go_to).
+    /// Returns false if the [limit](Self::limit) comes first.
+    ///
+    /// # Errors
+    /// A frame on the way is damaged, deleted or unreadable.
+    pub fn go_near(&mut self, position: Position) -> Result<bool, Trouble> {
+        self.search(Target::Position(position), None)
+    }
+
+    fn search(&mut self, target: Target, position: Option<Position>) -> Result<bool, Trouble> {
         let limit = self.limit();
         if let Some(start) = self.start_near(target, limit) {
             self.restart(start);
         }
-        self.advance_past(limit, |at, header| target.entries_before(at, header))
+        self.advance_past(limit, position, |at, header| target.entries_before(at, header))
     }
 
     /// A frame boundary shortly before `target`.

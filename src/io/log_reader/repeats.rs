@@ -8,7 +8,7 @@ use super::{Files, LogReader, Runs, Target};
 use crate::frame::Kind;
 use crate::frame::payload::CommandPrefix;
 use crate::io::background::Pace;
-use crate::journal::reader::{Found, Trouble, Walker};
+use crate::journal::reader::{Found, FrameWalker, Trouble};
 use crate::types::{Position, Sequence, Term};
 
 /// How far the log is searched on each side of a term's start, in bytes: four replication windows
@@ -68,7 +68,7 @@ impl LogReader {
             tier: self.tier.clone(),
             shared: None,
             end: Position(u64::MAX),
-            walker: Walker::new(files, source.segment_bytes, self.walker.before()),
+            walker: FrameWalker::new(files, source.segment_bytes, self.walker.before()),
             runs: Runs::default(),
             ..*self
         };

@@ -1,16 +1,16 @@
 //! Presents the commands of a run as single entries.
 
 use super::{LogReader, Target};
-use crate::frame::run::{Unpacker, index_at, is_inner, stored_ranges};
+use crate::frame::run::{Unpacker, index_at, is_inner, is_past_commands, stored_ranges};
 use crate::frame::{FrameError, FrameHeader, Predecessor};
-use crate::journal::reader::{Cause, Found, Trouble, Walker};
+use crate::journal::reader::{Cause, Found, FrameWalker, Trouble};
 use crate::types::Position;
 
 /// A reader's place inside a run. Its walker has already passed that run.
 #[derive(Debug, Default)]
 pub(super) struct Runs {
     unpacker: Unpacker,
-    /// The place of a restart inside a run, which the next read must find first.
+    /// The place of a restart that is not between two frames, which the next read must find first.
     wanted: Option<Predecessor>,
     pub(super) stay_packed: bool,
 }
@@ -23,7 +23,7 @@ impl Runs {
 
     pub(super) fn restart(&mut self, before: Predecessor) {
         self.unpacker.clear();
-        self.wanted = is_inner(before.position).then_some(before);
+        self.wanted = (!before.is_between_frames()).then_some(before);
     }
 
     /// The first entry of a frame.
@@ -56,7 +56,7 @@ impl LogReader {
         }
         let limit = self.limit();
         let start = self.start_near(Target::Position(position), limit)?;
-        let mut walker = Walker::new(self.walker.source(), self.segment_bytes(), start);
+        let mut walker = FrameWalker::new(self.walker.source(), self.segment_bytes(), start);
         walker.seek(limit, |at, header| at.plus(header.span()) > position).ok()?;
         let run = walker.next_frame(limit).ok()??;
         let index = index_at(run.position, &run.header, position)?;
@@ -82,6 +82,9 @@ impl LogReader {
         }
         self.learn_of(position);
         let arrived = self.go_to(Target::Position(position))?;
+        if arrived && self.before().position != position {
+            return Err(Trouble { position, cause: Cause::Frame(FrameError::NoEntry) });
+        }
         if arrived && self.before() != wanted {
             let error = FrameError::Chain { found: self.before().chain, computed: wanted.chain };
             return Err(Trouble { position, cause: Cause::Frame(error) });
@@ -90,16 +93,25 @@ impl LogReader {
     }
 
     /// Advances to the first wanted entry. `unwanted` counts the entries of a frame that precede it.
+    ///
+    /// If the caller has named a `position` that lies in a run after its commands, this fails and
+    /// stays before that run: going on from there would skip commands.
     pub(super) fn advance_past(
         &mut self,
         limit: Position,
+        position: Option<Position>,
         mut unwanted: impl FnMut(Position, &FrameHeader) -> u64,
     ) -> Result<bool, Trouble> {
-        let mut skipped = 0;
+        let position = position.filter(|_| !self.runs.stay_packed);
+        let (mut skipped, mut misplaced) = (0, None);
         let arrived = self.walker.seek(limit, |at, header| {
             skipped = unwanted(at, header);
-            skipped < header.entries()
+            misplaced = position.filter(|&position| is_past_commands(at, header, position));
+            skipped < header.entries() || misplaced.is_some()
         })?;
+        if let Some(position) = misplaced {
+            return Err(Trouble { position, cause: Cause::Frame(FrameError::NoEntry) });
+        }
         if arrived && !self.runs.stay_packed {
             for _ in 0..skipped {
                 self.next_frame()?;

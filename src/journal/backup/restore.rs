@@ -30,7 +30,7 @@ use crate::journal::files::Standing;
 use crate::journal::memory::{Disk, DurableFile, segment_name};
 use crate::journal::node_state::NODE_STATE_NAME;
 use crate::journal::output::copy::{adopt, is_output_file};
-use crate::journal::reader::Walker;
+use crate::journal::reader::FrameWalker;
 use crate::journal::replay_hashes::{HASHES_NAME, read_records};
 use crate::journal::segment_file::{file_bytes, file_offset, write_seal, write_zeroes};
 use crate::journal::segment_header::SegmentHeader;
@@ -340,7 +340,7 @@ fn header_at(disk: &impl Disk, segment_bytes: u64, position: Position) -> io::Re
 fn chain_at<'a, 'd, D: Disk>(
     log: &'a LogFiles<'d, D>,
     group: GroupId,
-    walker: &mut Option<Walker<&'a LogFiles<'d, D>>>,
+    walker: &mut Option<FrameWalker<&'a LogFiles<'d, D>>>,
     position: Position,
 ) -> io::Result<Option<Chain>> {
     if is_inner(position) {
@@ -349,7 +349,7 @@ fn chain_at<'a, 'd, D: Disk>(
     }
     if walker.is_none() {
         let before = log.predecessor_at(group, position)?;
-        *walker = before.map(|before| Walker::new(log, log.segment_bytes, before));
+        *walker = before.map(|before| FrameWalker::new(log, log.segment_bytes, before));
     }
     let Some(walker) = walker else { return Ok(None) };
     walker.seek(position, |_, _| false).map_err(io::Error::other)?;

@@ -21,7 +21,7 @@ use super::scan::Scan;
 use super::source::{ABSENT, Anchor, Answer, PIECE, Request};
 use crate::journal::Disk;
 use crate::journal::files::LogFiles;
-use crate::journal::reader::Walker;
+use crate::journal::reader::FrameWalker;
 use crate::journal::segment_file::seal_base;
 use crate::types::{Nanos, NodeId, Position};
 
@@ -174,7 +174,7 @@ impl HistoryFetch {
         let header = |base| log.before_segment(group, base).ok().flatten();
         let before = header(limit.segment_base(log.segment_bytes))
             .or_else(|| header(seal_base(limit, Position(0), log.segment_bytes)))?;
-        let mut walker = Walker::new(log, log.segment_bytes, before);
+        let mut walker = FrameWalker::new(log, log.segment_bytes, before);
         let _ = walker.seek(limit, |_, _| false); // the entries before any damage will do
         let last = walker.before();
         (last.position > Position(0)).then_some((last.position, last.chain))

@@ -8,12 +8,12 @@ use crate::limits::SEGMENT_BYTES_MIN;
 use crate::types::{GroupId, Received, Term};
 use zerocopy::IntoBytes;
 
-const SEGMENT: u64 = SEGMENT_BYTES_MIN;
-const GROUP: GroupId = GroupId(77);
+pub(super) const SEGMENT: u64 = SEGMENT_BYTES_MIN;
+pub(super) const GROUP: GroupId = GroupId(77);
 const GENERATION: Generation = Generation { counter: 2, random: 9 };
-const ALL: Position = Position(u64::MAX);
+pub(super) const ALL: Position = Position(u64::MAX);
 
-fn empty() -> HotLog<HeapMemory> {
+pub(super) fn empty() -> HotLog<HeapMemory> {
     let header = HeaderPage::standard();
     let settings = HotSettings {
         segment_bytes: SEGMENT,
@@ -60,7 +60,7 @@ fn sample() -> HotLog<HeapMemory> {
     unreachable!()
 }
 
-fn image(log: &HotLog<HeapMemory>) -> Vec<u8> {
+pub(super) fn image(log: &HotLog<HeapMemory>) -> Vec<u8> {
     let mut image = Vec::new();
     let mut at = Position(0);
     while let Some(chunk) = log.chunk(at, log.tail().position, usize::MAX) {

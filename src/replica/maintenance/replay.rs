@@ -15,7 +15,7 @@ use crate::frame::versions::ApplyStop;
 use crate::frame::{Predecessor, run};
 use crate::journal::Disk;
 use crate::journal::files::{LogFiles, Standing, gone_below};
-use crate::journal::reader::{Cause, Found, Trouble, Walker};
+use crate::journal::reader::{Cause, Found, FrameWalker, Trouble};
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
 use crate::replica::apply::current_entry;
 use crate::service::Service;
@@ -121,7 +121,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         mut applied: impl FnMut(&mut State<S>, Predecessor),
     ) -> Result<Place, Trouble> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
         let mut generation = from.generation;
         let enough = Position(from.before.position.0.saturating_add(bytes));
         loop {
@@ -173,7 +173,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         skipped: &mut Skipped,
     ) -> Result<(), Trouble> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
         while let Some(found) = walker.next_frame(limit).map_err(|trouble| self.gone(trouble))? {
             skipped.note(&found.header, found.payload);
         }
@@ -189,7 +189,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         limit: Position,
     ) -> Option<core::ops::Range<Position>> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
         walker.seek(limit, |at, header| at.plus(header.span()) > entry.position).ok()?;
         let found = walker.next_frame(limit).ok()??;
         entry

@@ -51,6 +51,9 @@ impl<'a> Message<'a> {
     }
 
     /// Decodes a message of [`StreamName::LOG`]. Returns `None` if it is too short to be one.
+    ///
+    /// A command that the node stores in a run has the checksum of the whole run, and neither its
+    /// length nor its span leads to the next entry's position. Use sequence numbers to detect gaps.
     #[must_use]
     pub fn log_entry(&self) -> Option<Found<'a>> {
         log_source::entry(self.bytes)

@@ -107,7 +107,8 @@ fn subscriber_of_the_log_can_rebuild_and_verify_each_run() {
     let mut commands = 0;
     let segment_bytes = fixture.group.nodes[0].settings.group.segment_bytes;
     let position = |message: &[u8]| u64::from_le_bytes(message[..8].try_into().unwrap());
-    let is_checkable = |run: &[Vec<u8>]| run.len() > 1 && position(&run[0]) % segment_bytes != 0;
+    let is_checkable =
+        |run: &[Vec<u8>]| run.len() > 1 && !position(&run[0]).is_multiple_of(segment_bytes);
     for pair in frames.windows(2).filter(|pair| is_checkable(pair[1])) {
         let (run, before) = (pair[1], &pair[0][0]);
         let mut payload = run[0][PAYLOAD_AT..COMMAND_AT].to_vec();

@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use quorate::frame::{FrameError, Predecessor, span};
 use quorate::io::log_reader::{LogReader, ReadOptions, Target};
+use quorate::journal::reader::{Cause, Trouble};
 use quorate::types::Sequence;
 use zerocopy::IntoBytes;
 
@@ -105,11 +107,53 @@ fn peer_with_the_same_runs_does_not_differ() {
 fn each_position_selects_one_command() {
     let (_folder, node) = packed();
     let start = packed_log().position_of(3).0;
-    for (offset, sequence) in [(0, 3), (1, 4), (2, 4), (3, 5), (1000, 102)] {
+    for (offset, sequence) in [(0, 3), (1, 4), (2, 4), (3, 5), (197, 102)] {
         let position = (start + offset).to_string();
         for verb in ["get", "dump"] {
             assert_eq!(sequences(&[verb, &node, "--position", &position]), [sequence], "{verb}");
         }
+    }
+}
+
+#[test]
+fn lookup_of_a_position_that_no_command_has_fails() {
+    let (_folder, node) = packed();
+    let position = (packed_log().position_of(3).0 + 1000).to_string();
+    for verb in ["get", "find"] {
+        let output = log(&[verb, &node, "--position", &position]);
+        assert_eq!(code(&output), 1, "{verb}: {}", out(&output));
+        assert!(err(&output).contains("run of commands that starts with entry 3"), "{verb}");
+    }
+}
+
+#[test]
+fn reader_refuses_a_position_that_no_command_has() {
+    let (_folder, node) = packed();
+    let mut reader = LogReader::open(node.as_ref(), ReadOptions::default()).unwrap();
+    assert!(reader.seek_sequence(Sequence(100)).unwrap());
+    let before = reader.before();
+    let found = reader.next_frame().unwrap().unwrap();
+    let computed = found.position.plus(span(found.header.length()));
+    let is_refused = |trouble: Trouble| matches!(trouble.cause, Cause::Frame(FrameError::NoEntry));
+    assert!(is_refused(reader.seek_position(computed).unwrap_err()));
+    assert!(is_refused(reader.go_to(Target::Position(computed)).unwrap_err()));
+    for position in [computed, before.position.plus(1)] {
+        reader.restart(Predecessor { position, ..before });
+        assert!(is_refused(reader.next_frame().unwrap_err()), "{position}");
+    }
+    assert!(reader.go_near(computed).unwrap());
+    assert_eq!(reader.next_frame().unwrap().unwrap().header.sequence(), Sequence(102));
+}
+
+#[test]
+fn one_more_than_its_position_continues_after_each_command() {
+    let (_folder, node) = packed();
+    let mut reader = LogReader::open(node.as_ref(), ReadOptions::default()).unwrap();
+    for sequence in 1..=205 {
+        let found = reader.next_frame().unwrap().unwrap();
+        let next = found.position.plus(1);
+        assert_eq!(found.header.sequence().0, sequence);
+        assert!(reader.seek_position(next).unwrap());
     }
 }
 

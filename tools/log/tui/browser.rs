@@ -11,7 +11,7 @@ use regex::bytes::Regex;
 
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::background;
-use quorate::io::log_reader::{LogReader, Target};
+use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
 use quorate::text::escape;
 use quorate::types::{Position, Sequence};
@@ -177,7 +177,7 @@ impl<'a> Browser<'a> {
         let below = starts.iter().rfind(|start| start.position <= position);
         let mut start = below.or(starts.first()).copied().unwrap_or(self.high);
         let near = Position(position.min(self.reader.limit()).0.saturating_sub(self.near_bytes));
-        if near > start.position && matches!(self.reader.go_to(Target::Position(near)), Ok(true)) {
+        if near > start.position && matches!(self.reader.go_near(near), Ok(true)) {
             start = self.reader.before();
         }
         (self.low, self.high) = (start.position, start);

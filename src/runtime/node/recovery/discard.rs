@@ -15,7 +15,7 @@ use crate::journal::Disk;
 use crate::journal::files::{LogFiles, Standing};
 use crate::journal::node_state::NodeState;
 use crate::journal::parting::Parting;
-use crate::journal::reader::Walker;
+use crate::journal::reader::FrameWalker;
 use crate::journal::recovery::{CutError, RecoverySettings, cut_by_hand, give_up_all};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{Environment, Host};
@@ -106,7 +106,7 @@ fn count<D: Disk>(
     let Standing::Entry(at) = found else {
         return Err(OverrideRefusal::NoParting.into()); // the log is another one by now
     };
-    let (mut walker, mut loss) = (Walker::new(log, group.segment_bytes, at), Loss::default());
+    let (mut walker, mut loss) = (FrameWalker::new(log, group.segment_bytes, at), Loss::default());
     while let Some(found) = walker.next_frame(tail).map_err(|why| SurvivorError::Log(why.into()))? {
         loss.count(found.position, &found.header, found.payload, bound);
     }
