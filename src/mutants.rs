@@ -209,6 +209,14 @@ pub enum Mutant {
     ServeUnsettledRights,
     /// A recycled file gets its new name before its old header is durably erased.
     RecycleUnsynced,
+    /// A leader welcomes a client whose session another has taken over.
+    WelcomeReplaced,
+    /// A leader leaves the old client's channel open when it appends a takeover.
+    KeepReplacedChannel,
+    /// A leader overlooks a takeover that it has appended but not applied.
+    OverlookTakeover,
+    /// A resent command gets the stored reply whatever its bytes.
+    ReplyUncompared,
 }
 
 impl Mutant {
@@ -313,6 +321,10 @@ impl Mutant {
         (Self::ServeStale, "serve-stale", &["stream_current"]),
         (Self::ServeUnsettledRights, "serve-unsettled-rights", &["stream_access"]),
         (Self::OverlookOutputHole, "overlook-output-hole", &["output"]),
+        (Self::WelcomeReplaced, "welcome-replaced", &["fenced"]),
+        (Self::KeepReplacedChannel, "keep-replaced-channel", &["fenced"]),
+        (Self::OverlookTakeover, "overlook-takeover", &["fenced"]),
+        (Self::ReplyUncompared, "reply-uncompared", &["same_bytes"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

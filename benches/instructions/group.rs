@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate::client::{Client, ClientSettings, ClientState};
 use quorate::frame::Predecessor;
-use quorate::frame::levels::LEVEL_4;
+use quorate::frame::levels::LEVEL_5;
 use quorate::limits::{
     COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES, SEGMENT_BYTES_DEFAULT,
     SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
@@ -198,7 +198,7 @@ impl Group {
                 ControlToCore::Follow { leadership, leader: NodeId(0) }
             };
             for order in [
-                ControlToCore::FoundingLevel(LEVEL_4),
+                ControlToCore::FoundingLevel(LEVEL_5),
                 ControlToCore::Fence(leadership),
                 ControlToCore::MayAckMemory(true),
                 role,

@@ -3,8 +3,6 @@
 use super::{Answer, Outcome, Request};
 use crate::stream::message::{AnswerHeader, AnswerKind};
 use crate::stream::packed::{ANSWER_RUN, Replies};
-use crate::stream::pool::Parts;
-use crate::stream::room::Room;
 use crate::types::{ClientSequence, Sequence};
 
 /// What an answer means for its request.
@@ -42,17 +40,6 @@ pub(super) fn judge(header: &AnswerHeader) -> Verdict {
         }
         AnswerKind::UnknownSession => Verdict::AskForSession,
     }
-}
-
-/// A payload in one piece: in place if possible, or else copied into `room`.
-#[inline(always)]
-pub(super) fn contiguous<'a>(payload: Parts<'a>, room: &'a mut Room) -> &'a [u8] {
-    if let Some(bytes) = payload.contiguous() {
-        return bytes;
-    }
-    let whole = room.part(0..payload.len());
-    payload.copy_to(whole);
-    whole
 }
 
 /// The answers in a run of replies.

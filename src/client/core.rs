@@ -6,7 +6,9 @@ use super::outbox::Place;
 use super::session::Session;
 use super::settings::{ClientSettings, ClientSettingsError};
 use super::ticket::SessionTicket;
-use super::{Answer, ClientCounters, ClientState, CloseCause, Obstacle, Refusal, Request};
+use super::{
+    Answer, ClientCounters, ClientState, CloseCause, Obstacle, Refusal, Request, Takeover,
+};
 use crate::stream::message::RequestKind;
 use crate::stream::network::Network;
 use crate::types::{ClientSequence, Nanos, SessionId};
@@ -30,10 +32,57 @@ impl<N: Network> Client<N> {
         settings.check()?;
         Ok(Self { network, session: Session::new(settings) })
     }
+    /// Creates a client that takes over the session of `ticket`, however old the ticket is.
+    /// [`ClientSettings::resume`] is ignored.
+    ///
+    /// The cluster records the takeover in its log, and applies no command of an earlier client
+    /// after it. Poll until the state is [`ClientState::Open`], and then read [`Client::takeover`].
+    /// Nothing is resent, and new commands get new numbers.
+    ///
+    /// If the session has ended, the client closes with [`CloseCause::SessionLost`]. Below feature
+    /// level 5 it closes with [`CloseCause::GaveUp`] and [`Obstacle::NeedsUpgrade`].
+    ///
+    /// # Errors
+    /// If the settings are invalid.
+    pub fn take_over(
+        settings: ClientSettings,
+        ticket: SessionTicket,
+        network: N,
+    ) -> Result<Self, ClientSettingsError> {
+        let resume = Some(ticket.without_progress());
+        let mut client = Self::new(ClientSettings { resume, ..settings }, network)?;
+        client.session.hold.take_over();
+        Ok(client)
+    }
+    /// Returns the result of [`Client::take_over`], once the client has been open.
+    #[must_use]
+    pub fn takeover(&self) -> Option<&Takeover> {
+        self.session.hold.takeover()
+    }
+    /// Returns whether another client has resumed the session or taken it over. This client has then
+    /// closed with [`CloseCause::SessionLost`]. Its unanswered commands may have been applied before
+    /// the takeover, but not after it.
+    #[must_use]
+    pub fn is_replaced(&self) -> bool {
+        self.session.hold.replaced
+    }
+    /// Returns the first number under which this resumed client sent another command than the one
+    /// that the cluster had applied. That command was rejected with
+    /// [`COMMAND_MISMATCH`](crate::service::Rejection::COMMAND_MISMATCH), and every command with an
+    /// unused number is now rejected with [`AFTER_MISMATCH`](crate::service::Rejection::AFTER_MISMATCH).
+    #[must_use]
+    pub fn mismatch(&self) -> Option<ClientSequence> {
+        self.session.hold.mismatch
+    }
     /// Authenticates the session. Call it before the first [`Client::poll`].
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn set_prover(&mut self, prover: crate::stream::proof::Prover) {
         self.session.set_prover(prover);
+    }
+    /// The id in this client's hellos.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn id(&self) -> u64 {
+        self.session.hold.claimant().id
     }
     /// Returns the state of the connection.
     #[must_use]

@@ -10,6 +10,8 @@
 //! each new leader. Each request ends in one [`Answer`]. Its outcome is [`Outcome::Unknown`] only
 //! if the session is lost or the program gives up. While the group keeps the session, a new client
 //! with the old one's [`SessionTicket`] can resend those commands and learn their results.
+//! [`Client::take_over`] needs no resending: it reports which commands were applied. Either way the
+//! old client is [replaced](Client::is_replaced), and none of its commands is applied afterwards.
 //!
 //! Commands that are queued between two polls travel as one run, which is much cheaper. A
 //! [`Gateway`] carries many sessions on one channel.
@@ -27,6 +29,7 @@ mod reader;
 mod scout;
 mod session;
 mod settings;
+mod takeover;
 mod ticket;
 
 pub use self::core::{Claim, Client};
@@ -39,6 +42,7 @@ pub use settings::{
     CLIENT_NAME_BYTES_MAX, ClientSettings, ClientSettingsError, FORWARD_AFTER_NS_DEFAULT,
     SESSION_TIMEOUT_NS_DEFAULT,
 };
+pub use takeover::{StoredReply, Takeover};
 pub use ticket::{BadTicket, SessionTicket};
 
 #[cfg(feature = "io")]
@@ -74,7 +78,9 @@ pub enum Outcome {
         /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,
     },
-    /// The command was processed earlier, but the group no longer stores its reply.
+    /// A command with this number was processed earlier, but the cluster no longer stores its reply.
+    /// For a number more than 1,024 before the oldest stored reply, the cluster cannot check that a
+    /// resumed client has sent the same command.
     Forgotten,
     /// The command exceeds the group's current size limit and was not applied. The session closes,
     /// because its sequence numbers now have a gap.
@@ -173,11 +179,12 @@ impl ClientState {
 pub enum CloseCause {
     /// The program called [`Client::close`].
     Asked,
-    /// The group no longer knows the session, usually because it expired.
+    /// The cluster no longer knows the session, usually because it expired, or another client has
+    /// taken it over: see [`Client::is_replaced`].
     SessionLost,
     /// A command exceeded the group's size limit.
     TooLong,
-    /// The program called [`Client::give_up`].
+    /// The program called [`Client::give_up`], or a takeover met [`Obstacle::NeedsUpgrade`].
     GaveUp,
 }
 

@@ -8,7 +8,8 @@ use crate::stream::datagram::{
     RefuseBody, RefuseReason,
 };
 
-/// Why the nodes refuse to open or resume a session. The client keeps trying in every case.
+/// Why the nodes refuse to open or resume a session. The client keeps trying, except after
+/// [`Obstacle::NeedsUpgrade`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -36,6 +37,9 @@ pub enum Obstacle {
     NoIdentityKey,
     /// The client requires encryption, and the nodes answer without it.
     NotEncrypted,
+    /// The cluster is below feature level 5, so it cannot fence a takeover. The session and its
+    /// client are unaffected.
+    NeedsUpgrade,
 }
 
 impl Obstacle {
@@ -105,6 +109,10 @@ impl fmt::Display for Obstacle {
                 f.write_str("the reachable nodes have no quorum (NO_QUORUM)")?;
                 write_nodes(f, "; not reachable: ", absent)
             }
+            Self::NeedsUpgrade => f.write_str(
+                "taking over a session needs a finalized upgrade (feature level 5); run `quorate \
+                 upgrade finalize`",
+            ),
             Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),
             Self::Stopping => f.write_str("the node that answers is stopping or has halted"),
         }

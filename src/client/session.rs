@@ -13,6 +13,7 @@ use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
 use super::scout::Scout;
 use super::settings::ClientSettings;
+use super::takeover::{Hold, Refused};
 use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Outcome, Refusal, Request};
 use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
@@ -75,6 +76,7 @@ pub(super) struct Session {
     pub(super) id: SessionId,
     nonce: u64,
     epoch: u64,
+    pub(super) hold: Hold,
     /// With which the next hello is to be said; 0: none.
     invitation: u64,
     /// Of an authenticated session.
@@ -95,7 +97,7 @@ pub(super) struct Session {
     in_flight_max: usize,
     /// A leader has announced feature level 4, so every later one takes runs too.
     pub(super) packs: bool,
-    /// A session that this channel carries awaits an answer.
+    /// An answer is due to a session that this channel carries, or to a takeover.
     carries_requests: bool,
     reply_time: ReplyTime,
     /// When the first request after a quiet time was sent, until an answer arrives.
@@ -117,6 +119,7 @@ impl Session {
         let (nonce, epoch) = (random.next_u64().max(1), random.next_u64() >> 1);
         let fresh = SessionTicket { session: SessionId(0), nonce, epoch, next: ClientSequence(1) };
         let ticket = settings.resume.map_or(fresh, SessionTicket::next_life);
+        let hold = Hold::new(nonce, settings.resume);
         let SessionTicket { session: id, nonce, epoch, next: next_command } = ticket;
         let records_max = settings.in_flight_max + RECORDS_SPARE;
         let template =
@@ -132,6 +135,7 @@ impl Session {
             id,
             nonce,
             epoch,
+            hold,
             invitation: 0,
             prover: None,
             random,
@@ -159,9 +163,7 @@ impl Session {
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(super) fn set_prover(&mut self, prover: Prover) {
         self.prover = Some(prover);
-        // The epoch is the client's share of a channel's key. It must differ between two clients
-        // that resume from one ticket, or the second would accept replies recorded from the first.
-        self.epoch = self.epoch.saturating_add(self.random.next_u64() >> 33);
+        self.epoch = SessionTicket::scattered(self.epoch, &mut self.random);
         self.search(Nanos(0), None);
     }
     pub(super) fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
@@ -176,7 +178,7 @@ impl Session {
         };
         let next = ClientSequence(self.answered_through.0 + 1);
         let ticket = SessionTicket { session: self.id, nonce: self.nonce, epoch: self.epoch, next };
-        (self.id.0 > 0 && !over).then_some(ticket)
+        (self.id.0 > 0 && !over).then(|| self.hold.limit(ticket))
     }
     #[inline(always)]
     pub(super) fn state(&self) -> ClientState {
@@ -184,6 +186,7 @@ impl Session {
             Phase::Closed(cause) => ClientState::Closed(*cause),
             _ if self.closing.is_some() => ClientState::Closing,
             Phase::Open | Phase::Searching(_) if self.no_space.is_some() => ClientState::NoSpace,
+            Phase::Open if self.hold.recalls() => ClientState::Connecting,
             Phase::Open => ClientState::Open,
             Phase::Searching(_) if self.no_quorum.is_some() => ClientState::NoQuorum,
             Phase::Searching(_) => ClientState::Connecting,
@@ -352,7 +355,6 @@ impl Session {
         kind: DatagramKind,
         body: &[u8],
     ) -> Option<Reaction> {
-        let resumes = self.resumes();
         let Phase::Searching(search) = &mut self.phase else { return None };
         match kind {
             DatagramKind::Welcome => {
@@ -369,7 +371,7 @@ impl Session {
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header);
                 self.packs |= header.flags & FLAG_RUNS != 0;
-                self.begin_lane(now, from, welcome);
+                self.begin_lane(now, from, header.flags, welcome);
                 if let Some(mac) = mac {
                     self.end.protect(mac);
                 }
@@ -389,6 +391,9 @@ impl Session {
                 if refuse.nonce.get() != self.nonce && !is_notice {
                     return None;
                 }
+                if let Some(refused) = self.hold.on_refusal(refuse, header.stamp.get()) {
+                    return self.on_hold_refused(from, refused);
+                }
                 self.obstacle = Obstacle::of(refuse).or(self.obstacle);
                 let reason = RefuseReason::from_u32(refuse.reason.get())?;
                 if reason == RefuseReason::SayAgain {
@@ -396,7 +401,7 @@ impl Session {
                     self.invitation = header.stamp.get();
                     return Some(Reaction::Ask(ask));
                 }
-                if reason == RefuseReason::BackPressure && resumes {
+                if reason == RefuseReason::BackPressure && self.hold.claims() {
                     // Another life of this session has had more lanes than its ticket knew of.
                     search.epoch = SessionTicket::later(search.epoch);
                     self.epoch = search.epoch;
@@ -426,18 +431,35 @@ impl Session {
         self.no_space = lacks.then(|| self.no_space.unwrap_or(now));
     }
 
-    /// It goes on with a session of an earlier client, and has not been welcomed yet.
-    fn resumes(&self) -> bool {
-        self.settings.resume.is_some() && self.counters.lanes == 0
+    fn on_hold_refused(&mut self, from: SocketAddr, refused: Refused) -> Option<Reaction> {
+        match (refused, &mut self.phase) {
+            (Refused::Replaced, _) => self.phase = Phase::Closed(CloseCause::SessionLost),
+            (Refused::NeedsUpgrade, _) => {
+                self.obstacle = Some(Obstacle::NeedsUpgrade);
+                self.phase = Phase::Closed(CloseCause::GaveUp);
+            }
+            (Refused::LowEpoch(least), Phase::Searching(search)) if search.epoch < least => {
+                search.epoch = SessionTicket::scattered(least, &mut self.random);
+                self.epoch = search.epoch;
+                return Some(search.on_invitation(from).map_or(Reaction::None, Reaction::Ask));
+            }
+            (Refused::LowEpoch(_) | Refused::NotOurs, _) => return None,
+        }
+        Some(Reaction::None)
     }
 
-    fn begin_lane(&mut self, now: Nanos, from: SocketAddr, welcome: &WelcomeBody) {
+    fn begin_lane(&mut self, now: Nanos, from: SocketAddr, flags: u8, welcome: &WelcomeBody) {
         let last = welcome.last_client_sequence.get();
-        if self.resumes() && self.answered_through.0 > last {
+        if self.hold.claims() && self.answered_through.0 > last {
             // Nobody was told of a command that did not take effect: the ticket is not of this session.
             self.phase = Phase::Closed(CloseCause::SessionLost);
             return;
         }
+        if self.hold.recalls() {
+            self.answered_through = ClientSequence(last);
+            self.next_command = ClientSequence(last.saturating_add(1));
+        }
+        self.hold.on_welcome(flags, ClientSequence(last));
         self.id = SessionId(welcome.session.get());
         let command_bytes_max = welcome.command_bytes_max.get() as usize;
         self.command_bytes_max = command_bytes_max.min(COMMAND_BYTES_MAX);
@@ -449,6 +471,12 @@ impl Session {
         self.end.clear_input(&mut self.pool);
         self.end.begin(now, self.id, welcome.epoch.get(), from);
         self.outbox.rewind();
+        if self.hold.recalls() {
+            let request = Hold::recall_request();
+            let place = self.outbox.find_room(request.length.get());
+            self.outbox.push(place.expect("no request precedes a takeover"), request, None);
+            self.carries_requests = true;
+        }
         self.end.set_tail(self.outbox.tail());
         (self.no_quorum, self.obstacle) = (None, None);
         if self.outbox.unanswered() == 0 {
@@ -549,12 +577,13 @@ impl Session {
         let Phase::Searching(search) = &self.phase else { return };
         let hello = HelloBody {
             nonce: self.nonce.into(),
-            session: self.id.0.into(),
+            session: self.hold.session_word(self.id).into(),
             epoch: search.epoch.into(),
             timeout: self.settings.session_timeout_ns.into(),
         };
         let mut header = self.template;
         header.kind = DatagramKind::Hello as u8;
+        [header.position, header.commit] = self.hold.claimant().words().map(Into::into);
         header.stamp = core::mem::take(&mut self.invitation).into();
         let proof = self.prover.map(|prover| prover.prove(&hello, header.stamp.get()));
         let name = proof.as_ref().map_or(self.settings.name.as_bytes(), IntoBytes::as_bytes);

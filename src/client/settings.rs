@@ -30,7 +30,9 @@ pub struct ClientSettings {
     /// so take it from the operating system's random source.
     pub seed: u64,
     /// Resumes an earlier client's session. First resend its unanswered commands in their original
-    /// order: they get the same numbers and the stored replies.
+    /// order: they get the same numbers and the stored replies. A different command under a used number
+    /// is rejected: see [`Client::mismatch`](super::Client::mismatch). If you cannot know exactly
+    /// what the earlier client sent, use [`Client::take_over`](super::Client::take_over).
     pub resume: Option<SessionTicket>,
     /// Silence after which the group may close the session, in nanoseconds.
     pub session_timeout_ns: u64,

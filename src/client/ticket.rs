@@ -3,6 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 
+use crate::stream::prng::Prng;
 use crate::types::{ClientSequence, SessionId};
 
 /// Lanes of one life of a session, at most: the next life begins so much later.
@@ -12,7 +13,7 @@ const LANES_PER_LIFE: u64 = 1 << 32;
 ///
 /// Its text form is `session-nonce-epoch-next`, each part in hexadecimal. Anyone who has the ticket
 /// can act as the session, so keep it secret. If two clients use one ticket, the later one takes
-/// over the connection.
+/// the session over, and the earlier one is replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SessionTicket {
     /// The session.
@@ -45,6 +46,16 @@ impl SessionTicket {
     /// As the next client has it: its lanes are newer than all those of the one before.
     pub(super) fn next_life(self) -> Self {
         Self { epoch: Self::later(self.epoch), ..self }
+    }
+    /// For a takeover, which learns the session's progress from the cluster.
+    pub(super) fn without_progress(self) -> Self {
+        Self { next: ClientSequence(1), ..self }
+    }
+    /// A random epoch a little above `epoch`. The epoch is the client's share of a channel's key. It
+    /// must differ between two clients of one ticket, or the second would accept replies recorded
+    /// from the first.
+    pub(super) fn scattered(epoch: u64, random: &mut Prng) -> u64 {
+        epoch.saturating_add(random.next_u64() >> 33)
     }
     /// A lane of another life.
     pub(super) fn later(epoch: u64) -> u64 {

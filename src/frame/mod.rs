@@ -15,6 +15,7 @@ pub mod controls;
 pub mod crc;
 pub mod entry_id;
 mod header;
+pub mod holder;
 pub mod identities;
 mod kind;
 pub mod levels;

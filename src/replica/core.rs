@@ -41,6 +41,7 @@ use crate::link::{
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::session::State;
+use crate::stream::claimant::Claimant;
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, MatchAnswer, MatchRequest, NakRange, StatusBody, parse,
 };
@@ -478,7 +479,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.after_channel_datagram(now, from, taken);
         }
         if kind == DatagramKind::Hello {
-            return self.receive_hello(now, from, &header, &HelloBytes::copy(body));
+            let claimant = Claimant::from_words([header.position.get(), header.commit.get()]);
+            return self.receive_hello(now, from, &header, &HelloBytes::copy(claimant, body));
         }
         if kind == DatagramKind::LocalQuery {
             return self.on_local_query(index, now);
@@ -666,17 +668,18 @@ impl NakCopy {
 pub(super) struct HelloBytes {
     bytes: [u8; HELLO_BYTES_MAX],
     length: usize,
+    pub(super) claimant: Claimant,
 }
 
 /// Longest hello: its fixed part and a proof, which is longer than any name.
 const HELLO_BYTES_MAX: usize = 32 + size_of::<HelloProof>();
 
 impl HelloBytes {
-    pub(super) fn copy(body: &[u8]) -> Self {
+    pub(super) fn copy(claimant: Claimant, body: &[u8]) -> Self {
         let length = body.len().min(HELLO_BYTES_MAX);
         let mut bytes = [0; HELLO_BYTES_MAX];
         bytes[..length].copy_from_slice(&body[..length]);
-        Self { bytes, length }
+        Self { bytes, length, claimant }
     }
     /// The nonce that identifies the client, or 0 if the body is too short.
     pub(super) fn nonce(&self) -> u64 {

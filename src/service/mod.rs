@@ -271,6 +271,12 @@ impl Rejection {
     pub const STREAMS_FULL: Self = Self(0xFF12);
     /// The service published to [`StreamName::LOG`].
     pub const STREAM_RESERVED: Self = Self(0xFF13);
+    /// A resumed client sent this command under a number that another command has used. This
+    /// command was not applied.
+    pub const COMMAND_MISMATCH: Self = Self(0xFF20);
+    /// The command was not applied, because an earlier one of the same client ended with
+    /// [`Rejection::COMMAND_MISMATCH`]. Take the session over to continue it.
+    pub const AFTER_MISMATCH: Self = Self(0xFF21);
 
     /// Describes an engine code whose payload has details, such as the size of a reply.
     #[must_use]
@@ -302,6 +308,14 @@ impl Rejection {
             Self::OUTPUT_FULL => Some("the transaction publishes too much"),
             Self::STREAMS_FULL => Some("too many output streams exist"),
             Self::STREAM_RESERVED => Some("a service cannot publish to the stream `log`"),
+            Self::COMMAND_MISMATCH => Some(
+                "the session has already used this command's number for another command; take the \
+                 session over instead of resuming it",
+            ),
+            Self::AFTER_MISMATCH => Some(
+                "an earlier command of this client reused the number of another command; take the \
+                 session over to continue",
+            ),
             _ => None,
         }
     }

@@ -8,6 +8,8 @@
 //! * Further on, something is missing: the command is refused and nothing is consumed. It can be sent again.
 //! * A reply is kept until a later command of the client says that it has it. A client that leaves more
 //!   replies unconfirmed than its pipeline may hold loses the oldest; [`Verdict::Forgotten`] says so if it asks.
+//! * From feature level 5, the table has a digest of each recent command, and names the client that took the session
+//!   over last. The leader uses both before it appends a command.
 //! * When a reply does not fit in the space for replies, the command is rolled back and its answer is the rejection
 //!   [`REPLY_SPACE`](crate::service::Rejection::REPLY_SPACE), which takes no space. The space is a group constant and is
 //!   counted in chunks, so every node comes to the same answer.
@@ -16,6 +18,7 @@
 //!   code of the command that was, and no reply.
 
 mod checkpoints;
+mod digest;
 mod locations;
 #[cfg(test)]
 mod output_tests;
@@ -31,6 +34,7 @@ mod tests;
 mod version_tests;
 
 pub(crate) use checkpoints::Checkpoint;
+pub(crate) use digest::command_digest;
 pub use locations::{Locations, RecordRefusal};
 pub use replies::{Answer, Chunks, StoredReply};
 pub(crate) use replies::{Kept, SHORT_BYTES};

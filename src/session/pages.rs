@@ -3,7 +3,7 @@
 use super::replies::Kept;
 
 /// Descriptors in a page. A command's page is its number divided by this.
-const PAGE_REPLIES: u64 = 32;
+pub(super) const PAGE_REPLIES: u64 = 32;
 type Page = [Kept; PAGE_REPLIES as usize];
 const PAGE_WORDS: usize = size_of::<Page>() / size_of::<u64>();
 

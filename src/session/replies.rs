@@ -107,9 +107,10 @@ pub(crate) struct Kept {
     pub(crate) length: u32,
     /// See [`Answer::to_u32`].
     pub(crate) answer: u32,
+    /// See [`command_digest`](super::command_digest).
+    pub(super) command: u32,
     first: u32,
-    last: u32,
-    /// Starts with the reply, if that [is short](Self::is_short).
+    /// Starts with the reply if that [is short](Self::is_short), and otherwise with its last chunk's number.
     pub(crate) short: [u8; SHORT_BYTES],
 }
 
@@ -117,6 +118,17 @@ impl Kept {
     #[inline(always)]
     pub(crate) fn is_short(&self) -> bool {
         self.length as usize <= SHORT_BYTES
+    }
+
+    /// The last chunk of a reply that is not short.
+    #[inline(always)]
+    fn last(&self) -> u32 {
+        u32::from_le_bytes(self.short.as_chunks().0[0])
+    }
+
+    #[inline(always)]
+    fn set_last(&mut self, chunk: u32) {
+        self.short.as_chunks_mut().0[0] = chunk.to_le_bytes();
     }
 
     /// The digest of a short reply that starts `bytes`. The bytes after it do not count.
@@ -213,7 +225,7 @@ impl Arena {
     }
     #[inline(never)]
     fn keep_long(&mut self, kept: &mut Kept, bytes: &[u8]) {
-        kept.last = NONE;
+        kept.set_last(NONE);
         // Apart from the rest, whole chunks are copied without a call.
         let (whole, rest) = bytes.as_chunks::<REPLY_CHUNK_BYTES>();
         for piece in whole {
@@ -227,11 +239,11 @@ impl Arena {
     #[inline(always)]
     fn extend(&mut self, kept: &mut Kept) -> &mut [u8; REPLY_CHUNK_BYTES] {
         let chunk = self.take();
-        match kept.last {
+        match kept.last() {
             NONE => kept.first = chunk,
             last => self.links[last as usize] = chunk,
         }
-        kept.last = chunk;
+        kept.set_last(chunk);
         &mut self.memory.as_chunks_mut().0[chunk as usize]
     }
     /// Frees replies. Returns their chunks and the sum of their digests.
@@ -242,7 +254,7 @@ impl Arena {
             (chunks, digests) =
                 (chunks.wrapping_add(kept.chunks()), digests.wrapping_add(kept.digest));
             if !kept.is_short() {
-                self.links[kept.last as usize] = self.released;
+                self.links[kept.last() as usize] = self.released;
                 self.released = kept.first;
             }
         }

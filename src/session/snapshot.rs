@@ -121,7 +121,8 @@ impl Sessions {
                 )?;
                 bytes.resize(length, 0);
                 reader.read_exact(bytes)?;
-                replies.push((ClientSequence(command), Sequence(sequence)), answer, bytes, length);
+                let entry = (ClientSequence(command), Sequence(sequence));
+                replies.push(entry, 0, answer, bytes, length);
                 io::Result::Ok(())
             })?;
         }

@@ -16,6 +16,7 @@ use super::replies::Answer;
 use super::schema::RecordedSchema;
 use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
+use crate::frame::holder::HolderRecord;
 use crate::frame::identities::{Change, SessionCredential};
 use crate::frame::levels::{LEVEL_4, LEVEL_5, switched_level};
 use crate::frame::lineage::{Stamp, UncertainTail};
@@ -142,7 +143,8 @@ pub struct Applied {
 pub enum Outcome {
     /// Nothing.
     None,
-    /// A session is open. It may have been before: a repeated request finds the session of its nonce.
+    /// A session is open. It may have been before: a repeated request finds the session of its nonce, and
+    /// a takeover gives it to another client.
     SessionOpened {
         id: SessionId,
         /// The client's nonce.
@@ -554,11 +556,15 @@ impl<S: Service> State<S> {
         if self.feature_level >= LEVEL_4 {
             hash = hash.word(self.feature_level);
         }
+        if self.sessions.holders_hash() != 0 {
+            hash = hash.word(self.sessions.holders_hash());
+        }
         self.schema.add_to_hash(hash).finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | schema (from version 8) | sessions | timers | events |
-    /// output and identities (from version 7) | service | state hash u64`. Of each control, in the order of their keys:
+    /// service version u64 | controls | locations | schema (from version 8) | sessions |
+    /// holders and command digests (from version 9) | timers | events | output and identities (from version 7) |
+    /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors
@@ -592,6 +598,9 @@ impl<S: Service> State<S> {
             self.schema.snapshot(writer)?;
         }
         self.sessions.snapshot(writer)?;
+        if self.feature_level >= LEVEL_5 {
+            self.sessions.snapshot_takeovers(writer)?;
+        }
         self.effects.borrow().snapshot(writer)?;
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.borrow().snapshot(writer)?;
@@ -668,6 +677,9 @@ impl<S: Service> State<S> {
         self.sessions.clear();
         self.sessions.use_level_4(self.feature_level >= LEVEL_4, &mut self.scratch);
         self.sessions.restore(reader)?;
+        if self.feature_level >= LEVEL_5 {
+            self.sessions.restore_takeovers(reader)?;
+        }
         self.verifier.restored(self.sequence, self.sessions.all_replies());
         self.effects.get_mut().timers.use_raised_limits(self.feature_level >= LEVEL_4);
         self.effects.get_mut().restore(reader)?;
@@ -698,6 +710,13 @@ impl<S: Service> State<S> {
         let Ok((setting, who)) = GroupSetting::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
+        if self.feature_level >= LEVEL_5
+            && let Some(record) = HolderRecord::read(payload)
+        {
+            let id = record.session();
+            let nonce = self.sessions.set_holder(id, record.holder());
+            return nonce.map_or(Outcome::None, |nonce| Outcome::SessionOpened { id, nonce });
+        }
         let value = setting.value.get();
         if setting.key.get() == SETTING_SERVICE_VERSION {
             let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };
@@ -762,6 +781,9 @@ impl<S: Service> State<S> {
             let entry = self.stamp();
             self.output.get_mut().start_lineage(entry);
             self.sessions.use_level_4(true, &mut self.scratch);
+        }
+        if before < LEVEL_5 && self.feature_level >= LEVEL_5 {
+            self.sessions.start_digests();
         }
     }
     #[cold]

@@ -1,9 +1,11 @@
 //! The table of sessions.
 
 mod kept;
+mod takeovers;
 
 use self::kept::{OpenSession, Store};
 use super::replies::{Answer, StoredReply};
+use crate::frame::holder::Holder;
 use crate::limits::{
     REPLY_SPACE_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, SESSION_REPLY_BYTES_DEFAULT,
     SESSIONS_DEFAULT, SESSIONS_MAX,
@@ -98,6 +100,8 @@ pub struct Sessions {
     newest: u32,
     /// The sum of the slots' `digest` fields.
     sum: u64,
+    /// The sum of the digests of the sessions' holders.
+    holders_sum: u64,
     /// The slots whose `digest` is out of date.
     stale: Vec<u32>,
     /// The slot of the last command. The next one is usually of the same session.
@@ -109,6 +113,11 @@ pub struct Sessions {
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     info: SessionInfo,
+    holder: Option<Holder>,
+    /// The digests of the commands through this one are unknown.
+    digests_after: u64,
+    /// Its index among the slots.
+    index: u32,
     /// Chunks that its replies take.
     chunks: usize,
     /// Running sum of its replies' digests.
@@ -145,6 +154,7 @@ impl Sessions {
             oldest: NONE,
             newest: NONE,
             sum: 0,
+            holders_sum: 0,
             stale: Vec::with_capacity(limits.sessions_max),
             recent: 0,
 
@@ -209,6 +219,7 @@ impl Sessions {
         self.update_digests();
         let Slot { info, digest, older, newer, .. } = self.slots[index];
         self.sum = self.sum.wrapping_sub(digest);
+        self.holders_sum = self.holders_sum.wrapping_sub(self.slots[index].holder_digest());
         self.by_nonce.remove(info.nonce);
         match older {
             NONE => self.oldest = newer,
@@ -271,7 +282,7 @@ impl Sessions {
         assert!(session.expects(command), "commands are recorded in their order");
         session.make_room();
         session.record(1, time, |replies| {
-            replies.push((command, sequence), answer, bytes, bytes.len());
+            replies.push((command, sequence), 0, answer, bytes, bytes.len());
         });
     }
     /// The client has every reply through `command`: they are dropped. What is not answered yet stays.
@@ -372,6 +383,7 @@ impl Sessions {
         self.vacant.clear();
         self.vacant.extend((0..self.limits.sessions_max as u32).rev());
         (self.oldest, self.newest, self.cursor, self.sum) = (NONE, NONE, NONE, 0);
+        self.holders_sum = 0;
     }
     /// Adds a session as it stands, without replies: its slot.
     pub(super) fn insert(&mut self, info: SessionInfo) -> Result<(), SessionsFull> {
@@ -380,7 +392,7 @@ impl Sessions {
         }
         assert!(self.by_nonce.get(info.nonce).is_none(), "a nonce opens one session");
         let slot = self.vacant.pop().ok_or(SessionsFull)?;
-        self.slots[slot as usize] = Slot { info, older: self.newest, ..Slot::VACANT };
+        self.slots[slot as usize] = Slot { info, index: slot, older: self.newest, ..Slot::VACANT };
         match self.newest {
             NONE => self.oldest = slot,
             newest => self.slots[newest as usize].newer = slot,
@@ -423,6 +435,9 @@ impl Slot {
             forgotten_through: ClientSequence(0),
             active: Timestamp(0),
         },
+        holder: None,
+        digests_after: 0,
+        index: 0,
         chunks: 0,
         replies_sum: 0,
         digest: 0,

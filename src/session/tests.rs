@@ -1,6 +1,7 @@
 //! The rules of the session table, by themselves and through [`State`].
 
 mod runs;
+mod takeovers;
 
 use std::collections::BTreeMap;
 

@@ -3,19 +3,21 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use super::check::{Note, Noted, command_hash};
 use super::clock::Clock;
 use super::guest::Requests;
 use super::identities::prover;
 use super::keyed::guard;
 use super::ledger::{Ledger, REFUSED};
-use super::library::Library;
+use super::library::{Entry, Library};
 use super::machine::GROUP;
 use super::plan::Plan;
 use super::reader::Wrote;
 use super::wire::{Endpoint, SharedPort, SimNetwork};
 use crate::client::{ClientSettings, ClientState, Outcome, Refusal, Request, SessionTicket};
+use crate::service::Rejection;
 use crate::stream::prng::Prng;
-use crate::types::{ClientSequence, Nanos};
+use crate::types::{ClientSequence, Nanos, SessionId};
 
 /// The pause after a burst grows with its size up to this, so that the commands last the run.
 const BURST_GAP_NS_MAX: u64 = 60 * Nanos::MILLISECOND;
@@ -35,6 +37,7 @@ pub(super) enum ClientResult {
     /// A query's reply: the number of applied commands.
     Counted { count: u64 },
     /// The result is unknown because the session was lost, or the reply is a guest's or no longer kept.
+    /// It is also used for results that only the session checker judges.
     Unknown,
     /// A command was answered before one that was sent earlier.
     OutOfOrder { number: u64 },
@@ -59,6 +62,25 @@ struct Waiting {
     length: usize,
     /// The request was first sent by an earlier instance of the client.
     resumed: bool,
+    /// It is a copy of the command of a client that may still get the reply itself.
+    copied: bool,
+}
+
+/// How a client uses the ticket of another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Claim {
+    /// It takes the session over, with the owner's first ticket.
+    TakeOver,
+    /// It resumes with the current ticket, and resends the owner's unanswered commands.
+    Resend,
+    /// It resumes with the owner's first ticket, and sends new commands under used numbers.
+    Careless,
+}
+
+/// What a client starts from when it claims a session.
+pub(super) struct Handover {
+    entry: Entry,
+    again: VecDeque<(Request, Waiting)>,
 }
 
 /// One client, across its restarts.
@@ -92,13 +114,21 @@ pub(super) struct SimClient {
     pub(super) credential: Option<u64>,
     /// What it sends to a guest.
     pub(super) requests: Option<Requests>,
+    /// What the session checker has yet to see.
+    pub(super) notes: Vec<Note>,
+    /// The ticket that the current instance started with, or else its first.
+    first_ticket: Option<SessionTicket>,
+    /// The session and the id of the current instance, once it has been open.
+    opened: Option<(SessionId, u64)>,
+    /// The current instance has sent another command under a used number.
+    mismatched: bool,
 }
 
 impl SimClient {
     pub(super) fn new(number: usize, plan: &Plan, clock: Clock, seed: u64) -> Self {
         let port = SharedPort::default();
         let mut random = Prng::new(seed);
-        let library = library((number, None), plan, &port, random.next_u64(), None);
+        let library = library((number, None), plan, &port, random.next_u64(), Entry::Open);
         Self {
             number,
             clock,
@@ -119,6 +149,10 @@ impl SimClient {
             budget: plan.commands,
             credential: None,
             requests: None,
+            notes: Vec::new(),
+            first_ticket: None,
+            opened: None,
+            mismatched: false,
         }
     }
 
@@ -139,34 +173,84 @@ impl SimClient {
 
     /// Replaces the client with a new instance that opens a new session.
     pub(super) fn restart(&mut self, plan: &Plan) {
-        self.port.borrow_mut().clear();
-        self.replace_library(plan, None);
-        self.waiting.clear();
-        self.again.clear();
+        self.claim(plan, Handover { entry: Entry::Open, again: VecDeque::new() });
         self.lives += 1;
     }
 
     /// Replaces the client with a new instance that resumes the session and resends unanswered commands.
     pub(super) fn resume(&mut self, plan: &Plan) {
-        let Some(ticket) = self.library.ticket() else { return self.restart(plan) };
-        self.port.borrow_mut().clear();
-        let mut again = core::mem::take(&mut self.waiting);
-        again.retain(|request, _| matches!(request, Request::Command(_)));
-        again.extend(self.again.drain(..));
-        let resumed = |(request, waiting)| (request, Waiting { resumed: true, ..waiting });
-        self.again = again.into_iter().map(resumed).collect();
-        self.replace_library(plan, Some(ticket));
+        match self.unanswered(false) {
+            Some(handover) => self.claim(plan, handover),
+            None => self.restart(plan),
+        }
     }
 
-    fn replace_library(&mut self, plan: &Plan, resume: Option<SessionTicket>) {
+    /// What another client needs to claim this one's session, if it has any.
+    pub(super) fn hand_over(&self, how: Claim) -> Option<Handover> {
+        let entry = match how {
+            Claim::Resend => return self.unanswered(true),
+            Claim::TakeOver => Entry::TakeOver(self.first_ticket?),
+            Claim::Careless => Entry::Resume(self.first_ticket?),
+        };
+        Some(Handover { entry, again: VecDeque::new() })
+    }
+
+    /// The current ticket, and the commands to resend with it.
+    fn unanswered(&self, copied: bool) -> Option<Handover> {
+        let ticket = self.library.ticket().filter(|_| !self.mismatched)?;
+        let again = (self.waiting.iter().map(|(request, waiting)| (*request, *waiting)))
+            .chain(self.again.iter().copied())
+            .filter(|(request, _)| matches!(request, Request::Command(_)))
+            .map(|(request, it)| {
+                (request, Waiting { resumed: true, copied: it.copied || copied, ..it })
+            });
+        Some(Handover { entry: Entry::Resume(ticket), again: again.collect() })
+    }
+
+    /// Replaces the client with a new instance.
+    pub(super) fn claim(&mut self, plan: &Plan, Handover { entry, again }: Handover) {
+        self.port.borrow_mut().clear();
+        self.waiting.clear();
+        (self.again, self.opened, self.mismatched) = (again, None, false);
+        self.first_ticket = match entry {
+            Entry::Open => None,
+            Entry::Resume(ticket) | Entry::TakeOver(ticket) => Some(ticket),
+        };
         let seed = self.random.next_u64();
         match &mut self.library {
             Library::Carried(carried) => {
-                carried.replace(resume, self.credential.map(|id| prover(plan, self.number, id)));
+                carried.replace(entry, self.credential.map(|id| prover(plan, self.number, id)));
             }
             direct @ Library::Direct(_) => {
-                *direct = library((self.number, self.credential), plan, &self.port, seed, resume);
+                *direct = library((self.number, self.credential), plan, &self.port, seed, entry);
             }
+        }
+    }
+
+    fn note(&mut self, what: Noted) {
+        self.notes.extend(self.opened.map(|(session, client)| Note { session, client, what }));
+    }
+
+    /// Notes when the instance opens, and replaces one that cannot go on.
+    fn follow_session(&mut self, plan: &Plan) {
+        match self.library.state() {
+            ClientState::Closed(_) => {
+                if self.library.is_replaced() {
+                    self.note(Noted::Replaced);
+                }
+                self.restart(plan);
+            }
+            ClientState::Open if self.opened.is_none() => {
+                let (ticket, claimed) = (self.library.ticket(), self.first_ticket.is_some());
+                self.first_ticket = self.first_ticket.or(ticket);
+                self.opened = ticket.map(|ticket| ticket.session()).zip(self.library.id());
+                self.note(Noted::Opened { claimed, takeover: self.library.takeover().cloned() });
+            }
+            _ if self.mismatched && self.is_satisfied() => {
+                let handover = self.hand_over(Claim::TakeOver).expect("it has resumed");
+                self.claim(plan, handover);
+            }
+            _ => {}
         }
     }
 
@@ -174,9 +258,10 @@ impl SimClient {
     pub(super) fn step(&mut self, now: Nanos, plan: &Plan, ended: &mut Vec<Ended>) {
         let local = self.clock.local(now);
         let (waiting, resolved, before) = (&mut self.waiting, &mut self.resolved, ended.len());
-        let wrote = &mut self.wrote;
+        let (wrote, mismatched, mut answered) = (&mut self.wrote, &mut self.mismatched, Vec::new());
         self.library.poll(local, |answer| {
-            let Some(Waiting { number, sent_at, resumed, .. }) = waiting.remove(&answer.request)
+            let Some(Waiting { number, sent_at, length, resumed, copied }) =
+                waiting.remove(&answer.request)
             else {
                 ended.push(Ended { sent_at: now, told: ClientResult::Wrong(answer.outcome) });
                 return;
@@ -189,7 +274,16 @@ impl SimClient {
                 ended.push(Ended { sent_at, told: ClientResult::OutOfOrder { number } });
                 return;
             }
-            let told = if plan.guest.is_some() {
+            let rejected = |why: Rejection| answer.outcome == Outcome::Rejected { code: why.0 };
+            if let (Request::Command(this), None) = (answer.request, &plan.guest) {
+                let hash = command_hash(&command(number, length));
+                let (outcome, sequence) = (answer.outcome, answer.sequence);
+                answered.push(Noted::Answered { number: this.0, hash, outcome, sequence });
+                *mismatched |= rejected(Rejection::COMMAND_MISMATCH);
+            }
+            let is_mismatch =
+                rejected(Rejection::COMMAND_MISMATCH) || rejected(Rejection::AFTER_MISMATCH);
+            let told = if plan.guest.is_some() || copied || (*mismatched && is_mismatch) {
                 ClientResult::Unknown
             } else {
                 classify_reply(answer.request, number, answer.outcome, answer.reply)
@@ -201,9 +295,10 @@ impl SimClient {
             ended.push(Ended { sent_at, told });
         });
         self.answered += (ended.len() - before) as u64;
-        if matches!(self.library.state(), ClientState::Closed(_)) {
-            self.restart(plan);
+        for what in answered {
+            self.note(what);
         }
+        self.follow_session(plan);
         self.ask_again();
         if now >= self.next_at {
             let gap = self.random.below(2 * plan.think_ns) + 1;
@@ -217,10 +312,13 @@ impl SimClient {
     }
 
     fn send(&mut self, number: u64, length: usize) -> Result<ClientSequence, Refusal> {
-        match &mut self.requests {
-            Some(requests) => requests.send(&mut self.library, number as u32 as usize, length),
-            None => self.library.send(&command(number, length)),
+        if let Some(requests) = &mut self.requests {
+            return requests.send(&mut self.library, number as u32 as usize, length);
         }
+        let command = command(number, length);
+        let sent = self.library.send(&command)?;
+        self.note(Noted::Sent { number: sent.0, hash: command_hash(&command) });
+        Ok(sent)
     }
 
     fn ask_again(&mut self) {
@@ -237,7 +335,7 @@ impl SimClient {
 
     fn ask(&mut self, now: Nanos, plan: &Plan) {
         let has_none = self.requests.as_ref().is_some_and(|it| it.all.len() as u64 <= self.sent);
-        if has_none || !self.again.is_empty() {
+        if has_none || !self.again.is_empty() || self.mismatched {
             return;
         }
         if self.sent >= self.budget || self.waiting.len() >= plan.in_flight {
@@ -250,7 +348,8 @@ impl SimClient {
         if (self.random.below(10) == 0 && plan.guest.is_none()) || reads {
             if let Ok(request) = self.library.query(&[]) {
                 self.asked += u64::from(reads);
-                let waiting = Waiting { number: 0, sent_at: now, length: 0, resumed: false };
+                let waiting =
+                    Waiting { number: 0, sent_at: now, length: 0, resumed: false, copied: false };
                 self.waiting.insert(request, waiting);
             }
             return;
@@ -259,7 +358,7 @@ impl SimClient {
         let length = 8 + self.random.below(plan.command_bytes_max as u64) as usize;
         if let Ok(sequence) = self.send(number, length) {
             self.sent += 1;
-            let waiting = Waiting { number, sent_at: now, length, resumed: false };
+            let waiting = Waiting { number, sent_at: now, length, resumed: false, copied: false };
             self.waiting.insert(Request::Command(sequence), waiting);
         }
     }
@@ -276,19 +375,19 @@ fn library(
     plan: &Plan,
     port: &SharedPort,
     seed: u64,
-    resume: Option<SessionTicket>,
+    entry: Entry,
 ) -> Library {
     let members = (0..plan.nodes).map(|node| Endpoint::Node(node).address()).collect();
     let network = SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(port), guard(plan, 0));
     let mut settings = ClientSettings::new(GROUP, members, seed);
-    (settings.in_flight_max, settings.resume) = (plan.in_flight, resume);
+    settings.in_flight_max = plan.in_flight;
     settings.session_timeout_ns = plan.session_timeout_ns;
     settings.end.keep_alive_ns = settings.end.keep_alive_ns.min(plan.session_timeout_ns / 5);
     if !plan.forward {
         settings.forward_after_ns = u64::MAX;
     }
     Library::new(
-        settings,
+        (settings, entry),
         network,
         credential.map(|id| prover(plan, number, id)),
         plan.has_gateway(number),

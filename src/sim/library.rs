@@ -5,7 +5,7 @@ use super::plan::Plan;
 use super::wire::SimNetwork;
 use crate::client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
-    Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket,
+    Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
 };
 use crate::mutants::Mutant;
 use crate::stream::prng::Prng;
@@ -32,6 +32,14 @@ impl Plan {
     }
 }
 
+/// How a client instance comes by its session.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Entry {
+    Open,
+    Resume(SessionTicket),
+    TakeOver(SessionTicket),
+}
+
 pub(super) enum Library {
     Direct(Box<Client<SimNetwork>>),
     Carried(Box<Carried>),
@@ -45,13 +53,21 @@ pub(super) struct Carried {
     neighbour: SessionKey,
     /// The neighbour's last answered command.
     answered: u64,
+    /// Another client has taken the checked session.
+    replaced: bool,
 }
 
 impl Carried {
     /// Abandons the checked session, and opens or resumes one on the same channel.
-    pub(super) fn replace(&mut self, resume: Option<SessionTicket>, prover: Option<Prover>) {
+    pub(super) fn replace(&mut self, entry: Entry, prover: Option<Prover>) {
         self.gateway.abandon(self.own);
-        let options = SessionOptions { resume, ..self.options.clone() };
+        self.replaced = false;
+        let mut options = self.options.clone();
+        match entry {
+            Entry::Open => {}
+            Entry::Resume(ticket) => options.resume = Some(ticket),
+            Entry::TakeOver(ticket) => options.take_over = Some(ticket),
+        }
         self.own = self.gateway.open_with(options, prover).expect("the name is empty");
     }
 
@@ -67,6 +83,7 @@ impl Carried {
                 let expected = [Outcome::Rejected { code: REFUSED.0 }, Outcome::Unknown];
                 assert!(expected.contains(&outcome), "the neighbour's command was {outcome}");
             }
+            SessionEvent::Replaced => self.replaced = true,
             _ => {}
         });
         if self.gateway.state(self.neighbour).is_none() {
@@ -80,14 +97,21 @@ impl Carried {
 
 impl Library {
     pub(super) fn new(
-        settings: ClientSettings,
+        (settings, entry): (ClientSettings, Entry),
         network: SimNetwork,
         prover: Option<Prover>,
         carried: bool,
     ) -> Self {
         let options =
             SessionOptions { timeout_ns: settings.session_timeout_ns, ..SessionOptions::default() };
-        let mut client = Client::new(settings, network).expect("the defaults work");
+        let mut client = match entry {
+            Entry::Open => Client::new(settings, network),
+            Entry::Resume(ticket) => {
+                Client::new(ClientSettings { resume: Some(ticket), ..settings }, network)
+            }
+            Entry::TakeOver(ticket) => Client::take_over(settings, ticket, network),
+        }
+        .expect("the defaults work");
         if carried {
             let mut gateway = Gateway::over(client);
             let [own, neighbour] = [prover, None].map(|prover| {
@@ -99,6 +123,7 @@ impl Library {
                 own,
                 neighbour,
                 answered: 0,
+                replaced: false,
             }));
         }
         if let Some(prover) = prover {
@@ -165,6 +190,28 @@ impl Library {
         match self {
             Self::Direct(client) => client.ticket(),
             Self::Carried(it) => it.gateway.ticket(it.own),
+        }
+    }
+
+    /// The id in the session's hellos, until the session ends.
+    pub(super) fn id(&self) -> Option<u64> {
+        match self {
+            Self::Direct(client) => Some(client.id()),
+            Self::Carried(it) => it.gateway.id(it.own),
+        }
+    }
+
+    pub(super) fn takeover(&self) -> Option<&Takeover> {
+        match self {
+            Self::Direct(client) => client.takeover(),
+            Self::Carried(it) => it.gateway.takeover(it.own),
+        }
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        match self {
+            Self::Direct(client) => client.is_replaced(),
+            Self::Carried(it) => it.replaced,
         }
     }
 

@@ -68,6 +68,7 @@ mod steps;
 mod stories;
 mod streams;
 mod survivors;
+mod takeovers;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod tests;

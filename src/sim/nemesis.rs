@@ -84,6 +84,7 @@ impl World {
         }
         self.draw_restriction();
         self.draw_client_pause();
+        self.draw_takeover();
         self.begin_stories();
         self.schedule(Nanos(self.plan.chaos_ns), Event::Next(Phase::Calm));
     }

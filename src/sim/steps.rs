@@ -345,6 +345,13 @@ impl World {
             self.coverage.hit("gateway-answered", ended.len() as u64);
         }
         self.coverage.hit("resolved-later", self.clients[client].resolved - resolved);
+        for note in core::mem::take(&mut self.clients[client].notes) {
+            if let Some(state) = note.what.state() {
+                self.trace.line(self.now, || format!("client {client}: {state}"));
+                self.coverage.hit(state, 1);
+            }
+            self.checks.note(note)?;
+        }
         for ended in &ended {
             self.trace.line(self.now, || format!("client {client}: {ended:?}"));
             let waited_ns = self.now.since(ended.sent_at);

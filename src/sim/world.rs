@@ -92,6 +92,8 @@ pub(super) enum Event {
     Door(Strike),
     /// Pauses a client and schedules the next pause.
     Nap(Strike),
+    /// A client claims the session of this client, or else of a random one.
+    Takeover(Option<usize>),
     /// Corrupts a file of a running node and schedules the next corruption.
     Rot,
     /// A node receives a hint that the process of another node is gone.
@@ -145,6 +147,7 @@ pub(super) struct World {
     pub(super) memory_may_count: bool,
     pub(super) restriction_random: Prng,
     pub(super) client_pause_random: Prng,
+    pub(super) takeover_random: Prng,
     /// The client that is restricted to one node in the last phase, and the reply count it must reach.
     pub(super) restricted_client: Option<(usize, u64)>,
     pub(super) machines: Vec<Machine>,
@@ -269,6 +272,7 @@ impl World {
             memory_may_count: false,
             restriction_random: Prng::new(plan.seed ^ 0x4F50_454E),
             client_pause_random: Prng::new(plan.seed ^ 0x4E41_5020),
+            takeover_random: Prng::new(plan.seed ^ 0x434C_4149),
             restricted_client: None,
             random,
             machines,
@@ -363,6 +367,7 @@ impl World {
                 self.strike(&strike);
             }
             Event::Strike(strike) => self.strike(&strike),
+            Event::Takeover(owner) => self.claim_session(owner),
             Event::Rot => {
                 self.draw_rot();
                 self.rot_running();

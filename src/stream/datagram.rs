@@ -30,6 +30,9 @@ pub const FLAG_WHOLE: u8 = 8;
 /// Welcome, client channel: the group is at feature level 4, so it takes runs and gateway messages.
 pub(crate) const FLAG_RUNS: u8 = 8;
 
+/// Welcome: the log names this client as the session's holder.
+pub(crate) const FLAG_FENCED: u8 = 2;
+
 /// Hello: the client cannot reach the leader, and asks this node to forward its datagrams.
 pub const FLAG_FORWARD: u8 = 16;
 
@@ -49,10 +52,21 @@ pub(crate) const REFUSE_BAD_KEY: u32 = 8;
 pub(crate) const REFUSE_BAD_CREDENTIAL: u32 = 9;
 /// [`RefuseBody::reason`] for a hello whose credential the leader has no identity key for.
 pub(crate) const REFUSE_NO_IDENTITY_KEY: u32 = 10;
+/// [`RefuseBody::reason`] for a client whose session another has taken over. The header's `stamp`
+/// is the id of the replaced client.
+pub const REFUSE_REPLACED: u32 = 11;
+/// [`RefuseBody::reason`] for a claim whose epoch is too low. The header's `stamp` is the least
+/// epoch that the leader accepts.
+pub const REFUSE_LOW_EPOCH: u32 = 12;
 
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: the group has never had a
 /// leader. The lower 16 bits are the voters that the node does not hear.
 pub(crate) const REFUSE_BOOTSTRAPPING: u32 = 1 << 16;
+/// In [`RefuseBody::reserved`] for an unknown session: the cluster is at feature level 5.
+pub(crate) const REFUSE_AT_LEVEL_5: u32 = 1 << 17;
+/// In [`RefuseBody::reserved`] for an unknown session: the session is open, and the refusal is for
+/// a replaced client of a release that does not know [`REFUSE_REPLACED`].
+pub(crate) const REFUSE_OLD_CLIENT: u32 = 1 << 18;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -415,7 +429,8 @@ pub struct RefuseBody {
     /// [`RefuseReason`].
     pub reason: U32,
     /// For [`RefuseReason::NoQuorum`]: bit N is set if voter N is silent, and bit 16 if the group
-    /// has never had a leader. Otherwise 0.
+    /// has never had a leader. For [`RefuseReason::UnknownSession`]: bit 17 is set from feature level 5
+    /// on, or bit 18 if the client was replaced. Otherwise 0.
     pub reserved: U32,
 }
 

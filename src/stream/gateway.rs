@@ -6,12 +6,13 @@
 
 /// Request: the next message belongs to session `client_sequence`. `received_through` is its MAC.
 pub const REQUEST_ENVELOPE: u8 = 7;
-/// Request: the payload is the body of a hello for slot `reserved`.
+/// Request: the payload is the body of a hello for slot `reserved`. `client_sequence` and
+/// `received_through` stand for the `position` and `commit` of that datagram.
 pub const REQUEST_HELLO: u8 = 8;
 /// Answer: the next message belongs to session `client_sequence` in slot `code`. `sequence` is its MAC.
 pub const ANSWER_ENVELOPE: u8 = 11;
 /// Answer: the payload is the body of a welcome or refusal for slot `code`. `flags` is the kind of
-/// that datagram, and `sequence` its stamp.
+/// that datagram, `sequence` its stamp, and `client_sequence` its flags of feature level 5.
 pub const ANSWER_HANDSHAKE: u8 = 12;
 /// Answer: the channel no longer carries epoch `sequence` of the session in slot `code`.
 pub const ANSWER_DETACHED: u8 = 13;

@@ -53,6 +53,10 @@ impl RequestKind {
     }
 }
 
+/// [`RequestHeader::kind`] of a request for all of the session's stored replies, which are sent as
+/// ordinary answers. It needs feature level 5.
+pub const REQUEST_RECALL: u8 = 9;
+
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]

@@ -19,6 +19,7 @@
 //!   not fit is dropped, and retransmission recovers it.
 
 pub mod channel_mac;
+pub(crate) mod claimant;
 pub mod datagram;
 mod deadlines;
 pub mod endpoint;

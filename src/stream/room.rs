@@ -5,6 +5,8 @@
 
 use core::ops::{Deref, Range};
 
+use super::pool::Parts;
+
 /// A fixed-capacity buffer that never reallocates. It dereferences to its initialised prefix.
 #[derive(Debug)]
 pub(crate) struct Room {
@@ -29,6 +31,17 @@ impl Room {
             self.grow(range.end);
         }
         &mut self.used[range]
+    }
+
+    /// Returns a payload in one piece: in place if possible, or else copied here.
+    #[inline(always)]
+    pub(crate) fn contiguous<'a>(&'a mut self, payload: Parts<'a>) -> &'a [u8] {
+        if let Some(bytes) = payload.contiguous() {
+            return bytes;
+        }
+        let whole = self.part(0..payload.len());
+        payload.copy_to(whole);
+        whole
     }
 
     #[cold]

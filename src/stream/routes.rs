@@ -91,6 +91,11 @@ impl Routes {
         true
     }
 
+    /// The epoch of the newest hello with this nonce.
+    pub(crate) fn epoch(&self, nonce: u64) -> Option<u64> {
+        self.by_nonce.find(nonce).map(|number| self.table[number as usize].epoch)
+    }
+
     /// The address of the client whose hello had this nonce.
     #[must_use]
     pub fn asker(&self, nonce: u64) -> Option<SocketAddr> {

@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("control", &["limits", "types", "error", "mutants", "frame", "link"]),
     ("edge", &["limits", "types", "error", "frame"]),
-    ("client", &["limits", "types", "error", "frame", "stream"]),
+    ("client", &["limits", "types", "error", "frame", "stream", "service"]),
     ("subscription", &["limits", "types", "mutants", "frame", "link", "journal", "control"]),
     ("io", &["limits", "types", "error", "frame", "link", "journal", "stream", "replica"]),
     (

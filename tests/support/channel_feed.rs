@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate::client::{Client, ClientSettings, Gateway, SessionEvent, SessionOptions};
-use quorate::frame::levels::LEVEL_4;
+use quorate::frame::levels::LEVEL_5;
 use quorate::frame::{Predecessor, check_frame};
 use quorate::limits::{SEGMENT_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT};
 use quorate::link::{
@@ -125,7 +125,7 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
         Core::new(settings(), end(0), memory::log(GROUP), state, core_link, shared, wakers, start);
     let leadership = Leadership { generation: Generation { counter: 1, random: 5 }, term: Term(1) };
     for order in [
-        ControlToCore::FoundingLevel(LEVEL_4),
+        ControlToCore::FoundingLevel(LEVEL_5),
         ControlToCore::Fence(leadership),
         ControlToCore::MayAckMemory(true),
         ControlToCore::Lead(leadership),
@@ -135,7 +135,7 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
     let client_settings = |seed| ClientSettings::new(GROUP, vec![address(0)], seed);
     let mut client = Client::new(client_settings(1), end(1)).expect("the defaults");
     let mut gateway = Gateway::new(client_settings(2), end(2)).expect("the defaults");
-    let keys = [(); 2].map(|()| gateway.open(SessionOptions::default()).expect("the defaults"));
+    let mut keys = [(); 2].map(|()| gateway.open(SessionOptions::default()).expect("the defaults"));
     let mut answers = [0; 2];
     for turn in 1..30 {
         let at = Nanos(turn * Nanos::MILLISECOND);
@@ -145,6 +145,12 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
             let _ = (client.send(command), gateway.send(keys[0], command));
         }
         let _ = gateway.query(keys[1], b"");
+        if turn == 22 {
+            // One session is taken over, and the other resumed.
+            let [mut taken, mut resumed] = [(); 2].map(|()| SessionOptions::default());
+            (taken.take_over, resumed.resume) = (client.ticket(), gateway.ticket(keys[0]));
+            keys = [resumed, taken].map(|options| gateway.open(options).expect("the defaults"));
+        }
         client.poll(at, |_| answers[0] += 1);
         gateway.poll(at, |_, event| {
             answers[1] += usize::from(matches!(event, SessionEvent::Answer(_)));

@@ -5,6 +5,7 @@ use zerocopy::FromBytes;
 
 use quorate::frame::Kind;
 use quorate::frame::controls::{GroupControl, Who};
+use quorate::frame::holder::HolderRecord;
 use quorate::frame::identities::{Action, Change, SessionCredential};
 use quorate::frame::locations::Record;
 use quorate::frame::members::MemberList;
@@ -257,6 +258,13 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
     if let Some(SchemaPart { total, offset, bytes, .. }) = SchemaPart::read(payload) {
         let value = format!("bytes {offset}..{} of {total}", offset + bytes.len());
         return Some(vec![("key", json!("schema")), ("value", json!(value))]);
+    }
+    if let Some(record) = HolderRecord::read(payload) {
+        return Some(vec![
+            ("key", json!("takeover")),
+            ("session", json!(record.session().0)),
+            ("client", json!(format!("{:x}", record.client()))),
+        ]);
     }
     if key == SETTING_FEATURE_LEVEL {
         return Some(vec![("key", json!("feature-level")), ("value", json!(value))]);

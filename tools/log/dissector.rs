@@ -19,15 +19,17 @@ use quorate::limits::{
 use quorate::service::CloseReason;
 use quorate::stream::datagram::{
     DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody,
-    LaneHeader, MatchAnswer, MatchRequest, NODE_NONE, NakRange, RefuseBody, RefuseReason,
-    StatusBody, WelcomeBody,
+    LaneHeader, MatchAnswer, MatchRequest, NODE_NONE, NakRange, REFUSE_LOW_EPOCH, REFUSE_REPLACED,
+    RefuseBody, RefuseReason, StatusBody, WelcomeBody,
 };
 use quorate::stream::guard::ControlTag;
 use quorate::stream::keys::TAG_BYTES;
 use quorate::stream::local::{
     CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
-use quorate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use quorate::stream::message::{
+    AnswerHeader, AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind,
+};
 use quorate::stream::{gateway, packed};
 use quorate::types::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
@@ -112,7 +114,9 @@ fn names() -> Vec<Names> {
         (packed::REQUEST_RUN, "Run"),
         (gateway::REQUEST_ENVELOPE, "Envelope"),
         (gateway::REQUEST_HELLO, "Hello"),
+        (REQUEST_RECALL, "Recall"),
     ];
+    let refusals = [(REFUSE_REPLACED as u8, "Replaced"), (REFUSE_LOW_EPOCH as u8, "LowEpoch")];
     let answers = [
         (packed::ANSWER_RUN, "Run"),
         (gateway::ANSWER_ENVELOPE, "Envelope"),
@@ -128,7 +132,7 @@ fn names() -> Vec<Names> {
         ("request.kind", with(named(|number| RequestKind::from_u8(number as u8)), &requests)),
         ("answer.outcome", with(named(|number| AnswerKind::from_u8(number as u8)), &answers)),
         ("local_answer.outcome", named(|number| LocalOutcome::from_u8(number as u8))),
-        ("refuse.reason", named(RefuseReason::from_u32)),
+        ("refuse.reason", with(named(RefuseReason::from_u32), &refusals)),
         ("session_close.reason", named(|number| CloseReason::from_u8(number as u8))),
         ("control.kind", named(control_kind)),
         ("frame.kind", Kind::ALL.map(|kind| (kind as u32, kind.name().to_owned())).to_vec()),

@@ -2,6 +2,7 @@
 
 use core::ops::Range;
 
+use quorate::frame::holder::HolderRecord;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::frame::run::{Unpacker, stored_ranges};
 use quorate::frame::{Kind, Predecessor};
@@ -251,6 +252,7 @@ pub(crate) fn session_of(found: &Found<'_>) -> Option<u64> {
         Kind::Command | Kind::CommandBatch => CommandPrefix::read_from_prefix(found.payload)
             .ok()
             .map(|(prefix, _)| prefix.session.get()),
+        Kind::GroupSetting => HolderRecord::read(found.payload).map(|record| record.session().0),
         _ => None,
     }
 }

@@ -86,6 +86,7 @@ impl Session {
             Some(Kind::SessionClose) => {
                 self.closed = Some((time, field("reason").unwrap_or_default()));
             }
+            Some(Kind::GroupSetting) => {} // a takeover
             _ => {
                 self.commands += 1;
                 self.bytes += own_bytes(found).len() as u64;

@@ -208,6 +208,10 @@ fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
             events.push(Event { what: "session closed", time: Some(time), detail });
             return Ok(ControlFlow::Break(()));
         }
+        if found.header.kind() == Some(Kind::GroupSetting) {
+            events.push(Event { what: "session taken over", time: Some(time), detail });
+            return Ok(ControlFlow::Continue(()));
+        }
         if of(&found).is_some_and(|later| later.prefix.client_sequence.get() == number) {
             events.push(Event { what: "repeated", time: Some(time), detail });
             return Ok(ControlFlow::Continue(()));

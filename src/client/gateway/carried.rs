@@ -6,6 +6,7 @@ use super::queue::Queue;
 use super::{SessionEvent, SessionKey, SessionOptions};
 use crate::client::answers::{RunAnswers, Verdict, judge};
 use crate::client::session::Session;
+use crate::client::takeover::{Hold, Refused};
 use crate::client::{
     Answer, ClientSettings, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request,
     SessionTicket,
@@ -47,6 +48,11 @@ pub(super) struct Carried {
     mac: Option<ChannelMac>,
     /// The session id is 0 until the first welcome of a new session.
     pub(super) ticket: SessionTicket,
+    pub(super) hold: Hold,
+    /// The request for the stored replies has yet to be sent.
+    recall_due: bool,
+    /// Draws the epoch for a repeated claim.
+    random: Prng,
     pub(super) link: Link,
     invitation: u64,
     refusals: u32,
@@ -80,15 +86,22 @@ impl Carried {
             epoch: random.next_u64() >> 1,
             next: ClientSequence(1),
         };
-        let mut ticket = options.resume.map_or(fresh, SessionTicket::next_life);
-        // Two clients that resume from one ticket must not derive the same key.
-        ticket.epoch = ticket.epoch.saturating_add(random.next_u64() >> 33);
+        let given = options.take_over.map(SessionTicket::without_progress).or(options.resume);
+        let mut hold = Hold::new(fresh.nonce, given);
+        if options.take_over.is_some() {
+            hold.take_over();
+        }
+        let mut ticket = given.map_or(fresh, SessionTicket::next_life);
+        ticket.epoch = SessionTicket::scattered(ticket.epoch, random);
         Self {
             key,
             options,
             prover,
             mac: None,
             ticket,
+            hold,
+            recall_due: false,
+            random: Prng::new(fresh.epoch),
             link: Link::Detached(Nanos(0)),
             invitation: 0,
             refusals: 0,
@@ -116,7 +129,9 @@ impl Carried {
             _ if self.closing => ClientState::Closing,
             (ClientState::Open, Some(Obstacle::NoSpace)) => ClientState::NoSpace,
             (ClientState::Open, Some(Obstacle::NoQuorum { .. })) => ClientState::NoQuorum,
-            (ClientState::Open, _) if !self.is_attached() => ClientState::Connecting,
+            (ClientState::Open, _) if !self.is_attached() || self.hold.recalls() => {
+                ClientState::Connecting
+            }
             _ => channel,
         }
     }
@@ -165,7 +180,7 @@ impl Carried {
     pub(super) fn check_timers(&mut self, now: Nanos, settings: &ClientSettings) {
         let interval = settings.end.keep_alive_ns.min(self.options.timeout_ns / 4);
         self.keep_alive_due = now.since(self.sent_at) >= interval;
-        if self.closing || self.queue.unanswered() > 0 {
+        if self.closing || self.queue.unanswered() > 0 || self.hold.recalls() {
             let waited = now.since(*self.waits_since.get_or_insert(now));
             if self.wants_close() && (self.ticket.session.0 == 0 || waited >= CLOSE_NS) {
                 self.ended = Some(SessionEvent::Closed(CloseCause::Asked));
@@ -179,15 +194,18 @@ impl Carried {
         let SessionTicket { session, nonce, epoch, .. } = self.ticket;
         let hello = HelloBody {
             nonce: nonce.into(),
-            session: session.0.into(),
+            session: self.hold.session_word(session).into(),
             epoch: epoch.into(),
             timeout: self.options.timeout_ns.into(),
         };
         let proof =
             self.prover.map(|prover| prover.prove(&hello, core::mem::take(&mut self.invitation)));
         let name = proof.as_ref().map_or(self.options.name.as_bytes(), IntoBytes::as_bytes);
+        let [client_sequence, received_through] = self.hold.claimant().words().map(Into::into);
         let header = RequestHeader {
             kind: REQUEST_HELLO,
+            client_sequence,
+            received_through,
             reserved: (self.key.slot as u16).into(),
             ..RequestHeader::new_zeroed()
         };
@@ -197,7 +215,10 @@ impl Carried {
 
     pub(super) fn has_message(&self) -> bool {
         self.link == Link::Attached
-            && (self.queue.has_unsent() || self.keep_alive_due || self.wants_close())
+            && (self.queue.has_unsent()
+                || self.recall_due
+                || self.keep_alive_due
+                || self.wants_close())
     }
 
     /// Sends the message that [`Carried::has_message`] has announced.
@@ -209,7 +230,9 @@ impl Carried {
         }
         let length = (size_of::<RequestHeader>() as u32).into();
         let bare = RequestHeader { length, ..RequestHeader::new(kind, self.ticket.next, received) };
-        let (header, payload) = self.queue.next_message(received).unwrap_or((bare, &[]));
+        let recalls = core::mem::take(&mut self.recall_due) && kind != RequestKind::Close;
+        let idle = if recalls { Hold::recall_request() } else { bare };
+        let (header, payload) = self.queue.next_message(received).unwrap_or((idle, &[]));
         let tag =
             self.mac.as_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), &[payload]));
         let envelope = RequestHeader {
@@ -223,13 +246,21 @@ impl Carried {
         (self.sent_at, self.keep_alive_due) = (now, false);
     }
 
-    /// Handles a welcome or a refusal. Returns the session's id if it is open for the first time.
+    /// Returns the session's id once, when it first accepts requests.
+    #[inline]
+    pub(super) fn take_opened(&mut self) -> Option<SessionId> {
+        let opens = !self.opened && self.is_attached() && !self.hold.recalls();
+        self.opened |= opens;
+        opens.then_some(self.ticket.session)
+    }
+
+    /// Handles a welcome or a refusal. Returns `None` unless it attaches the session.
     pub(super) fn on_handshake(
         &mut self,
         now: Nanos,
         header: &AnswerHeader,
         body: &[u8],
-    ) -> Option<SessionId> {
+    ) -> Option<()> {
         if self.is_attached() {
             return None;
         }
@@ -251,25 +282,34 @@ impl Carried {
         if let Some(prover) = &self.prover {
             self.mac = Some(prover.accept(welcome, proof)?);
         }
-        if !self.opened && next.0 - 1 > welcome.last_client_sequence.get() {
+        let last = welcome.last_client_sequence.get();
+        if self.hold.recalls() {
+            self.next_command = last.saturating_add(1);
+            self.ticket.next = ClientSequence(self.next_command);
+        } else if !self.opened && next.0 - 1 > last {
             // The ticket confirms a command that the group does not have.
             self.ended = Some(SessionEvent::Closed(CloseCause::SessionLost));
             return None;
         }
+        self.hold.on_welcome(header.client_sequence.get() as u8, ClientSequence(last));
+        self.recall_due = self.hold.recalls();
         (self.ticket.session, self.link, self.sent_at, self.waits_since) =
             (id, Link::Attached, now, None);
         self.in_flight_max = welcome.in_flight_max.get().max(1) as usize;
         // Only an answer shows that there is space again.
         self.obstacle.take_if(|why| *why != Obstacle::NoSpace || self.queue.unanswered() == 0);
         self.queue.rewind();
-        (!core::mem::replace(&mut self.opened, true)).then_some(id)
+        Some(())
     }
 
-    fn on_refusal(&mut self, now: Nanos, refusal: &RefuseBody, invitation: u64) {
+    fn on_refusal(&mut self, now: Nanos, refusal: &RefuseBody, stamp: u64) {
+        if let Some(refused) = self.hold.on_refusal(refusal, stamp) {
+            return self.on_hold_refused(now, refused);
+        }
         self.obstacle = Obstacle::of(refusal).or(self.obstacle);
         match (RefuseReason::from_u32(refusal.reason.get()), self.obstacle) {
             (Some(RefuseReason::SayAgain), _) => {
-                (self.link, self.invitation) = (Link::Detached(now), invitation);
+                (self.link, self.invitation) = (Link::Detached(now), stamp);
             }
             (Some(RefuseReason::UnknownSession), _) => {
                 let cause =
@@ -280,15 +320,26 @@ impl Carried {
                 self.ended = Some(SessionEvent::Refused(why));
             }
             (reason, _) => {
-                if reason == Some(RefuseReason::BackPressure)
-                    && !self.opened
-                    && self.options.resume.is_some()
-                {
+                if reason == Some(RefuseReason::BackPressure) && self.hold.claims() {
                     // An earlier client has opened more channels than its ticket shows.
                     self.ticket.epoch = SessionTicket::later(self.ticket.epoch);
                 }
                 self.retry(now);
             }
+        }
+    }
+
+    fn on_hold_refused(&mut self, now: Nanos, refused: Refused) {
+        match refused {
+            Refused::Replaced => self.ended = Some(SessionEvent::Closed(CloseCause::SessionLost)),
+            Refused::NeedsUpgrade => {
+                self.ended = Some(SessionEvent::Refused(Obstacle::NeedsUpgrade))
+            }
+            Refused::LowEpoch(least) if self.ticket.epoch < least => {
+                self.ticket.epoch = SessionTicket::scattered(least, &mut self.random);
+                self.detach(now);
+            }
+            Refused::LowEpoch(_) | Refused::NotOurs => {}
         }
     }
 
@@ -329,13 +380,19 @@ impl Carried {
     }
 
     fn deliver(&mut self, answer: Answer<'_>, handler: &mut impl FnMut(Answer<'_>)) {
-        // A resumed session can get stored replies before it has resent the commands, and so miss some.
+        if self.hold.recalls() {
+            self.waits_since = None;
+            return self.hold.on_recalled(answer);
+        }
+        // Below feature level 5, a resumed session can get stored replies before it has resent the
+        // commands, and so miss some.
         let is_next = answer.request == Request::Command(self.ticket.next);
         if (is_next || matches!(answer.request, Request::Query(_)))
             && self.queue.answer(answer.request)
         {
             self.ticket.next.0 += u64::from(is_next);
             (self.waits_since, self.refusals, self.obstacle) = (None, 0, None);
+            self.hold.on_answer(&answer);
             handler(answer);
         }
     }

@@ -9,6 +9,7 @@ use self::table::Table;
 use super::{
     Answer, CLIENT_NAME_BYTES_MAX, Client, ClientCounters, ClientSettings, ClientSettingsError,
     ClientState, CloseCause, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
+    Takeover,
 };
 use crate::stream::message::RequestKind;
 use crate::stream::network::Network;
@@ -40,13 +41,21 @@ pub struct SessionOptions {
     pub timeout_ns: u64,
     /// Resumes a session of any earlier client: see [`ClientSettings::resume`].
     pub resume: Option<SessionTicket>,
+    /// Takes over a session of any earlier client, as [`Client::take_over`] does. `resume` is then
+    /// ignored. [`Gateway::takeover`] has the result.
+    pub take_over: Option<SessionTicket>,
 }
 
 impl SessionOptions {
     /// A new session with the default timeout.
     #[must_use]
     pub fn named(name: &str) -> Self {
-        Self { name: name.to_owned(), timeout_ns: SESSION_TIMEOUT_NS_DEFAULT, resume: None }
+        Self {
+            name: name.to_owned(),
+            timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
+            resume: None,
+            take_over: None,
+        }
     }
 }
 
@@ -64,11 +73,14 @@ pub enum SessionEvent<'a> {
     Opened(SessionId),
     /// A request has ended.
     Answer(Answer<'a>),
-    /// The session was never opened, because of its credential or the group's limit on sessions.
-    /// No event follows.
+    /// The session was never opened, because of its credential, the cluster's limit on sessions, or
+    /// a takeover below feature level 5. No event follows.
     Refused(Obstacle),
     /// The session has ended, and every request has had its answer. No event follows.
     Closed(CloseCause),
+    /// Another client has resumed the session or taken it over. The unanswered requests now end as
+    /// unknown, and then the session closes with [`CloseCause::SessionLost`].
+    Replaced,
 }
 
 /// Many sessions on one channel, for a program that serves many users. It needs feature level 4.
@@ -197,7 +209,26 @@ impl<N: Network> Gateway<N> {
     #[must_use]
     pub fn ticket(&self, key: SessionKey) -> Option<SessionTicket> {
         let session = self.sessions.get(key)?;
-        (session.ticket.session.0 > 0 && session.link != Link::Leaving).then_some(session.ticket)
+        (session.ticket.session.0 > 0 && session.link != Link::Leaving)
+            .then(|| session.hold.limit(session.ticket))
+    }
+
+    /// The result of [`SessionOptions::take_over`], once [`SessionEvent::Opened`] has been reported.
+    #[must_use]
+    pub fn takeover(&self, key: SessionKey) -> Option<&Takeover> {
+        self.sessions.get(key)?.hold.takeover()
+    }
+
+    /// The id in a session's hellos.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn id(&self, key: SessionKey) -> Option<u64> {
+        Some(self.sessions.get(key)?.hold.claimant().id)
+    }
+
+    /// See [`Client::mismatch`].
+    #[must_use]
+    pub fn mismatch(&self, key: SessionKey) -> Option<ClientSequence> {
+        self.sessions.get(key)?.hold.mismatch
     }
 
     /// Why the channel or this session was last refused, while that lasts.

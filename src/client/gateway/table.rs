@@ -101,11 +101,17 @@ impl Table {
         let Some(&Some(Carried { key, .. })) = self.slots.get(slot) else { return };
         let ended = self.edit(key, |session| {
             change(session, handler);
+            if let Some(id) = session.take_opened() {
+                handler(key, SessionEvent::Opened(id));
+            }
             session.ended
         });
         if let Some(Some(event)) = ended
             && let Some(mut session) = self.remove(key)
         {
+            if session.hold.replaced {
+                handler(key, SessionEvent::Replaced);
+            }
             session.give_up(|answer| handler(key, SessionEvent::Answer(answer)));
             handler(key, event);
             self.check_at = Nanos(0);
@@ -136,10 +142,8 @@ impl Table {
                     });
                 }
                 (None, ANSWER_ENVELOPE) => self.envelope = Some(*header),
-                (None, ANSWER_HANDSHAKE) => self.update(slot, handler, |session, handler| {
-                    if let Some(id) = session.on_handshake(now, header, payload) {
-                        handler(session.key, SessionEvent::Opened(id));
-                    }
+                (None, ANSWER_HANDSHAKE) => self.update(slot, handler, |session, _| {
+                    session.on_handshake(now, header, payload);
                 }),
                 (None, ANSWER_DETACHED) => self.update(slot, handler, |session, _| {
                     if session.ticket.epoch == header.sequence.get() {

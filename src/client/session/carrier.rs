@@ -2,7 +2,6 @@
 
 use super::{RECORDS_SPARE, Session};
 use crate::client::ClientSettings;
-use crate::client::answers::contiguous;
 use crate::client::outbox::Outbox;
 use crate::limits::LANE_MESSAGE_BYTES_MAX;
 use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
@@ -65,7 +64,7 @@ impl Session {
             let mut bytes = 0;
             let valid = self.end.messages(&self.pool).all(|message| {
                 bytes += message.span();
-                take(&message.answer(), contiguous(message.payload, &mut self.reply))
+                take(&message.answer(), self.reply.contiguous(message.payload))
             });
             if valid && bytes > 0 {
                 self.delivered(now, bytes);

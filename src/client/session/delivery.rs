@@ -1,7 +1,7 @@
 //! Passes the answers that have arrived to the program.
 
 use super::{Phase, Session};
-use crate::client::answers::{RunAnswers, Verdict, contiguous, judge};
+use crate::client::answers::{RunAnswers, Verdict, judge};
 use crate::client::{Answer, CloseCause, Outcome, Request};
 use crate::stream::message::AnswerKind;
 use crate::stream::packed::ANSWER_RUN;
@@ -54,14 +54,19 @@ impl Session {
             let verdict = judge(&header);
             last = Some(verdict);
             let Verdict::Final(request, outcome) = verdict else { break };
+            let reply = self.reply.contiguous(message.payload);
+            let answer = Answer { request, outcome, sequence: header.sequence(), reply };
             if self.outbox.answer(request) {
                 self.outbox.release(acknowledged);
                 self.counters.answers += 1;
                 if matches!(request, Request::Command(_)) {
                     self.no_space = None;
                 }
-                let reply = contiguous(message.payload, &mut self.reply);
-                handler(Answer { request, outcome, sequence: header.sequence(), reply });
+                self.hold.on_answer(&answer);
+                handler(answer);
+            } else if self.hold.recalls() {
+                self.hold.on_recalled(answer);
+                self.carries_requests = self.hold.recalls();
             } else {
                 self.counters.duplicates += 1;
             }
@@ -80,7 +85,7 @@ impl Session {
     fn deliver_packed(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         let Some(message) = self.end.messages(&self.pool).next() else { return };
         let (header, bytes) = (message.answer(), message.span());
-        let mut answers = RunAnswers::new(&header, contiguous(message.payload, &mut self.reply));
+        let mut answers = RunAnswers::new(&header, self.reply.contiguous(message.payload));
         while let Some(request) = answers.peek() {
             let awaited = self.outbox.answer_with(request, |waiting| {
                 let mut count = 0;

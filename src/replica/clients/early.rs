@@ -45,6 +45,7 @@ impl EarlyHellos {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stream::claimant::Claimant;
 
     fn from(port: u16) -> Origin {
         Origin::Address(([127, 0, 0, 1], port).into())
@@ -54,7 +55,7 @@ mod tests {
         let mut bytes = [0; 9];
         bytes[..8].copy_from_slice(&nonce.to_le_bytes());
         bytes[8] = last;
-        HelloBytes::copy(&bytes)
+        HelloBytes::copy(Claimant::default(), &bytes)
     }
 
     #[test]

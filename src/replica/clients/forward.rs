@@ -15,12 +15,14 @@ use core::net::SocketAddr;
 use zerocopy::FromBytes;
 
 use super::gateway::Origin;
+use crate::frame::levels::LEVEL_5;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::Service;
+use crate::stream::claimant::Standing;
 use crate::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, LaneHeader, RefuseBody, RefuseReason,
-    WelcomeBody, parse,
+    DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, LaneHeader, REFUSE_LOW_EPOCH,
+    RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use crate::stream::network::{Destination, Network};
 use crate::stream::routes::Routes;
@@ -106,6 +108,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
         let Some(leader) = self.live_leader_address(now) else { return false };
         let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
+        if hello.claimant.standing == Standing::Claims
+            && self.state.feature_level() >= LEVEL_5
+            && let Some(routed) = self.serving.forwarding.routes.epoch(nonce)
+            && epoch < routed
+        {
+            // The route of the session's earlier client would make this hello look delayed.
+            self.refuse_claim(now, (Origin::Address(from), nonce), (REFUSE_LOW_EPOCH, 0), routed);
+            return true;
+        }
         if self.is_member(from)
             || !self.serving.forwarding.routes.on_hello(now.at, from, nonce, epoch)
         {

@@ -25,9 +25,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(in crate::replica) fn serve_gateway(&mut self, now: Now, lane: LaneIndex) {
         while let Some(unpacked) = self.clients.lanes.unpack(now.at, lane) {
             match unpacked {
-                Unpacked::Hello(via, bytes) => {
+                Unpacked::Hello(via, claimant, bytes) => {
                     // The channel rejects replays, so only a credential's proof needs an invitation.
-                    let (from, hello) = (Origin::Gateway(via), HelloBytes::copy(bytes));
+                    let (from, hello) = (Origin::Gateway(via), HelloBytes::copy(claimant, bytes));
                     if self.is_of_now(now, from, &DatagramHeader::new_zeroed(), &hello) {
                         self.on_hello(now, from, &hello);
                     }

@@ -95,7 +95,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let issued = self.state.identities().registry().current(name, id).copied();
         let session = SessionId(body.session.get());
         let reason = match issued.map(|issued| self.serving.identities.keys.find(issued.key)) {
-            None if session.0 != 0 => RefuseReason::UnknownSession as u32,
+            None if session.0 != 0 => {
+                self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
+                return None;
+            }
             None => REFUSE_BAD_CREDENTIAL,
             Some(None) => REFUSE_NO_IDENTITY_KEY,
             Some(Some((_, key))) => {

@@ -10,15 +10,19 @@
 //! * A query is answered only after its read index is applied, and a majority has echoed a timestamp
 //!   that was sent after the query arrived (`ReadIndex`, Raft thesis §6.4).
 //! * A session is resumed only with its nonce, and with the credential that opened it.
+//! * From feature level 5, a replaced client gets no channel, and a resent command gets a stored reply
+//!   only if it has the same bytes.
 
 mod early;
 pub(super) mod forward;
 mod gateway;
+mod holders;
 pub(crate) mod identities;
 mod invitations;
 mod local_reads;
 mod queries;
 mod replies;
+mod resent;
 mod text;
 
 use core::net::SocketAddr;
@@ -31,11 +35,13 @@ use zerocopy::{FromBytes, IntoBytes};
 use self::early::EarlyHellos;
 use self::forward::Forwarding;
 use self::gateway::Origin;
+use self::holders::{Admission, Stalled};
 use self::identities::Caller;
 use self::identities::IdentityState;
 use self::invitations::Invitations;
 use self::local_reads::Locals;
 use self::queries::Queries;
+use self::resent::Comparison;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
 use super::counters::Counters;
@@ -43,23 +49,27 @@ use super::leader::quorum;
 use super::leader::unapplied;
 use super::settings::CoreSettings;
 use crate::frame::Kind;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::frame::payload::SessionOpen;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
-use crate::limits::{LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, REPLY_BYTES_MAX, RUN_BYTES_MAX};
+use crate::limits::{
+    LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, REPLY_BYTES_MAX, RUN_BYTES_MAX,
+};
 use crate::mutants::Mutant;
 use crate::service::{CloseReason, Reply, Service};
 use crate::session::{Outcome, SessionInfo};
+use crate::stream::claimant::{Claimant, SESSION_FENCED_ONLY};
 use crate::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader, RefuseBody,
-    RefuseReason, WelcomeBody,
+    DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
+    REFUSE_AT_LEVEL_5, RefuseBody, RefuseReason, WelcomeBody,
 };
 use crate::stream::endpoint::{EndSettings, LaneError};
 use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
 use crate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
 use crate::stream::network::{Destination, Network};
 use crate::stream::proof::WelcomeProof;
+use crate::stream::room::Room;
 use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 
 /// Maximum hellos that wait for their session to commit. Further ones are refused with back-pressure.
@@ -108,12 +118,16 @@ pub(super) struct Clients {
     /// Hellos that arrived before the term opened.
     pub(super) early: EarlyHellos,
     invitations: Invitations,
+    /// Hellos that wait for their session-open entry or holder record to be applied.
     hellos: VecDeque<PendingHello>,
+    stalled: Stalled,
     /// Queries that wait for a majority to confirm that this node still leads.
     queries: VecDeque<PendingQuery>,
     /// Channels with replies that did not fit in the send buffer.
     owing: VecDeque<LaneIndex>,
     scratch: Box<[u8]>,
+    /// Where a resent command is put together, to compare it.
+    resent: Room,
     /// The run of commands that is being admitted. That can write replies, which have their own buffer.
     pub(super) run: Box<[u8]>,
     /// Whether the commands of a run may share a frame.
@@ -130,6 +144,12 @@ pub(super) struct Clients {
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Ingress {
     pub(super) session: SessionId,
+    /// What the channel's hello said about its client.
+    pub(super) claimant: Claimant,
+    /// The id under which a holder record would name that client.
+    client: u64,
+    /// Set while the channel's commands must be compared with applied ones.
+    pub(super) comparison: Option<Comparison>,
     /// The last command that is in the log.
     pub(super) appended: ClientSequence,
     /// The last command whose reply was written to the channel, or that needs none. `None` until the
@@ -152,6 +172,9 @@ struct PendingHello {
     epoch: u64,
     from: Origin,
     caller: Caller,
+    claimant: Claimant,
+    /// It names no session.
+    opens: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -182,9 +205,11 @@ impl Clients {
             early: EarlyHellos::new(),
             invitations: Invitations::new(settings.seed),
             hellos: VecDeque::with_capacity(HELLOS_MAX),
+            stalled: Stalled::new(),
             queries: VecDeque::with_capacity(settings.lanes_max),
             owing: VecDeque::with_capacity(settings.lanes_max),
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
+            resent: Room::new(LANE_MESSAGE_BYTES_MAX),
             run: vec![0; RUN_BYTES_MAX].into(),
             pack_runs: true,
             reply_run: Box::new([0; RUN_BYTES_MAX]),
@@ -255,7 +280,7 @@ impl Clients {
         &mut self,
         now: Nanos,
         session: SessionId,
-        appended: ClientSequence,
+        (appended, comparison): (ClientSequence, Option<Comparison>),
         hello: PendingHello,
     ) -> Option<LaneIndex> {
         let opened = match hello.from {
@@ -268,7 +293,9 @@ impl Clients {
             }
             // Drop the queries of this slot's previous channel. Its client will send them again.
             self.queries.retain(|query| query.lane != lane);
-            self.ingress[lane.0 as usize] = Ingress { session, appended, ..Ingress::default() };
+            let (claimant, client) = (hello.claimant, hello.sender().client);
+            self.ingress[lane.0 as usize] =
+                Ingress { session, claimant, client, comparison, appended, ..Ingress::default() };
         }
         Some(opened.lane())
     }
@@ -310,9 +337,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         };
         let Some(caller) = self.authenticate(now, from, hello, (&body, name)) else { return };
-        let pending =
-            PendingHello { nonce: body.nonce.get(), epoch: body.epoch.get(), from, caller };
-        let session = SessionId(body.session.get());
+        let mut session = SessionId(body.session.get());
+        if self.state.feature_level() >= LEVEL_5 {
+            session.0 &= !SESSION_FENCED_ONLY;
+        }
+        let pending = PendingHello {
+            nonce: body.nonce.get(),
+            epoch: body.epoch.get(),
+            from,
+            caller,
+            claimant: hello.claimant,
+            opens: session.0 == 0,
+        };
         let known = self.state.sessions().info(session);
         if known.is_some_and(|info| info.nonce == pending.nonce) {
             // Resume even before the term is open, so that the commands share the term start's sync.
@@ -337,7 +373,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         let sessions = self.state.sessions();
-        if sessions.count() + self.clients.hellos.len() >= sessions.limits().sessions_max {
+        let opening = self.clients.hellos.iter().filter(|hello| hello.opens).count();
+        if sessions.count() + opening >= sessions.limits().sessions_max {
             return self.refuse(now, from, body.nonce, RefuseReason::SessionsFull);
         }
         let timeout = body
@@ -346,19 +383,32 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             .clamp(self.settings.session_timeout_ns.0, self.settings.session_timeout_ns.1);
         let open = SessionOpen { nonce: body.nonce, timeout: U64::new(timeout) };
         let name = self.logged_name(&caller, name, NAME_BYTES_MAX);
+        self.append_for_hello(now, pending, Kind::SessionOpen, &[open.as_bytes(), name]);
+    }
+
+    /// Appends the entry that a hello must wait for. Refuses the hello and returns false without room.
+    fn append_for_hello(
+        &mut self,
+        now: Now,
+        hello: PendingHello,
+        kind: Kind,
+        parts: &[&[u8]],
+    ) -> bool {
         let full = self.clients.hellos.len() == HELLOS_MAX;
-        if full || !self.append_entry(now, Kind::SessionOpen, &[open.as_bytes(), name]) {
+        if full || !self.append_entry(now, kind, parts) {
             let reason = if self.lacks_space(!full) {
                 RefuseReason::NoSpace
             } else {
                 RefuseReason::BackPressure
             };
-            return self.refuse(now, from, body.nonce, reason);
+            self.refuse(now, hello.from, U64::new(hello.nonce), reason);
+            return false;
         }
-        self.clients.hellos.push_back(pending);
+        self.clients.hellos.push_back(hello);
+        true
     }
 
-    /// Answers the waiting hello once its session-open entry is applied, successfully or not.
+    /// Answers the waiting hello once its session-open entry or holder record is applied.
     pub(super) fn on_session_outcome(&mut self, now: Now, outcome: &Outcome) {
         let (nonce, session) = match *outcome {
             Outcome::SessionOpened { id, nonce } => (nonce, Some(id)),
@@ -378,8 +428,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Answers a hello for an open session. Returns false, with nothing sent, while its close is
-    /// unapplied, or too many entries are unapplied to tell which of its commands are in the log.
+    /// Answers a hello for an open session. Returns false, with nothing sent, while its close or
+    /// takeover is unapplied, or too many entries are unapplied to tell which of its commands are in the log.
     fn welcome(&mut self, now: Now, session: SessionId, hello: PendingHello) -> bool {
         let Some(SessionInfo { last, .. }) = self.state.sessions().info(session) else {
             return false;
@@ -389,18 +439,28 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::UnknownSession);
             return true;
         }
+        let mut mismatched = hello.claimant.mismatched;
         let appended = if let Some(old) = self.clients.lanes.find(session) {
             let ingress = &self.clients.ingress[old.0 as usize];
+            mismatched |=
+                ingress.comparison.is_some_and(|it| it.mismatched) && hello.claimant.is_old();
             (!ingress.closing).then_some(ingress.appended.max(last))
         } else {
             let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
             unapplied::last_command(frames, session, last)
         };
         let Some(mut appended) = appended else { return false };
+        match self.admit_client(now, session, &hello, appended > last) {
+            Admission::Welcome => {}
+            Admission::Handled => return true,
+            Admission::Later => return false,
+        }
+        let comparison =
+            Comparison::new(last, mismatched).filter(|_| self.state.feature_level() >= LEVEL_5);
         if matches!(hello.from, Origin::Gateway(_)) && self.planted(Mutant::ForgetCarriedCommands) {
             appended = last;
         }
-        let Some(lane) = self.clients.begin(now.at, session, appended, hello) else {
+        let Some(lane) = self.clients.begin(now.at, session, (appended, comparison), hello) else {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
         };
@@ -416,6 +476,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut header = self.header(DatagramKind::Welcome, now);
         header.position = U64::new(self.settings.leader_timeout_ns);
         header.flags = self.level_flag();
+        if self.state.sessions().holder(session).is_some() {
+            header.flags |= FLAG_FENCED;
+        }
         let proof = self.clients.lanes.end(lane).mac().map(|mac| WelcomeProof::new(mac, &body));
         let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
         self.answer_hello(hello.from, &header, body.as_bytes(), proof);
@@ -441,7 +504,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn refuse(&mut self, now: Now, to: Origin, nonce: U64, reason: RefuseReason) {
         self.counters.refused(reason);
         let absent = self.shared.words().absent_voters.load(Ordering::Relaxed);
-        let reserved = U32::new(if reason == RefuseReason::NoQuorum { absent as u32 } else { 0 });
+        let reserved = U32::new(match reason {
+            RefuseReason::NoQuorum => absent as u32,
+            RefuseReason::UnknownSession if self.state.feature_level() >= LEVEL_5 => {
+                REFUSE_AT_LEVEL_5
+            }
+            _ => 0,
+        });
         let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved };
         let header = self.header(DatagramKind::Refuse, now);
         self.answer_hello(to, &header, body.as_bytes(), &[]);
@@ -498,6 +567,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.network.send(to, &header, lane.as_bytes(), body.as_bytes());
     }
 
+    fn refuse_open_channel(&mut self, now: Now, lane: LaneIndex, reason: RefuseReason) {
+        let end = self.clients.lanes.end(lane);
+        let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
+        self.refuse_channel(now, end.peer(), LaneHeader { session, epoch }, reason);
+    }
+
     /// Notifies all clients, including idle ones, that the quorum is lost: `LANES_MAX` per duty cycle.
     /// A client that misses this is refused when it next sends a request.
     fn notify_clients_of_no_quorum(&mut self, now: Now) -> usize {
@@ -507,10 +582,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let Some(lane) = self.clients.lanes.open_from(leading.channels_notified) else { break };
             leading.channels_notified = LaneIndex(lane.0 + 1);
             reported += 1;
-            let end = self.clients.lanes.end(lane);
-            let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
-            let (peer, header) = (end.peer(), LaneHeader { session, epoch });
-            self.refuse_channel(now, peer, header, RefuseReason::NoQuorum);
+            self.refuse_open_channel(now, lane, RefuseReason::NoQuorum);
         }
         reported
     }
@@ -521,10 +593,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut from = LaneIndex(0);
         while let Some(lane) = self.clients.lanes.open_from(from) {
             from = LaneIndex(lane.0 + 1);
-            let end = self.clients.lanes.end(lane);
-            let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
-            let (peer, header) = (end.peer(), LaneHeader { session, epoch });
-            self.refuse_channel(now, peer, header, RefuseReason::Stopping);
+            self.refuse_open_channel(now, lane, RefuseReason::Stopping);
         }
     }
 

@@ -69,10 +69,12 @@ impl Clients {
         let ingress = self.ingress[lane.0 as usize];
         let Some(info) = state.sessions().info(ingress.session) else { return };
         let Some(mut answered) = ingress.answered else { return };
-        while answered < info.last {
+        let last = ingress.comparison.map_or(info.last.0, |it| it.through.min(info.last.0));
+        // A run of replies does not stop at `last`.
+        let packs = ingress.packs && last == info.last.0;
+        while answered.0 < last {
             let next = ClientSequence(answered.0 + 1);
-            let packed =
-                if ingress.packs { self.write_run(lane, state.sessions(), next) } else { Some(0) };
+            let packed = if packs { self.write_run(lane, state.sessions(), next) } else { Some(0) };
             answered.0 += match packed {
                 Some(0) if self.write_stored(lane, state, next) => 1,
                 Some(0) | None => break,
@@ -81,7 +83,7 @@ impl Clients {
         }
         let slot = &mut self.ingress[lane.0 as usize];
         slot.answered = Some(answered);
-        let owes = answered < info.last;
+        let owes = answered.0 < last;
         if owes && !core::mem::replace(&mut slot.owes, owes) {
             self.owing.push_back(lane);
         }

@@ -83,7 +83,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Copies the commands into `Clients::run`, as a frame holds them. Returns their size, or
     /// `None` if the request is malformed.
-    fn load_packed(&mut self, lane: LaneIndex, request: &RequestHeader) -> Option<usize> {
+    pub(in crate::replica) fn load_packed(
+        &mut self,
+        lane: LaneIndex,
+        request: &RequestHeader,
+    ) -> Option<usize> {
         let payload = self.clients.lanes.messages(lane).next()?.payload;
         let items = self.clients.run.get_mut(..LENGTH_BYTES + payload.len())?;
         items[..LENGTH_BYTES].copy_from_slice(&u32::from(request.reserved.get()).to_le_bytes());

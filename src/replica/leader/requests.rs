@@ -9,6 +9,7 @@
 //! * A session's commands are appended in the order of their numbers, without gaps.
 //! * A resent command that is already in the log is not appended again (Raft §8).
 //! * No command follows its session's close.
+//! * No command of a replaced client follows the record of the takeover: see `clients/holders.rs`.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
@@ -22,7 +23,7 @@ use crate::replica::core::{Core, Now, Work};
 use crate::service::{CloseReason, Service};
 use crate::stream::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
 use crate::stream::lanes::LaneIndex;
-use crate::stream::message::{AnswerKind, RequestHeader, RequestKind};
+use crate::stream::message::{AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind};
 use crate::stream::network::Network;
 use crate::stream::packed::REQUEST_RUN;
 use crate::types::ClientSequence;
@@ -67,6 +68,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return (!malformed || self.close_session(now, lane, CloseReason::Protocol))
                 .then_some(1);
         };
+        if self.clients.ingress[lane.0 as usize].comparison.is_some()
+            && self.compare_resent(now, lane, &request)
+        {
+            return Some(1);
+        }
         let taken = match request.kind() {
             Some(RequestKind::Command | RequestKind::Batch)
                 if self.has_given_up(lane, request.received_through.get()) =>
@@ -83,6 +89,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 true
             }
             None if request.kind == REQUEST_RUN => return self.take_packed(now, lane, &request),
+            None if request.kind == REQUEST_RECALL => self.take_recall(now, lane),
             None if matches!(request.kind, REQUEST_ENVELOPE | REQUEST_HELLO)
                 && self.clients.lanes.make_gateway(lane) =>
             {

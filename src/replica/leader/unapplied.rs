@@ -5,6 +5,7 @@
 
 use zerocopy::FromBytes;
 
+use crate::frame::holder::HolderRecord;
 use crate::frame::payload::{CommandPrefix, SessionClose};
 use crate::frame::{FrameHeader, Kind};
 use crate::types::{ClientSequence, Position, SessionId};
@@ -13,7 +14,8 @@ use crate::types::{ClientSequence, Position, SessionId};
 pub(in crate::replica) const FRAMES_MAX: usize = 1024;
 
 /// The last command of `session` once `frames` are applied, given that it is `last` before them.
-/// Returns `None` if they close the session, or there are more than [`FRAMES_MAX`] of them.
+/// Returns `None` if they close the session or give it to another client, or there are more than
+/// [`FRAMES_MAX`] of them.
 pub(in crate::replica) fn last_command<'a>(
     mut frames: impl Iterator<Item = (Position, FrameHeader, &'a [u8])>,
     session: SessionId,
@@ -23,6 +25,11 @@ pub(in crate::replica) fn last_command<'a>(
         if header.kind() == Some(Kind::SessionClose)
             && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
             && close.session.get() == session.0
+        {
+            return None;
+        }
+        if header.kind() == Some(Kind::GroupSetting)
+            && HolderRecord::read(payload).is_some_and(|record| record.session() == session)
         {
             return None;
         }

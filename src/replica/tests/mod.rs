@@ -10,6 +10,7 @@ mod matching;
 mod roles;
 mod runs;
 mod stages;
+mod takeovers;
 mod transfer;
 
 use core::net::{Ipv4Addr, SocketAddr};

@@ -11,7 +11,7 @@ use crate::frame::run::Items;
 use crate::frame::{FrameHeader, Kind};
 use crate::mutants::Mutant;
 use crate::service::{Context, Rejection, Reply, Service};
-use crate::session::{Answer, Verdict};
+use crate::session::{Answer, Verdict, command_digest};
 use crate::types::{ClientSequence, Sequence, SessionId};
 
 /// The fields of [`Outcome::Replied`].
@@ -158,6 +158,7 @@ impl<S: Service> State<S> {
                             let (buffer, length) = reply.parts();
                             replies.push(
                                 (client_sequence, sequence),
+                                command_digest(kind, bytes),
                                 Answer::Applied,
                                 buffer,
                                 length,
@@ -179,12 +180,19 @@ impl<S: Service> State<S> {
                                 *other = Outcome::None;
                                 return Break(None);
                             }
+                            let digest = command_digest(kind, bytes);
                             // The payload is optional: without room for it, the code alone is stored.
                             let bytes = reply.rejection_bytes();
                             reply.truncate(if replies.fits(bytes) { bytes } else { 0 });
                             let (answer, (buffer, length)) =
                                 (Answer::Rejected(rejection), reply.parts());
-                            replies.push((client_sequence, sequence), answer, buffer, length);
+                            replies.push(
+                                (client_sequence, sequence),
+                                digest,
+                                answer,
+                                buffer,
+                                length,
+                            );
                             answer
                         }
                     };

@@ -2,9 +2,12 @@
 
 use super::{SessionLimits, Sessions, Slot};
 use crate::limits::{PIPELINE_MAX, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES, SESSION_IN_FLIGHT_MAX};
-use crate::session::pages::{Pages, pages_for};
+use crate::session::pages::{PAGE_REPLIES, Pages, pages_for};
 use crate::session::replies::{Answer, Arena, Kept, chunks_of};
 use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
+
+/// A session keeps the digests of this many commands before its oldest stored reply.
+pub(super) const HISTORY_COMMANDS: u64 = 1024;
 
 impl SessionLimits {
     /// While the table keeps fewer replies than this, a session may keep more than `in_flight_max`.
@@ -29,6 +32,8 @@ impl SessionLimits {
 pub(super) struct Store {
     pub(super) pages: Pages,
     pub(super) arena: Arena,
+    /// For each slot, a ring with the command digests of the pages that it has given back.
+    history: Box<[u32]>,
     count: u64,
     /// [`SessionLimits::deep_replies`] from feature level 4, and 0 below it.
     deep_replies: u64,
@@ -45,6 +50,7 @@ impl Store {
         Self {
             pages: Pages::new(pages),
             arena: Arena::new(limits.reply_bytes_total),
+            history: vec![0; limits.sessions_max * HISTORY_COMMANDS as usize].into(),
             count: 0,
             deep_replies: 0,
             in_flight_max: limits.in_flight_max as u64,
@@ -57,6 +63,28 @@ impl Store {
         self.pages.clear();
         self.arena.clear();
         self.count = 0;
+    }
+
+    /// The digest of a command that is recent enough to have one.
+    pub(super) fn command_digest(&self, slot: &Slot, table: &[u32], command: u64) -> u32 {
+        if slot.has_page_of(command) {
+            self.pages.starting_at(table, command)[0].command
+        } else {
+            self.history[slot.place_in_history(command)]
+        }
+    }
+
+    /// Gives back the page of `command`, and keeps its command digests.
+    #[inline(never)]
+    fn retire_page(&mut self, slot: &Slot, table: &[u32], command: u64) {
+        const COUNT: usize = PAGE_REPLIES as usize;
+        let first = command - command % PAGE_REPLIES;
+        let history = &mut self.history[slot.place_in_history(first)..][..COUNT];
+        for (digest, kept) in history.iter_mut().zip(&self.pages.starting_at(table, first)[..COUNT])
+        {
+            *digest = kept.command;
+        }
+        self.pages.give_back(table, command);
     }
 
     /// At least how many more replies the session may keep before its oldest must make room.
@@ -78,6 +106,18 @@ impl Store {
         let oldest = &self.pages.starting_at(table, slot.info.forgotten_through.0 + 1)[0];
         let dropped = if self.spare_replies(slot) == 0 { oldest.chunks() } else { 0 };
         length <= REPLY_BYTES_MAX && chunks_of(length) <= self.spare_chunks(slot) + dropped
+    }
+}
+
+impl Slot {
+    /// Whether the page of an applied command has not been given back yet.
+    fn has_page_of(&self, command: u64) -> bool {
+        command / PAGE_REPLIES >= (self.info.forgotten_through.0 + 1) / PAGE_REPLIES
+    }
+
+    #[inline(always)]
+    fn place_in_history(&self, command: u64) -> usize {
+        (u64::from(self.index) * HISTORY_COMMANDS + command % HISTORY_COMMANDS) as usize
     }
 }
 
@@ -106,12 +146,14 @@ impl Recorder<'_> {
     pub(in crate::session) fn push(
         &mut self,
         (command, sequence): (ClientSequence, Sequence),
+        command_digest: u32,
         answer: Answer,
         buffer: &[u8],
         length: usize,
     ) {
         let kept = self.places.next().expect("the recorder is not full");
         (kept.sequence, kept.answer, kept.length) = (sequence.0, answer.to_u32(), length as u32);
+        kept.command = command_digest;
         self.spare_chunks -= chunks_of(length);
         self.arena.keep(kept, command.0, buffer);
         self.digests = self.digests.wrapping_add(kept.digest);
@@ -148,8 +190,17 @@ impl OpenSession<'_> {
             slot.info.forgotten_through.0 = before.wrapping_add(count as u64);
             store.count = store.count.wrapping_sub(count as u64);
             if count == page.len() {
-                store.pages.give_back(table, before + 1);
+                store.retire_page(slot, table, before + 1);
             }
+        }
+    }
+
+    /// Restores what [`Store::command_digest`] returns.
+    pub(super) fn set_command_digest(&mut self, command: u64, digest: u32) {
+        if self.slot.has_page_of(command) {
+            self.store.pages.starting_at_mut(self.table, command)[0].command = digest;
+        } else {
+            self.store.history[self.slot.place_in_history(command)] = digest;
         }
     }
 

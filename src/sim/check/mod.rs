@@ -21,6 +21,7 @@ mod leadership;
 mod local;
 mod log;
 mod output;
+mod sessions;
 
 use commands::Commands;
 use effects::Effects;
@@ -29,6 +30,8 @@ use leadership::Leaderships;
 use local::Locals;
 use log::Logs;
 pub(super) use output::Subscribers;
+use sessions::Sessions;
+pub(super) use sessions::{Note, Noted, command_hash};
 
 use super::client::Ended;
 use super::coverage::Coverage;
@@ -124,6 +127,9 @@ pub const CHECKERS: &[&str] = &[
     "service_version",
     "applied_twice",
     "logged_twice",
+    "same_bytes",
+    "fenced",
+    "takeover",
     "applied_order",
     "answered_too_early",
     "acknowledged_lost",
@@ -154,6 +160,8 @@ pub(super) struct Checks {
     leaderships: Leaderships,
     history: History,
     commands: Commands,
+    /// `None` for a guest service, whose clients take no notes.
+    sessions: Option<Sessions>,
     locals: Locals,
     effects: Effects,
     /// Checks are suspended, because the quorum was lost permanently or the service panics.
@@ -178,6 +186,7 @@ impl Checks {
             leaderships: Leaderships::new(plan),
             history: History::new(plan.nodes, voters(plan)),
             commands: Commands::default(),
+            sessions: plan.guest.is_none().then(Sessions::default),
             locals: Locals::default(),
             effects: Effects::default(),
             rests: false,
@@ -211,6 +220,7 @@ impl Checks {
         }
         self.history.applied(node, core.state().service())?;
         self.commands.follow(core, observed.applied.0)?;
+        self.sessions.as_mut().map_or(Ok(()), |it| it.follow(core, observed.applied.0))?;
         self.history.hash(node, shared)
     }
 
@@ -398,6 +408,11 @@ impl Checks {
         self.history.ended(now, ended)
     }
 
+    /// Checks what a client has done or learnt in its session.
+    pub(super) fn note(&mut self, note: Note) -> Checked {
+        self.sessions.as_mut().filter(|_| !self.rests).map_or(Ok(()), |it| it.note(note))
+    }
+
     /// Checks the result of a local read. `life` is the answering node's current process instance.
     pub(super) fn read(
         &mut self,
@@ -418,6 +433,7 @@ impl Checks {
 
     /// Checks at the end of a run that every member has applied every acknowledged command.
     pub(super) fn finish(&self, belongs: impl Fn(usize) -> bool) -> Checked {
+        self.sessions.as_ref().filter(|_| !self.rests).map_or(Ok(()), Sessions::finish)?;
         self.history.finish(belongs)
     }
 

@@ -11,7 +11,8 @@ use super::{LaneIndex, NodeLanes, OpenError, Opened};
 use crate::limits::{
     LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
 };
-use crate::stream::datagram::DatagramHeader;
+use crate::stream::claimant::Claimant;
+use crate::stream::datagram::{DatagramHeader, FLAG_FENCED};
 use crate::stream::gateway::{
     ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE, REQUEST_ENVELOPE, REQUEST_HELLO,
 };
@@ -57,7 +58,7 @@ impl Route {
 
 /// A message that was taken from a gateway's channel.
 pub(crate) enum Unpacked<'a> {
-    Hello(Via, &'a [u8]),
+    Hello(Via, Claimant, &'a [u8]),
     /// A valid message of this session.
     Heard(SessionId),
     Nothing,
@@ -76,6 +77,10 @@ impl NodeLanes {
     #[inline(always)]
     pub(crate) fn is_gateway(&self, lane: LaneIndex) -> bool {
         matches!(self.lanes[lane.0 as usize].route, Route::Gateway { .. })
+    }
+
+    pub(crate) fn is_carried(&self, lane: LaneIndex) -> bool {
+        self.lanes[lane.0 as usize].route.is_carried()
     }
 
     /// As [`NodeLanes::open`], for a hello that came through a gateway.
@@ -132,7 +137,12 @@ impl NodeLanes {
         let payload = HEADER_BYTES..header.length.get() as usize;
         let Some((session, tag)) = envelope else {
             let via = Via { lane: gateway, serial: channel.serial, slot: header.reserved.get() };
-            return Some(Unpacked::Hello(via, &self.in_transit[payload]));
+            let words = [header.client_sequence.get(), header.received_through.get()];
+            return Some(Unpacked::Hello(
+                via,
+                Claimant::from_words(words),
+                &self.in_transit[payload],
+            ));
         };
         let is_carried_here =
             |lane: &LaneIndex| self.via(*lane).is_some_and(|via| via.lane == gateway);
@@ -207,6 +217,7 @@ impl NodeLanes {
     pub(crate) fn answer_hello(&mut self, via: Via, datagram: &DatagramHeader, parts: &[&[u8]]) {
         let mut header = notice(ANSWER_HANDSHAKE, via, datagram.stamp.get());
         header.flags = datagram.kind;
+        header.client_sequence = u64::from(datagram.flags & FLAG_FENCED).into();
         header.length += parts.iter().map(|part| part.len() as u32).sum::<u32>();
         self.notify(via, header, parts);
     }

@@ -86,7 +86,7 @@ impl Carrier for Multiplexed {
             absent => absent.insert(self.config.polled_client()?.into_gateway()),
         };
         let (timeout_ns, resume) = (nanoseconds(config.session_timeout), config.resume);
-        let options = SessionOptions { name: config.name.clone(), timeout_ns, resume };
+        let options = SessionOptions { timeout_ns, resume, ..SessionOptions::named(&config.name) };
         let key = match config.credential()? {
             Some(credential) => host.open_as(options, &credential)?,
             None => host.gateway.open(options).map_err(ConnectError::Settings)?,
@@ -134,7 +134,7 @@ impl Carrier for Multiplexed {
         host.poll(|key, event| {
             let Some(&line) = self.lines.get(&key) else { return };
             let reason = match event {
-                SessionEvent::Opened(_) => return,
+                SessionEvent::Opened(_) | SessionEvent::Replaced => return,
                 SessionEvent::Answer(answer) => return handler(line, Event::Answer(answer)),
                 SessionEvent::Refused(obstacle) => obstacle.to_string(),
                 SessionEvent::Closed(_) => SESSION_ENDED.to_owned(),

@@ -1,0 +1,157 @@
+//! Compares resent commands with the applied ones, from feature level 5 on, and returns the stored
+//! replies to a client that has taken a session over.
+//!
+//! # Invariants
+//!
+//! * A channel gets the stored reply to a command only after it has sent the same bytes under that
+//!   number, or has asked for all stored replies.
+//! * After a mismatch no command of that client is appended. Its numbering differs from the session's,
+//!   so a command with a new number may be one that was applied under another.
+
+use crate::frame::Kind;
+use crate::frame::levels::LEVEL_5;
+use crate::frame::run::Items;
+use crate::journal::SegmentMemory;
+use crate::limits::RUN_COMMANDS_MAX;
+use crate::mutants::Mutant;
+use crate::replica::core::{Core, Now};
+use crate::service::{CloseReason, Rejection, Service};
+use crate::session::command_digest;
+use crate::stream::lanes::LaneIndex;
+use crate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use crate::stream::network::Network;
+use crate::stream::packed::REQUEST_RUN;
+use crate::types::{ClientSequence, Sequence};
+
+/// The state of a channel whose commands are not simply new.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct Comparison {
+    /// The session's last applied command when the channel opened.
+    last: u64,
+    /// The commands through this one have been compared, so their replies may be written.
+    pub(super) through: u64,
+    pub(super) mismatched: bool,
+}
+
+impl Comparison {
+    pub(super) fn new(last: ClientSequence, mismatched: bool) -> Option<Self> {
+        (last.0 > 0 || mismatched).then_some(Self { last: last.0, through: 0, mismatched })
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Compares the commands in the request at the front of a channel. Returns false if the request is
+    /// to be taken as usual, and true if it has been dealt with.
+    #[cold]
+    pub(in crate::replica) fn compare_resent(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        request: &RequestHeader,
+    ) -> bool {
+        let mut digests = [0; RUN_COMMANDS_MAX];
+        let Some(count) = self.digest_request(lane, request, &mut digests) else { return false };
+        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        let (session, first) = (ingress.session, request.client_sequence.get());
+        let Some(mut comparison) = ingress.comparison else { return false };
+        if ingress.answered.is_none() {
+            comparison.through = first.saturating_sub(1);
+            ingress.answered = Some(ClientSequence(comparison.through));
+        }
+        if first.saturating_sub(1) > comparison.through {
+            self.notify_client(lane, AnswerKind::Gap, ClientSequence(first));
+            self.clients.lanes.consume(now.at, lane);
+            return true;
+        }
+        for (number, &digest) in (first..=u64::MAX).zip(&digests[..count]) {
+            if number <= comparison.through {
+                continue;
+            }
+            let applied = self.state.sessions().digest_of(session, ClientSequence(number));
+            let rejection = if number <= comparison.last {
+                applied
+                    .filter(|applied| *applied != digest && !self.planted(Mutant::ReplyUncompared))
+                    .map(|_| Rejection::COMMAND_MISMATCH)
+            } else if comparison.mismatched {
+                Some(Rejection::AFTER_MISMATCH)
+            } else {
+                break;
+            };
+            if let Some(rejection) = rejection {
+                let is_first = !core::mem::replace(&mut comparison.mismatched, true);
+                self.clients.ingress[lane.0 as usize].comparison = Some(comparison);
+                if is_first && self.clients.ingress[lane.0 as usize].claimant.is_old() {
+                    self.shut_out_old_client(now, lane);
+                }
+                if !self.reject_in_order(lane, number, rejection) {
+                    // The request stays. The client's next datagram makes the channel ready again.
+                    return true;
+                }
+            }
+            comparison.through = number;
+        }
+        let continues = comparison.mismatched || comparison.through < comparison.last;
+        self.clients.ingress[lane.0 as usize].comparison = continues.then_some(comparison);
+        self.clients.settle(lane, &self.state);
+        if comparison.mismatched {
+            self.clients.lanes.consume(now.at, lane);
+        }
+        comparison.mismatched
+    }
+
+    /// Stores the digests of a request's commands, and returns their number. Returns `None` for any
+    /// other request, and for a malformed run.
+    fn digest_request(
+        &mut self,
+        lane: LaneIndex,
+        request: &RequestHeader,
+        digests: &mut [u32; RUN_COMMANDS_MAX],
+    ) -> Option<usize> {
+        let kind = match request.kind() {
+            Some(RequestKind::Command) => Kind::Command,
+            Some(RequestKind::Batch) => Kind::CommandBatch,
+            None if request.kind == REQUEST_RUN => {
+                let bytes = self.load_packed(lane, request)?;
+                for (digest, command) in digests.iter_mut().zip(Items(&self.clients.run[..bytes])) {
+                    *digest = command_digest(Kind::Command, command);
+                }
+                return Some(usize::from(request.flags) + 1);
+            }
+            _ => return None,
+        };
+        let payload = self.clients.lanes.messages(lane).next()?.payload;
+        digests[0] = command_digest(kind, self.clients.resent.contiguous(payload));
+        Some(1)
+    }
+
+    /// Writes the outstanding replies, and then a rejection. Returns whether there was room.
+    fn reject_in_order(&mut self, lane: LaneIndex, number: u64, rejection: Rejection) -> bool {
+        self.clients.settle(lane, &self.state);
+        let command = ClientSequence(number);
+        let mut header = AnswerHeader::new(AnswerKind::Rejected, command, Sequence(0));
+        header.code = rejection.0.into();
+        let answered = &mut self.clients.ingress[lane.0 as usize].answered;
+        let written = *answered == Some(ClientSequence(number - 1))
+            && self.clients.lanes.answer(lane, header, &[]).is_ok();
+        if written {
+            *answered = Some(command);
+        }
+        written
+    }
+
+    /// Takes a request for all stored replies, which must precede the channel's commands. Returns
+    /// false if the log has no room to close the session of a client that breaks this rule.
+    #[cold]
+    pub(in crate::replica) fn take_recall(&mut self, now: Now, lane: LaneIndex) -> bool {
+        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        if self.state.feature_level() < LEVEL_5 || ingress.answered.is_some() {
+            return self.close_session(now, lane, CloseReason::Protocol);
+        }
+        if let Some(info) = self.state.sessions().info(ingress.session) {
+            (ingress.answered, ingress.comparison) = (Some(info.forgotten_through), None);
+            self.clients.settle(lane, &self.state);
+        }
+        self.clients.lanes.consume(now.at, lane);
+        true
+    }
+}

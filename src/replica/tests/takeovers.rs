@@ -1,0 +1,482 @@
+//! Several clients of one session: fencing, resent commands, and the replies of a takeover.
+
+use zerocopy::FromBytes;
+
+use super::clients::network;
+use super::runs::{LOSSY, client_settings, world};
+use super::{Faults, TestNetwork, World, address};
+use crate::client::{
+    Answer, Client, ClientSettings, ClientState, CloseCause, Gateway, Obstacle, Outcome,
+    SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
+};
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::link::ControlToCore;
+use crate::service::Rejection;
+use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
+use crate::types::{ClientSequence, Nanos};
+
+const MISMATCH: Outcome = Outcome::Rejected { code: Rejection::COMMAND_MISMATCH.0 };
+const AFTER_MISMATCH: Outcome = Outcome::Rejected { code: Rejection::AFTER_MISMATCH.0 };
+const LOST: ClientState = ClientState::Closed(CloseCause::SessionLost);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Route {
+    Own,
+    Gateway,
+    /// On its own channel, and with the hellos of release 0.1.2.
+    Old,
+}
+
+#[derive(Clone, Copy)]
+enum Start {
+    Open,
+    Resume(SessionTicket),
+    TakeOver(SessionTicket),
+}
+
+enum Library {
+    Own(Box<Client<TestNetwork>>),
+    Gateway(Box<Gateway<TestNetwork>>, SessionKey),
+}
+
+struct User {
+    library: Library,
+    is_old: bool,
+    paused: bool,
+    outcomes: Vec<Outcome>,
+    replaced: bool,
+    obstacle: Option<Obstacle>,
+}
+
+impl User {
+    fn poll(&mut self, now: Nanos) {
+        let mut note = |answer: Answer<'_>| self.outcomes.push(answer.outcome);
+        match &mut self.library {
+            Library::Own(client) => {
+                client.poll(now, note);
+                (self.replaced, self.obstacle) = (client.is_replaced(), client.obstacle());
+            }
+            Library::Gateway(gateway, _) => {
+                gateway.poll(now, |_, event| match event {
+                    SessionEvent::Answer(answer) => note(answer),
+                    SessionEvent::Replaced => self.replaced = true,
+                    SessionEvent::Refused(obstacle) => self.obstacle = Some(obstacle),
+                    _ => {}
+                });
+            }
+        }
+    }
+
+    fn state(&self) -> ClientState {
+        match &self.library {
+            Library::Own(client) => client.state(),
+            Library::Gateway(gateway, key) => gateway.state(*key).unwrap_or(LOST),
+        }
+    }
+
+    fn send(&mut self, command: &[u8]) -> ClientSequence {
+        match &mut self.library {
+            Library::Own(client) => client.send(command),
+            Library::Gateway(gateway, key) => gateway.send(*key, command),
+        }
+        .unwrap()
+    }
+
+    fn send_batch(&mut self, commands: &[&[u8]]) {
+        match &mut self.library {
+            Library::Own(client) => client.send_batch(commands),
+            Library::Gateway(gateway, key) => gateway.send_batch(*key, commands),
+        }
+        .unwrap();
+    }
+
+    fn ticket(&self) -> SessionTicket {
+        match &self.library {
+            Library::Own(client) => client.ticket(),
+            Library::Gateway(gateway, key) => gateway.ticket(*key),
+        }
+        .unwrap()
+    }
+
+    fn takeover(&self) -> &Takeover {
+        match &self.library {
+            Library::Own(client) => client.takeover(),
+            Library::Gateway(gateway, key) => gateway.takeover(*key),
+        }
+        .unwrap()
+    }
+}
+
+struct Rig {
+    world: World,
+    users: Vec<User>,
+    term: u32,
+}
+
+impl Rig {
+    fn new(level: u64, faults: Faults) -> Self {
+        Self { world: world(level, faults), users: Vec::new(), term: 1 }
+    }
+
+    fn add(&mut self, route: Route, start: Start) -> usize {
+        let user = self.users.len();
+        let network = TestNetwork { own: address(1000 + user as u16), ..network(&self.world) };
+        let settings = ClientSettings { seed: 100 + user as u64, ..client_settings() };
+        let (resume, take_over) = match start {
+            Start::Open => (None, None),
+            Start::Resume(ticket) => (Some(ticket), None),
+            Start::TakeOver(ticket) => (None, Some(ticket)),
+        };
+        let library = if route == Route::Gateway {
+            let mut gateway = Gateway::new(settings, network).unwrap();
+            let key = gateway.open(SessionOptions { resume, take_over, ..Default::default() });
+            Library::Gateway(Box::new(gateway), key.unwrap())
+        } else {
+            let client = match take_over {
+                Some(ticket) => Client::take_over(settings, ticket, network),
+                None => Client::new(ClientSettings { resume, ..settings }, network),
+            };
+            Library::Own(Box::new(client.unwrap()))
+        };
+        let (is_old, outcomes) = (route == Route::Old, Vec::new());
+        self.users.push(User {
+            library,
+            is_old,
+            paused: false,
+            outcomes,
+            replaced: false,
+            obstacle: None,
+        });
+        user
+    }
+
+    #[track_caller]
+    fn connect(&mut self, route: Route, start: Start) -> usize {
+        let user = self.add(route, start);
+        self.until(|rig| rig.users[user].state() == ClientState::Open);
+        user
+    }
+
+    fn step(&mut self) {
+        self.world.now = self.world.now.plus(500 * Nanos::MICROSECOND);
+        self.world.run(1, |_| false);
+        for (number, user) in (1000..).zip(&mut self.users).filter(|(_, user)| !user.paused) {
+            if user.is_old {
+                erase_level_5(&self.world, number);
+            }
+            user.poll(self.world.now);
+            if user.is_old {
+                erase_level_5(&self.world, number);
+            }
+        }
+    }
+
+    #[track_caller]
+    fn until(&mut self, done: impl Fn(&Self) -> bool) {
+        let end = self.world.now.plus(8 * Nanos::SECOND);
+        while !done(self) {
+            let states: Vec<_> = self.users.iter().map(User::state).collect();
+            assert!(self.world.now < end, "{states:?}");
+            self.step();
+        }
+    }
+
+    /// Sends commands, and returns their outcomes.
+    #[track_caller]
+    fn execute(&mut self, user: usize, commands: &[&[u8]]) -> Vec<Outcome> {
+        self.until(|rig| rig.users[user].state() == ClientState::Open);
+        commands.iter().for_each(|command| _ = self.users[user].send(command));
+        self.outcomes(user, commands.len())
+    }
+
+    #[track_caller]
+    fn outcomes(&mut self, user: usize, count: usize) -> Vec<Outcome> {
+        self.until(|rig| rig.users[user].outcomes.len() >= count);
+        std::mem::take(&mut self.users[user].outcomes)
+    }
+
+    fn leader(&self) -> u16 {
+        (self.term as u16 - 1) % 3
+    }
+
+    fn fail_over(&mut self) {
+        self.until(|rig| rig.world.all_at(rig.leader()));
+        self.world.wire.borrow_mut().flying.clear();
+        self.term += 1;
+        self.world.led_by(self.leader(), self.term);
+    }
+
+    /// The number of commands that the service has applied.
+    fn applied(&self) -> u64 {
+        self.world.nodes[usize::from(self.leader())].core.state.service().seen().count
+    }
+}
+
+/// Clears the fields that a client of release 0.1.2 neither sends nor reads.
+fn erase_level_5(world: &World, client: u16) {
+    for (_, _, from, to, bytes) in &mut world.wire.borrow_mut().flying {
+        let (header, body) = DatagramHeader::mut_from_prefix(bytes).unwrap();
+        if *from == address(client) && header.kind == DatagramKind::Hello as u8 {
+            (header.position, header.commit) = (0.into(), 0.into());
+        }
+        let is_refusal = header.kind == DatagramKind::Refuse as u8 && header.flags & FLAG_LANE == 0;
+        if *to == address(client) && is_refusal {
+            RefuseBody::mut_from_prefix(body).unwrap().0.reserved = 0.into();
+        }
+    }
+}
+
+const ROUTES: [Route; 3] = [Route::Own, Route::Gateway, Route::Old];
+
+#[test]
+fn replaced_client_that_returns_after_a_failover_is_told_and_applies_nothing() {
+    for (first, second) in ROUTES.into_iter().flat_map(|first| ROUTES.map(|next| (first, next))) {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let primary = rig.connect(first, Start::Open);
+        rig.execute(primary, &[b"first"]);
+        rig.users[primary].paused = true;
+        let standby = rig.connect(second, Start::Resume(rig.users[primary].ticket()));
+        rig.users[standby].paused = true;
+        rig.fail_over();
+        rig.users[primary].paused = false;
+        rig.users[primary].send(b"late");
+        assert_eq!(rig.outcomes(primary, 1), [Outcome::Unknown], "{first:?} {second:?}");
+        assert_eq!(rig.users[primary].state(), LOST);
+        assert_eq!(rig.users[primary].replaced, first != Route::Old);
+        rig.users[standby].paused = false;
+        assert_eq!(rig.execute(standby, &[b"second"]), [Outcome::Applied]);
+        assert_eq!(rig.applied(), 2);
+    }
+}
+
+#[test]
+fn each_standby_with_the_same_stale_ticket_replaces_the_one_before() {
+    for route in ROUTES {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut holder = rig.connect(route, Start::Open);
+        let ticket = rig.users[holder].ticket();
+        for round in 0..3 {
+            rig.users[holder].paused = true;
+            if round == 1 {
+                rig.fail_over();
+            }
+            let next = rig.connect(route, Start::Resume(ticket));
+            rig.users[holder].paused = false;
+            rig.users[holder].send(b"late");
+            rig.until(|rig| rig.users[holder].state() == LOST);
+            let outcomes = rig.execute(next, &[&b"same"[..]; 3][..=round]);
+            assert!(!outcomes.contains(&MISMATCH) && outcomes[round] == Outcome::Applied);
+            assert_eq!(rig.applied(), round as u64 + 1, "{route:?}");
+            holder = next;
+        }
+    }
+}
+
+#[test]
+fn standbys_with_a_stale_ticket_take_over_through_one_follower() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let primary = rig.connect(Route::Own, Start::Open);
+    let start = Start::TakeOver(rig.users[primary].ticket());
+    for client in 1001..=1003 {
+        let parted = [0, 2].map(|node| [address(node), address(client)]);
+        rig.world.wire.borrow_mut().parted.extend(parted);
+        let standby = rig.connect(Route::Own, start);
+        assert_eq!(rig.execute(standby, &[b"mine"]), [Outcome::Applied]);
+    }
+    assert_eq!(rig.applied(), 3);
+}
+
+#[test]
+fn idle_client_is_told_at_once_that_it_was_replaced() {
+    for route in [Route::Own, Route::Gateway] {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let primary = rig.connect(route, Start::Open);
+        let standby = rig.connect(route, Start::TakeOver(rig.users[primary].ticket()));
+        assert_eq!(*rig.users[standby].takeover(), Takeover::default());
+        let taken = rig.world.now;
+        rig.until(|rig| rig.users[primary].replaced);
+        assert!(rig.world.now.since(taken) < 50 * Nanos::MILLISECOND);
+    }
+}
+
+#[test]
+fn delayed_copy_of_a_claim_does_not_take_the_session_back() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let primary = rig.connect(Route::Own, Start::Open);
+    let start = Start::TakeOver(rig.users[primary].ticket());
+    let first = rig.add(Route::Own, start);
+    let mut hellos = Vec::new();
+    while rig.users[first].state() != ClientState::Open {
+        rig.step();
+        let wire = rig.world.wire.borrow();
+        hellos.extend(wire.flying.iter().filter(|it| it.2 == address(1001)).cloned());
+    }
+    let second = rig.connect(Route::Own, start);
+    rig.world.wire.borrow_mut().flying.extend(hellos);
+    (0..100).for_each(|_| rig.step());
+    assert_eq!(rig.execute(second, &[b"mine"]), [Outcome::Applied]);
+    assert!(rig.users[first].replaced);
+}
+
+#[test]
+fn new_leader_with_an_unapplied_takeover_gives_the_old_client_no_channel() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let primary = rig.connect(Route::Own, Start::Open);
+    rig.until(|rig| rig.world.all_applied());
+    // No leader commits before its own disk has the entry.
+    rig.world.nodes.iter_mut().for_each(|node| node.stalled = true);
+    rig.users[primary].paused = true;
+    let standby = rig.add(Route::Own, Start::TakeOver(rig.users[primary].ticket()));
+    (0..20).for_each(|_| rig.step());
+    rig.term = 2;
+    rig.world.led_by(1, 2);
+    (rig.users[primary].paused, rig.users[standby].paused) = (false, true);
+    rig.users[primary].send(b"late");
+    (0..200).for_each(|_| rig.step());
+    rig.world.nodes.iter_mut().for_each(|node| node.stalled = false);
+    rig.users[standby].paused = false;
+    rig.until(|rig| rig.users[primary].replaced && rig.users[standby].state() == ClientState::Open);
+    assert_eq!(rig.applied(), 0);
+}
+
+#[test]
+fn takeover_returns_the_stored_replies_and_continues_the_numbers() {
+    for route in [Route::Own, Route::Gateway] {
+        let mut rig = Rig::new(LEVEL_5, LOSSY);
+        let primary = rig.connect(route, Start::Open);
+        let ticket = rig.users[primary].ticket();
+        rig.execute(primary, &[b"1", b"2"]);
+        let commands: Vec<_> = (3..=40).map(|number| vec![number; 1500]).collect();
+        commands.iter().for_each(|command| _ = rig.users[primary].send(command));
+        rig.until(|rig| rig.applied() == 40);
+        rig.users[primary].paused = true;
+        let standby = rig.add(route, Start::TakeOver(ticket));
+        (0..8).for_each(|_| rig.step());
+        rig.fail_over();
+        rig.until(|rig| rig.users[standby].state() == ClientState::Open);
+        let Takeover { last_applied, replies } = rig.users[standby].takeover().clone();
+        assert_eq!(last_applied, ClientSequence(40));
+        assert!(replies.iter().map(|reply| reply.number.0).eq(3..=40));
+        assert!(replies.iter().map(|reply| &reply.reply).eq(&commands));
+        assert!(replies.iter().all(|reply| reply.outcome == Outcome::Applied));
+        assert_eq!(rig.users[standby].send(b"new"), ClientSequence(41));
+        assert_eq!(rig.outcomes(standby, 1), [Outcome::Applied]);
+        assert_eq!(rig.applied(), 41);
+    }
+}
+
+#[test]
+fn other_bytes_under_a_used_number_are_rejected_and_so_is_every_new_command() {
+    for route in ROUTES {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let primary = rig.connect(route, Start::Open);
+        let ticket = rig.users[primary].ticket();
+        rig.execute(primary, &[b"a", b"b", b"c"]);
+        let standby = rig.connect(route, Start::Resume(ticket));
+        // One at a time, so that no reply may be sent ahead of its command.
+        assert_eq!(rig.execute(standby, &[b"a"]), [Outcome::Applied]);
+        let outcomes = rig.execute(standby, &[b"x", b"c", b"d"]);
+        assert_eq!(outcomes, [MISMATCH, Outcome::Applied, AFTER_MISMATCH], "{route:?}");
+        assert_eq!(rig.users[standby].ticket().next(), ClientSequence(2));
+        assert_eq!(rig.execute(standby, &[b"e"]), [AFTER_MISMATCH]);
+        assert_eq!(rig.applied(), 3);
+    }
+}
+
+#[test]
+fn mismatch_still_stops_the_client_after_a_failover() {
+    for route in ROUTES {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let primary = rig.connect(route, Start::Open);
+        let ticket = rig.users[primary].ticket();
+        rig.execute(primary, &[b"buy"]);
+        let standby = rig.connect(route, Start::Resume(ticket));
+        assert_eq!(rig.execute(standby, &[b"cancel"]), [MISMATCH]);
+        rig.fail_over();
+        let expected = if route == Route::Old { Outcome::Unknown } else { AFTER_MISMATCH };
+        assert_eq!(rig.execute(standby, &[b"buy"]), [expected]);
+        let next = rig.connect(Route::Own, Start::TakeOver(ticket));
+        assert_eq!(rig.execute(next, &[b"cancel"]), [Outcome::Applied]);
+        assert_eq!(rig.applied(), 2);
+    }
+}
+
+#[test]
+fn command_whose_reply_is_gone_is_still_compared() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let primary = rig.connect(Route::Own, Start::Open);
+    let ticket = rig.users[primary].ticket();
+    let commands: Vec<_> = (0..100).map(|number| vec![number; usize::from(number)]).collect();
+    let mut commands: Vec<&[u8]> = commands.iter().map(Vec::as_slice).collect();
+    rig.execute(primary, &commands[..99]);
+    rig.execute(primary, &commands[99..]);
+    commands[7] = b"another";
+    let standby = rig.connect(Route::Own, Start::Resume(ticket));
+    let mut expected = vec![Outcome::Forgotten; 100];
+    (expected[7], expected[99]) = (MISMATCH, Outcome::Applied);
+    assert_eq!(rig.execute(standby, &commands), expected);
+}
+
+#[test]
+fn batch_differs_from_a_command_with_its_bytes() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let primary = rig.connect(Route::Own, Start::Open);
+    let ticket = rig.users[primary].ticket();
+    (0..2).for_each(|_| rig.users[primary].send_batch(&[b"a"]));
+    rig.outcomes(primary, 2);
+    let standby = rig.connect(Route::Gateway, Start::Resume(ticket));
+    rig.users[standby].send_batch(&[b"a"]);
+    rig.users[standby].send(b"\x01\0\0\0a");
+    assert_eq!(rig.outcomes(standby, 2), [Outcome::Applied, MISMATCH]);
+}
+
+#[test]
+fn command_that_is_unapplied_at_the_takeover_is_compared() {
+    for route in ROUTES {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let primary = rig.connect(route, Start::Open);
+        let ticket = rig.users[primary].ticket();
+        rig.world.nodes[0].stalled = true;
+        rig.users[primary].send(b"buy");
+        (0..10).for_each(|_| rig.step());
+        let standby = rig.add(route, Start::Resume(ticket));
+        (0..20).for_each(|_| rig.step());
+        rig.world.nodes[0].stalled = false;
+        assert_eq!(rig.execute(standby, &[b"cancel"]), [MISMATCH], "{route:?}");
+    }
+}
+
+#[test]
+fn below_level_5_a_takeover_disturbs_nobody_and_a_resume_logs_nothing() {
+    for route in [Route::Own, Route::Gateway] {
+        let mut rig = Rig::new(LEVEL_4, Faults::default());
+        let primary = rig.connect(route, Start::Open);
+        let ticket = rig.users[primary].ticket();
+        let refused = rig.add(route, Start::TakeOver(ticket));
+        rig.until(|rig| matches!(rig.users[refused].state(), ClientState::Closed(_)));
+        assert_eq!(rig.users[refused].obstacle, Some(Obstacle::NeedsUpgrade));
+        assert_eq!(rig.execute(primary, &[b"a"]), [Outcome::Applied]);
+        rig.users[primary].paused = true;
+        let before = rig.world.nodes[0].core.log.tail();
+        let resumed = rig.connect(Route::Own, Start::Resume(ticket));
+        assert_eq!(rig.world.nodes[0].core.log.tail(), before);
+
+        // A command from before the switch has no digest, and is taken on trust.
+        rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_5));
+        rig.until(|rig| rig.world.nodes[0].core.state.feature_level() == LEVEL_5);
+        let standby = rig.connect(route, Start::Resume(ticket));
+        assert_eq!(rig.execute(standby, &[b"a", b"b"]), [Outcome::Applied; 2]);
+        rig.until(|rig| rig.users[resumed].replaced);
+        assert_eq!(rig.applied(), 2);
+    }
+}
+
+#[test]
+fn takeover_of_an_unknown_session_reports_its_loss() {
+    for route in [Route::Own, Route::Gateway] {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let user = rig.add(route, Start::TakeOver("63-1-1-1".parse().unwrap()));
+        rig.until(|rig| rig.users[user].state() == LOST);
+        assert_eq!((rig.users[user].obstacle, rig.users[user].replaced), (None, false));
+    }
+}

@@ -1,0 +1,235 @@
+//! Checks what clients are told about their commands and sessions against the committed log.
+//!
+//! # Invariants
+//!
+//! * `same_bytes`: every acknowledged command is in the log under its number, with the same bytes. A
+//!   command is called a mismatch only if the log has other bytes.
+//! * `fenced`: a client that claims a session opens only after a holder record that names it. Only
+//!   that client's commands follow the record, and a replaced client is never named again.
+//! * `takeover`: a takeover reports the last command before its record, and the replies of the log's
+//!   entries. Only a client that was replaced is told so.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use zerocopy::FromBytes;
+
+use super::{Checked, Violation};
+use crate::client::{Outcome, Takeover};
+use crate::frame::Kind;
+use crate::frame::holder::HolderRecord;
+use crate::frame::levels::LEVEL_5;
+use crate::frame::payload::CommandPrefix;
+use crate::frame::run::Items;
+use crate::service::Rejection;
+use crate::service::hash::Fingerprint;
+use crate::sim::machine::SimCore;
+use crate::types::{Position, Sequence, SessionId};
+
+/// A command is compared at least while fewer than this many follow it.
+const COMPARED: u64 = 1024;
+
+/// Something that one instance of a client has done or learnt.
+#[derive(Clone, Debug)]
+pub(in crate::sim) struct Note {
+    pub(in crate::sim) session: SessionId,
+    /// The id in the client's hellos.
+    pub(in crate::sim) client: u64,
+    pub(in crate::sim) what: Noted,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::sim) enum Noted {
+    /// It accepts commands for the first time. `claimed`: it has a ticket.
+    Opened {
+        claimed: bool,
+        takeover: Option<Takeover>,
+    },
+    Sent {
+        number: u64,
+        hash: u64,
+    },
+    Answered {
+        number: u64,
+        hash: u64,
+        outcome: Outcome,
+        sequence: Sequence,
+    },
+    Replaced,
+}
+
+impl Noted {
+    /// The name of the rare state that it shows, for the coverage.
+    pub(in crate::sim) fn state(&self) -> Option<&'static str> {
+        match self {
+            Self::Opened { takeover: Some(_), .. } => Some("session-taken-over"),
+            Self::Replaced => Some("client-replaced"),
+            Self::Answered { outcome: Outcome::Rejected { code }, .. }
+                if *code == Rejection::COMMAND_MISMATCH.0 =>
+            {
+                Some("command-mismatch")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A hash of a command that is independent of the engine's digest.
+pub(in crate::sim) fn command_hash(command: &[u8]) -> u64 {
+    Fingerprint::new(1).bytes(command).finish()
+}
+
+#[derive(Default)]
+struct Logged {
+    /// The entry and the hash of each command, from number 1 on.
+    commands: Vec<(Sequence, u64)>,
+    holder: Option<u64>,
+    /// By client: the number of commands before its last holder record.
+    taken_at: BTreeMap<u64, u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    /// End of the entries that were read.
+    checked: Position,
+    /// No node had some entries in memory when they were first seen applied, so nothing is checked.
+    has_gap: bool,
+    /// The log is at feature level 5 from its start.
+    fences: bool,
+    logged: BTreeMap<SessionId, Logged>,
+    opened: BTreeSet<u64>,
+    /// The client, number and hash of each command that was sent.
+    sent: BTreeSet<(u64, u64, u64)>,
+    /// Answers to commands of a run that its leader has applied only in part.
+    early: Vec<Note>,
+}
+
+impl Sessions {
+    /// Reads the entries below `applied` that this core is the first to apply.
+    pub(super) fn follow(&mut self, core: &SimCore, applied: Position) -> Checked {
+        if applied <= self.checked || self.has_gap {
+            return Ok(());
+        }
+        let from = core::mem::replace(&mut self.checked, applied);
+        self.has_gap = from < core.log().hot_base();
+        self.fences |= from == Position(0) && core.state().feature_level() >= LEVEL_5;
+        if self.has_gap {
+            return Ok(());
+        }
+        for (_, header, payload) in core.log().frames(from, applied) {
+            if header.kind() == Some(Kind::GroupSetting)
+                && let Some(record) = HolderRecord::read(payload)
+            {
+                self.add_holder(record.session(), record.client())?;
+            } else if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
+                && let Ok((prefix, body)) = CommandPrefix::ref_from_prefix(payload)
+            {
+                let commands = if header.is_run() { Items(body).collect() } else { vec![body] };
+                for (index, command) in (0..).zip(commands) {
+                    let session = SessionId(prefix.session.get());
+                    let entry =
+                        (Sequence(header.first_sequence().0 + index), command_hash(command));
+                    self.add_command(session, prefix.client_sequence.get() + index, entry)?;
+                }
+            }
+        }
+        core::mem::take(&mut self.early).into_iter().try_for_each(|note| self.note(note))
+    }
+
+    fn add_holder(&mut self, session: SessionId, client: u64) -> Checked {
+        let logged = self.logged.entry(session).or_default();
+        let before = logged.holder.replace(client);
+        logged.taken_at.insert(client, logged.commands.len() as u64);
+        if self.opened.contains(&client) && before != Some(client) {
+            let text = format!("client {client:x} was replaced, and has session {session} again");
+            return Err(Violation::new("fenced", text));
+        }
+        Ok(())
+    }
+
+    fn add_command(&mut self, session: SessionId, number: u64, entry: (Sequence, u64)) -> Checked {
+        let logged = self.logged.entry(session).or_default();
+        if number == logged.commands.len() as u64 + 1 {
+            logged.commands.push(entry);
+        }
+        if logged.holder.is_some_and(|holder| !self.sent.contains(&(holder, number, entry.1))) {
+            let text =
+                format!("command {session}/{number} in entry {} is a replaced client's", entry.0);
+            return Err(Violation::new("fenced", text));
+        }
+        Ok(())
+    }
+
+    pub(super) fn note(&mut self, note: Note) -> Checked {
+        if self.has_gap {
+            return Ok(());
+        }
+        let Note { session, client, .. } = note;
+        let logged = self.logged.entry(session).or_default();
+        let fail = |checker, text| {
+            Err(Violation::new(checker, format!("client {client:x} of session {session} {text}")))
+        };
+        match &note.what {
+            Noted::Opened { claimed, takeover } => {
+                self.opened.insert(client);
+                let taken_at = logged.taken_at.get(&client).copied();
+                if *claimed && self.fences && taken_at.is_none() {
+                    return fail("fenced", "opened without a holder record".to_owned());
+                }
+                if takeover.as_ref().is_some_and(|it| !logged.agrees_with(it, taken_at)) {
+                    return fail(
+                        "takeover",
+                        format!("took over at {taken_at:?}, with {takeover:?}"),
+                    );
+                }
+            }
+            Noted::Sent { number, hash } => _ = self.sent.insert((client, *number, *hash)),
+            Noted::Replaced if logged.holder.is_none_or(|holder| holder == client) => {
+                return fail("takeover", "was told that it is replaced, but is not".to_owned());
+            }
+            Noted::Replaced | Noted::Answered { outcome: Outcome::Unknown, .. } => {}
+            &Noted::Answered { number, hash, outcome, sequence } => {
+                let rejected = |why: Rejection| outcome == Outcome::Rejected { code: why.0 };
+                if rejected(Rejection::AFTER_MISMATCH) {
+                    return Ok(());
+                }
+                let Some(&entry) = logged.commands.get(number as usize - 1) else {
+                    self.early.push(note);
+                    return Ok(());
+                };
+                let is_true = if rejected(Rejection::COMMAND_MISMATCH) {
+                    entry.1 != hash
+                } else if outcome == Outcome::Forgotten {
+                    entry.1 == hash || number + COMPARED < logged.commands.len() as u64
+                } else {
+                    entry == (sequence, hash)
+                };
+                if !is_true {
+                    let text = format!(
+                        "was told \"{outcome}\" of command {number}, which is entry {}",
+                        entry.0
+                    );
+                    return fail("same_bytes", text);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks at the end of a run that every answered command has reached the log.
+    pub(super) fn finish(&self) -> Checked {
+        let Some(note) = self.early.first().filter(|_| !self.has_gap) else { return Ok(()) };
+        Err(Violation::new("same_bytes", format!("the log lacks the command of {note:?}")))
+    }
+}
+
+impl Logged {
+    fn agrees_with(&self, takeover: &Takeover, taken_at: Option<u64>) -> bool {
+        let (last, count) = (takeover.last_applied.0, takeover.replies.len() as u64);
+        let first = (last + 1).saturating_sub(count);
+        taken_at == Some(last)
+            && (last.min(1)..=last).contains(&count)
+            && (first..).zip(&takeover.replies).all(|(number, reply)| {
+                (reply.number.0, reply.sequence) == (number, self.commands[number as usize - 1].0)
+            })
+    }
+}

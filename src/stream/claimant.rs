@@ -1,0 +1,58 @@
+//! What a hello says about its client, so that a leader can tell a takeover from a reconnection.
+//!
+//! The two words travel in header fields that leaders of release 0.1.2 ignore, and that clients of
+//! that release leave at 0.
+
+/// Set in the id of every client that sends one.
+pub(crate) const ID_BIT: u64 = 1 << 63;
+
+/// Set in the session id of a hello that must not resume the session unless that is fenced. A leader
+/// below feature level 5 knows no such session, so it leaves the session's client alone.
+pub(crate) const SESSION_FENCED_ONLY: u64 = 1 << 63;
+
+const MISMATCHED: u64 = 1 << 8;
+
+/// How a client came by its session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Standing {
+    /// It has opened the session, or resumed it below feature level 5.
+    #[default]
+    Unrecorded = 0,
+    /// It has a ticket, and has not been welcomed yet.
+    Claims = 1,
+    /// A leader has told it that the log names it as the session's holder.
+    Holds = 2,
+}
+
+/// The sender of a hello.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Claimant {
+    /// A random number with [`ID_BIT`], which differs between the clients of one session.
+    pub(crate) id: u64,
+    pub(crate) standing: Standing,
+    /// It has sent other bytes under a used number, so none of its new commands may be applied.
+    pub(crate) mismatched: bool,
+}
+
+impl Claimant {
+    /// Whether the client is of a release before 0.1.3, and so has said nothing about itself.
+    pub(crate) fn is_old(self) -> bool {
+        self.id & ID_BIT == 0
+    }
+
+    pub(crate) fn words(self) -> [u64; 2] {
+        [self.id, self.standing as u64 | if self.mismatched { MISMATCHED } else { 0 }]
+    }
+
+    pub(crate) fn from_words([id, word]: [u64; 2]) -> Self {
+        if id & ID_BIT == 0 {
+            return Self::default();
+        }
+        let standing = match word as u8 {
+            1 => Standing::Claims,
+            2 => Standing::Holds,
+            _ => Standing::Unrecorded,
+        };
+        Self { id, standing, mismatched: word & MISMATCHED != 0 }
+    }
+}
