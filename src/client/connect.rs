@@ -1,10 +1,14 @@
 //! How a client finds the leader: hello to the one it believes in, then to all, at growing intervals; redirects are
 //! followed at once, but not in circles. A leader that is named and does not answer may be out of reach: then a node that
 //! named it is asked to pass on what client and leader say to each other, in turn with asking all.
+//!
+//! Changing between these routes starts a new epoch, which invalidates the answers that are still in flight. The search
+//! therefore keeps each route for at least two round trips.
 
 use core::net::SocketAddr;
 
 use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
+use crate::stream::round_trip;
 use crate::types::Nanos;
 
 /// First wait for an answer to a hello, in nanoseconds; it doubles with each round.
@@ -16,7 +20,7 @@ const ROUNDS_QUICK: u32 = 4;
 const ROUNDS_STEADY: u32 = 5;
 /// Longest wait, in nanoseconds.
 const WAIT_MAX_NS: u64 = 500 * Nanos::MILLISECOND;
-/// Redirects followed between two rounds.
+/// Redirects followed between two rounds. The same limit applies to invitations.
 const REDIRECTS_MAX: u32 = 4;
 /// A node that passes on is given at least so long, ns: its leader may be far.
 const WAIT_THROUGH_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -40,8 +44,15 @@ pub(crate) struct Search {
     preferred: Option<SocketAddr>,
     round: u32,
     redirects: u32,
+    invitations: u32,
     next: Nanos,
     leader_timeout_ns: u64,
+    /// When the first hello was sent.
+    began: Option<Nanos>,
+    /// The round trip of the last channel, or an upper bound from the answers to this search.
+    round_trip_ns: Option<u64>,
+    /// The route does not change before this time.
+    held_until: Nanos,
 }
 
 /// Whom to say hello to now.
@@ -72,13 +83,51 @@ impl Search {
             preferred,
             round: 0,
             redirects: 0,
+            invitations: 0,
             next: now,
             leader_timeout_ns: LEADER_TIMEOUT_NS_DEFAULT,
+            began: None,
+            round_trip_ns: None,
+            held_until: Nanos(0),
         }
     }
     /// Shortens the waits during an election to suit the group's leader timeout.
     pub(crate) fn with_leader_timeout(self, leader_timeout_ns: u64) -> Self {
         Self { leader_timeout_ns, ..self }
+    }
+    /// Starts with the round trip of the last channel, if there was one.
+    pub(crate) fn with_round_trip(self, round_trip_ns: Option<u64>) -> Self {
+        Self { round_trip_ns, ..self }
+    }
+    /// An upper bound of the round trip to a node whose answer arrives now. An answer does not say
+    /// which hello it belongs to, so the bound counts from the first one.
+    pub(crate) fn round_trip_bound_ns(&self, now: Nanos) -> u64 {
+        self.began.map_or(0, |began| now.since(began)).min(round_trip::LONGEST_NS)
+    }
+    /// Notes an answer of any node. The first one estimates the round trip of a new client.
+    pub(crate) fn on_answer(&mut self, now: Nanos) {
+        self.round_trip_ns = self.round_trip_ns.or(Some(self.round_trip_bound_ns(now)));
+    }
+    /// Notes an answer of the leader that does not end the search: an invitation, or the welcome to an
+    /// earlier epoch. The leader may be much further away than the nodes that answered first.
+    pub(crate) fn on_answer_of_leader(&mut self, now: Nanos) {
+        self.round_trip_ns = Some(self.round_trip_bound_ns(now));
+        self.hold(now);
+    }
+    /// Keeps the current route until a hello that is sent now can have been answered.
+    fn hold(&mut self, now: Nanos) {
+        self.held_until = self.held_until.max(now.plus(2 * self.round_trip_ns.unwrap_or(0)));
+    }
+    /// Alternates between asking all members and asking one to forward, once forwarding is due.
+    fn choose_route(&mut self, now: Nanos) {
+        let before = self.through.take();
+        if self.forward_at.is_some_and(|at| now >= at) {
+            self.through = self.door.take();
+        }
+        if self.through != before {
+            self.epoch += 1;
+            self.hold(now);
+        }
     }
     /// Who passes on what is said now.
     pub(crate) fn through(&self) -> Option<SocketAddr> {
@@ -97,15 +146,12 @@ impl Search {
         let quick = WAIT_MIN_NS << self.round.min(ROUNDS_QUICK);
         let wait = (scaled_wait_ns(quick, self.leader_timeout_ns) << later.min(9)).min(WAIT_MAX_NS);
         self.next = now.plus(wait * 3 / 4 + random % (wait / 2));
-        self.redirects = 0;
+        (self.redirects, self.invitations) = (0, 0);
+        self.began.get_or_insert(now);
         let first = self.round == 0;
         self.round += 1;
-        let before = self.through.take();
-        if self.forward_at.is_some_and(|at| now >= at) {
-            self.through = self.door.take();
-        }
-        if self.through != before {
-            self.epoch += 1;
+        if now >= self.held_until {
+            self.choose_route(now);
         }
         if let Some(door) = self.through {
             self.tried = Some(door);
@@ -119,11 +165,12 @@ impl Search {
     }
     /// A node wants to hear the hello again at once: whom to say it to, unless that has been tried too often, or is no longer
     /// the way.
-    pub(crate) fn on_invitation(&mut self, from: SocketAddr) -> Option<Ask> {
-        if self.redirects >= REDIRECTS_MAX || self.through.is_some_and(|door| door != from) {
+    pub(crate) fn on_invitation(&mut self, now: Nanos, from: SocketAddr) -> Option<Ask> {
+        self.on_answer_of_leader(now);
+        if self.invitations >= REDIRECTS_MAX || self.through.is_some_and(|door| door != from) {
             return None;
         }
-        self.redirects += 1;
+        self.invitations += 1;
         Some(self.through.map_or(Ask::One(from), Ask::Through))
     }
     /// A node named the leader: whom to ask now, unless too many have been believed.
@@ -140,7 +187,10 @@ impl Search {
         if self.door.is_none_or(|door| Some(door) == self.tried) {
             self.door = Some(from);
         }
-        self.forward_at.get_or_insert(Nanos(now.0.saturating_add(self.forward_after_ns)));
+        if self.forward_at.is_none() {
+            self.forward_at = Some(Nanos(now.0.saturating_add(self.forward_after_ns)));
+            self.hold(now);
+        }
         if self.redirects >= REDIRECTS_MAX {
             return None;
         }

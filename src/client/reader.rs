@@ -10,10 +10,11 @@ use core::net::SocketAddr;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::Obstacle;
-use crate::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX};
+use crate::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX, NODES_MAX};
 use crate::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, parse};
 use crate::stream::local::{ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQueryBody};
 use crate::stream::network::{Destination, Network};
+use crate::stream::round_trip;
 use crate::types::{GroupId, Leadership, Nanos, NodeId, Position, Sequence, Term};
 
 /// The maximum number of queries that one reader has in flight.
@@ -22,8 +23,11 @@ pub const READS_MAX: usize = 8;
 const AGAIN_MIN_NS: u64 = 20 * Nanos::MILLISECOND;
 /// Longest time between two of them, ns.
 const AGAIN_MAX_NS: u64 = 200 * Nanos::MILLISECOND;
-/// A node that says nothing is given up so long after the end of what it could wait, ns.
+/// A silent node is given up this long after [`Demand::wait_ns`] has passed, or after two round trips
+/// if that is longer.
 const SILENCE_NS: u64 = 500 * Nanos::MILLISECOND;
+/// The same for a node that has not answered yet, and so may be far away.
+const FIRST_SILENCE_NS: u64 = Nanos::SECOND;
 /// Separate parts of a reply that are kept track of; what would be one more is dropped, and comes with the next answer.
 const PARTS_MAX: usize = 64;
 
@@ -164,6 +168,8 @@ pub struct Reader<N> {
     asked: Vec<Asked>,
     /// What questions need that wait no longer.
     spare: Vec<Parts>,
+    /// The shortest time in which each node has answered since it was last silent.
+    round_trips: Vec<(SocketAddr, u64)>,
     counters: ReaderCounters,
     obstacle: Option<Obstacle>,
 }
@@ -176,6 +182,9 @@ struct Asked {
     demand: Demand,
     /// End of what the node may wait.
     until: Nanos,
+    sent_at: Nanos,
+    /// When the node counts as silent.
+    silent_at: Nanos,
     again_at: Nanos,
     again_ns: u64,
     parts: Parts,
@@ -192,6 +201,7 @@ impl<N: Network> Reader<N> {
             number: 0,
             asked: Vec::with_capacity(READS_MAX),
             spare: (0..READS_MAX).map(|_| Parts::new()).collect(),
+            round_trips: Vec::with_capacity(NODES_MAX),
             counters: ReaderCounters::default(),
             obstacle: None,
         }
@@ -221,8 +231,20 @@ impl<N: Network> Reader<N> {
         parts.begin(question);
         self.number += 1;
         let until = Nanos(now.0.saturating_add(demand.wait_ns));
-        let (number, again_ns) = (self.number, AGAIN_MIN_NS);
-        self.asked.push(Asked { number, node, demand, until, again_at: now, again_ns, parts });
+        let round_trip_ns = self.round_trips.iter().find(|it| it.0 == node).map(|it| it.1);
+        let silence_ns = round_trip_ns.map_or(FIRST_SILENCE_NS, |ns| SILENCE_NS.max(2 * ns));
+        let number = self.number;
+        self.asked.push(Asked {
+            number,
+            node,
+            demand,
+            until,
+            sent_at: now,
+            silent_at: Nanos(until.0.saturating_add(silence_ns)),
+            again_at: now,
+            again_ns: round_trip_ns.unwrap_or(0).clamp(AGAIN_MIN_NS, AGAIN_MAX_NS),
+            parts,
+        });
         self.send_due(now);
         Ok(number)
     }
@@ -233,16 +255,16 @@ impl<N: Network> Reader<N> {
         loop {
             let count = self.network.poll();
             for index in 0..count {
-                self.on_datagram(index, &mut handler);
+                self.on_datagram(now, index, &mut handler);
             }
             work += count;
             if count == 0 {
                 break;
             }
         }
-        let silent = |asked: &Asked| now.0 >= asked.until.0.saturating_add(SILENCE_NS);
-        while let Some(at) = self.asked.iter().position(silent) {
-            let Asked { number, parts, .. } = self.asked.remove(at);
+        while let Some(at) = self.asked.iter().position(|asked| now >= asked.silent_at) {
+            let Asked { number, node, parts, .. } = self.asked.remove(at);
+            self.round_trips.retain(|(known, _)| *known != node);
             self.spare.push(parts);
             handler(Reading { number, outcome: ReadOutcome::Silent, lag: None, reply: &[] });
             work += 1;
@@ -252,8 +274,7 @@ impl<N: Network> Reader<N> {
     /// Returns the time of the next retransmission. Poll by then, or when a datagram arrives.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
-        let due =
-            |asked: &Asked| asked.again_at.min(Nanos(asked.until.0.saturating_add(SILENCE_NS)));
+        let due = |asked: &Asked| asked.again_at.min(asked.silent_at);
         self.asked.iter().map(due).min().unwrap_or(Nanos(u64::MAX))
     }
     /// Returns the number of queries in flight.
@@ -300,7 +321,7 @@ impl<N: Network> Reader<N> {
         sent
     }
 
-    fn on_datagram(&mut self, index: usize, handler: &mut impl FnMut(Reading<'_>)) {
+    fn on_datagram(&mut self, now: Nanos, index: usize, handler: &mut impl FnMut(Reading<'_>)) {
         let (from, bytes) = self.network.datagram(index);
         let found = part_of(bytes, self.group).filter(|part| part.body.nonce.get() == self.nonce);
         let found = found.and_then(|part| {
@@ -320,10 +341,19 @@ impl<N: Network> Reader<N> {
         if !self.asked[at].parts.take(&part) {
             return;
         }
-        let Asked { number, parts, .. } = self.asked.remove(at);
+        let Asked { number, sent_at, parts, .. } = self.asked.remove(at);
         let (outcome, lag) = (outcome(&part), Some(lag(&part)));
         handler(Reading { number, outcome, lag, reply: parts.reply() });
         self.spare.push(parts);
+        self.measure(from, now.since(sent_at).min(round_trip::LONGEST_NS));
+    }
+
+    fn measure(&mut self, node: SocketAddr, took_ns: u64) {
+        if let Some((_, shortest_ns)) = self.round_trips.iter_mut().find(|it| it.0 == node) {
+            *shortest_ns = took_ns.min(*shortest_ns);
+        } else if self.round_trips.len() < NODES_MAX {
+            self.round_trips.push((node, took_ns));
+        }
     }
 }
 
@@ -575,7 +605,7 @@ mod tests {
             ends = take(&mut reader, now.0);
         }
         assert_eq!((ends[0].0, ends[0].1), (number, ReadOutcome::Silent));
-        assert_eq!(now, Nanos(Nanos::SECOND + SILENCE_NS));
+        assert_eq!(now, Nanos(Nanos::SECOND + FIRST_SILENCE_NS));
         let waits: Vec<u64> = reader
             .network
             .sent

@@ -3,6 +3,8 @@
 //! The client sends an empty heartbeat of its channel to the other members. A follower answers with
 //! a redirect and a leader with a refusal, and both answers name a term. Only a term newer than the
 //! channel's makes the client leave, so a slow leader costs a few datagrams and no reconnect.
+//!
+//! It also knows the channel's round trip, by which a distant client extends its timeouts.
 
 use core::net::SocketAddr;
 
@@ -29,6 +31,10 @@ pub(super) struct Scout {
     leader_timeout_ns: u64,
     silence_ns: u64,
     asked_at: Option<Nanos>,
+    /// The shortest time in which the node has answered on this channel or in its handshake. It is
+    /// valid from the welcome on, whereas the channel's smoothed estimate needs many samples to follow
+    /// a longer path. `None` before the first welcome.
+    shortest_ns: Option<u64>,
 }
 
 impl Scout {
@@ -38,14 +44,34 @@ impl Scout {
     }
 
     /// For the channel that this welcome opens. Version 0.1.0 does not send its leader timeout.
-    pub(super) fn welcomed(header: &DatagramHeader) -> Self {
+    /// `handshake_ns` is an upper bound of the round trip.
+    pub(super) fn welcomed(header: &DatagramHeader, handshake_ns: u64) -> Self {
         let sent = header.position.get();
-        Self::with(header.leadership(), if sent == 0 { LEADER_TIMEOUT_NS_DEFAULT } else { sent })
+        let timeout_ns = if sent == 0 { LEADER_TIMEOUT_NS_DEFAULT } else { sent };
+        Self { shortest_ns: Some(handshake_ns), ..Self::with(header.leadership(), timeout_ns) }
     }
 
     fn with(leadership: Leadership, leader_timeout_ns: u64) -> Self {
         let silence_ns = scaled_wait_ns(SILENCE_NS, leader_timeout_ns);
-        Self { leadership, leader_timeout_ns, silence_ns, asked_at: None }
+        Self { leadership, leader_timeout_ns, silence_ns, asked_at: None, shortest_ns: None }
+    }
+
+    /// Whether the handshake took so long that the round trip should be measured at once. The cause
+    /// may have been an election, which must not lengthen the timeouts.
+    pub(super) fn needs_measurement(&self) -> bool {
+        self.shortest_ns.is_some_and(|shortest_ns| shortest_ns > SILENCE_NS)
+    }
+
+    /// Measures the round trip by a status that `end` has just taken.
+    pub(super) fn on_status(&mut self, now: Nanos, end: &LaneEnd) {
+        if let Some(sent) = end.sender().last_echo(0) {
+            self.shortest_ns = self.shortest_ns.min(Some(now.since(sent)));
+        }
+    }
+
+    /// The round trip to the node of the current or last channel.
+    pub(super) fn round_trip_ns(&self, end: &LaneEnd) -> Option<u64> {
+        Some(self.shortest_ns?.max(end.sender().round_trip(0).smoothed_ns()))
     }
 
     pub(super) fn leader_timeout_ns(&self) -> u64 {
@@ -131,7 +157,7 @@ mod tests {
 
     #[test]
     fn only_an_answer_with_a_newer_term_names_a_successor() {
-        let scout = Scout::welcomed(&header(4, 0));
+        let scout = Scout::welcomed(&header(4, 0), 0);
         let from = SocketAddr::from(([127, 0, 0, 1], 1));
         let named = |term, kind, body: &[u8]| scout.successor(from, &header(term, 0), kind, body);
         assert_eq!(named(4, DatagramKind::Redirect, b"127.0.0.1:2"), None);
@@ -145,7 +171,7 @@ mod tests {
     fn waits_shrink_with_the_leader_timeout_and_never_grow() {
         let end = LaneEnd::new(&EndSettings::default(), 0, 1);
         let waits = |timeout_ms| {
-            let scout = Scout::welcomed(&header(1, timeout_ms * MS));
+            let scout = Scout::welcomed(&header(1, timeout_ms * MS), 0);
             (scout.due(&end, Nanos(0)).0 / MS, scout.retry_ns() / MS)
         };
         assert_eq!([0, 150, 60_000].map(waits), [(18, 5); 3]);

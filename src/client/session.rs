@@ -335,6 +335,9 @@ impl Session {
                         self.in_flight_max = self.settings.in_flight_max;
                     }
                 }
+                if kind == DatagramKind::Status {
+                    self.scout.on_status(now, &self.end);
+                }
                 let moved = self.end.acknowledged() > acknowledged
                     || self.end.receiver().received() > received;
                 if moved && self.waits_since < now {
@@ -356,11 +359,15 @@ impl Session {
         body: &[u8],
     ) -> Option<Reaction> {
         let Phase::Searching(search) = &mut self.phase else { return None };
+        search.on_answer(now);
         match kind {
             DatagramKind::Welcome => {
                 let (welcome, proof) = WelcomeBody::ref_from_prefix(body).ok()?;
                 let ours = welcome.nonce.get() == self.nonce && welcome.epoch.get() == search.epoch;
                 let known = self.id.0 == 0 || self.id.0 == welcome.session.get();
+                if !ours && welcome.nonce.get() == self.nonce {
+                    search.on_answer_of_leader(now);
+                }
                 if !ours || !known || welcome.session.get() == 0 {
                     return None;
                 }
@@ -369,7 +376,7 @@ impl Session {
                     None => None,
                 };
                 self.forwarded = search.through() == Some(from);
-                self.scout = Scout::welcomed(header);
+                self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
                 self.packs |= header.flags & FLAG_RUNS != 0;
                 self.begin_lane(now, from, header.flags, welcome);
                 if let Some(mac) = mac {
@@ -397,7 +404,7 @@ impl Session {
                 self.obstacle = Obstacle::of(refuse).or(self.obstacle);
                 let reason = RefuseReason::from_u32(refuse.reason.get())?;
                 if reason == RefuseReason::SayAgain {
-                    let ask = search.on_invitation(from)?;
+                    let ask = search.on_invitation(now, from)?;
                     self.invitation = header.stamp.get();
                     return Some(Reaction::Ask(ask));
                 }
@@ -470,6 +477,9 @@ impl Session {
         }
         self.end.clear_input(&mut self.pool);
         self.end.begin(now, self.id, welcome.epoch.get(), from);
+        if self.scout.needs_measurement() {
+            self.end.probe();
+        }
         self.outbox.rewind();
         if self.hold.recalls() {
             let request = Hold::recall_request();
@@ -496,8 +506,24 @@ impl Session {
         let settings = &self.settings;
         let patient = !self.forwarded || settings.forward_after_ns == u64::MAX;
         let forward_after_ns = if patient { settings.forward_after_ns } else { 0 };
-        let search = Search::new(begin, self.epoch, preferred, forward_after_ns);
+        let search = Search::new(begin, self.epoch, preferred, forward_after_ns)
+            .with_round_trip(self.scout.round_trip_ns(&self.end));
         self.phase = Phase::Searching(search.with_leader_timeout(self.scout.leader_timeout_ns()));
+    }
+
+    /// Extends a timeout to this many round trips, for a node that is far away.
+    pub(super) fn at_distance(&self, timeout_ns: u64, round_trips: u64) -> u64 {
+        timeout_ns.max(round_trips * self.scout.round_trip_ns(&self.end).unwrap_or(0))
+    }
+
+    /// How long a request may wait without progress. Repairing one loss takes two round trips.
+    pub(super) fn answer_timeout_ns(&self) -> u64 {
+        self.at_distance(self.settings.answer_timeout_ns, 6)
+    }
+
+    /// How long a close may wait for its acknowledgement.
+    pub(super) fn close_timeout_ns(&self) -> u64 {
+        self.at_distance(CLOSE_NS, 4)
     }
 
     /// Everything that waits ends as unknown.
@@ -543,7 +569,8 @@ impl Session {
             return;
         }
         let sent = self.close_sent && self.end.acknowledged() == self.outbox.tail();
-        if self.id.0 == 0 || sent || now.since(since.max(self.waits_since)) >= CLOSE_NS {
+        let is_late = now.since(since.max(self.waits_since)) >= self.close_timeout_ns();
+        if self.id.0 == 0 || sent || is_late {
             self.end_with(CloseCause::Asked, handler);
         } else if self.is_open() && !self.close_sent {
             let length = message_length(0).expect("a header alone is a message");
@@ -662,24 +689,24 @@ impl Session {
     /// When the node has been silent for too long. `owed`: it has not acknowledged all bytes.
     fn patience_ends(&self, owed: bool) -> Nanos {
         let (settings, heard) = (&self.settings, self.end.heard());
-        let idle = settings.end.keep_alive_ns.saturating_mul(3).max(settings.reconnect_ns);
+        let reconnect_ns = self.at_distance(settings.reconnect_ns, 2);
+        let idle = settings.end.keep_alive_ns.saturating_mul(3).max(reconnect_ns);
         // An idle node sends nothing, so only its silence after the request counts.
-        let due = heard.max(self.reply_due()).plus(settings.reconnect_ns);
+        let due = heard.max(self.reply_due()).plus(reconnect_ns);
         let silent = if owed { due.min(heard.plus(idle)) } else { heard.plus(idle) };
         if !self.is_waiting() {
             return silent;
         }
         // Counted from the first probe, so that a program that polls rarely keeps its lane.
-        let probed =
-            self.unanswered_probes().map(|probes| probes.first.plus(settings.reconnect_ns));
-        probed.unwrap_or(silent).min(silent).min(self.waits_since.plus(settings.answer_timeout_ns))
+        let probed = self.unanswered_probes().map(|probes| probes.first.plus(reconnect_ns));
+        probed.unwrap_or(silent).min(silent).min(self.waits_since.plus(self.answer_timeout_ns()))
     }
 
     pub(super) fn deadline(&self) -> Nanos {
         let closing = match self.closing {
             Some(since) if self.outbox.unanswered() == 0 => {
                 if self.close_sent {
-                    since.max(self.waits_since).plus(CLOSE_NS)
+                    since.max(self.waits_since).plus(self.close_timeout_ns())
                 } else {
                     Nanos(0)
                 }

@@ -38,6 +38,7 @@ pub struct ClientSettings {
     pub session_timeout_ns: u64,
     /// Nanoseconds of silence, with requests in flight, after which the client gives up its channel.
     /// A failover does not wait for this: the client leaves as soon as a member names a newer leader.
+    /// This and the next two timeouts grow with the measured round trip, if that needs more time.
     pub reconnect_ns: u64,
     /// Nanoseconds that a request waits on a live channel before the client looks for the leader.
     pub answer_timeout_ns: u64,

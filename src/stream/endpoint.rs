@@ -34,6 +34,9 @@ const STATUS_EVERY_NS: u64 = 20 * Nanos::MILLISECOND;
 /// After that interval, so many more sends pass first. A slow client would otherwise add a status to each.
 const STATUS_EVERY_SENDS: u8 = 15;
 
+/// A longer round trip is that of a distant peer, and says nothing about the next peer.
+const NEARBY_NS: u64 = 10 * Nanos::MILLISECOND;
+
 /// Settings of a [`LaneEnd`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EndSettings {
@@ -169,6 +172,10 @@ impl LaneEnd {
     pub fn begin(&mut self, now: Nanos, session: SessionId, epoch: u64, peer: SocketAddr) {
         if peer != self.peer {
             self.path = PathMtu::new(usize::MAX);
+            if self.sender.round_trip(0).smoothed_ns() > NEARBY_NS {
+                let initial_ns = self.sender.forget_round_trips();
+                self.receiver.forget_round_trip(initial_ns);
+            }
         }
         self.path.restart();
         (self.session, self.epoch, self.peer) = (session, epoch, peer);

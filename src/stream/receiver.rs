@@ -253,6 +253,10 @@ impl Receiver {
     pub fn hint_round_trip(&mut self, round_trip_ns: u64) {
         self.pace.round_trip_mut().sample(round_trip_ns);
     }
+    /// Discards the samples, and starts again from the estimate `initial_ns`.
+    pub(super) fn forget_round_trip(&mut self, initial_ns: u64) {
+        *self.pace.round_trip_mut() = RoundTrip::new(initial_ns);
+    }
     /// Replaces the initial estimate. Unlike [`Receiver::hint_round_trip`] this is not a sample: the
     /// first sample replaces it, and it is ignored after that.
     pub fn guess_round_trip(&mut self, round_trip_ns: u64) {

@@ -196,6 +196,14 @@ impl Sender {
         self.move_limit();
     }
 
+    /// Returns every receiver to the initial round-trip estimate, which is the result.
+    pub(super) fn forget_round_trips(&mut self) -> u64 {
+        for peer in &mut self.peers {
+            peer.round_trip = RoundTrip::new(self.settings.round_trip_ns);
+        }
+        self.settings.round_trip_ns
+    }
+
     /// Replaces the receiver list. Each item is the receiver's previous index, or `None` if it is new.
     /// Queued retransmissions are dropped, and the receivers request them again.
     pub fn relist(&mut self, receivers: impl Iterator<Item = Option<usize>>) {

@@ -8,8 +8,7 @@ use crate::client::answers::{RunAnswers, Verdict, judge};
 use crate::client::session::Session;
 use crate::client::takeover::{Hold, Refused};
 use crate::client::{
-    Answer, ClientSettings, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request,
-    SessionTicket,
+    Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket,
 };
 use crate::frame::run::LENGTH_BYTES;
 use crate::stream::channel_mac::ChannelMac;
@@ -23,10 +22,8 @@ use crate::types::{ClientSequence, Nanos, Sequence, SessionId};
 /// The wait after a refusal. It doubles with each further one, [`DOUBLINGS_MAX`] times.
 const RETRY_NS: u64 = 4 * Nanos::MILLISECOND;
 const DOUBLINGS_MAX: u32 = 6;
-/// The wait for the answer to a hello, which a leader may drop.
+/// The shortest wait for the answer to a hello, which a leader may drop.
 const HELLO_NS: u64 = 50 * Nanos::MILLISECOND;
-/// An unconfirmed close is given up after this time. The session then expires.
-const CLOSE_NS: u64 = Nanos::SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Link {
@@ -62,6 +59,7 @@ pub(super) struct Carried {
     next_query: u64,
     in_flight_max: usize,
     sent_at: Nanos,
+    greeted_at: Nanos,
     /// Since when an answer or the close has been awaited, as of the last check.
     waits_since: Option<Nanos>,
     opened: bool,
@@ -111,6 +109,7 @@ impl Carried {
             next_query: 1,
             in_flight_max: 1,
             sent_at: Nanos(0),
+            greeted_at: Nanos(0),
             waits_since: None,
             opened: false,
             closing: false,
@@ -177,14 +176,22 @@ impl Carried {
         self.closing && self.queue.unanswered() == 0
     }
 
-    pub(super) fn check_timers(&mut self, now: Nanos, settings: &ClientSettings) {
-        let interval = settings.end.keep_alive_ns.min(self.options.timeout_ns / 4);
+    /// Whether a hello is unanswered and so recent that the leader may still be working on it. Older
+    /// ones of a distant gateway are only travelling, and must not hold back the other sessions.
+    pub(super) fn is_greeting(&self, now: Nanos) -> bool {
+        matches!(self.link, Link::Greeting(_)) && now.since(self.greeted_at) < HELLO_NS
+    }
+
+    pub(super) fn check_timers(&mut self, now: Nanos, channel: &Session) {
+        let interval = channel.settings.end.keep_alive_ns.min(self.options.timeout_ns / 4);
         self.keep_alive_due = now.since(self.sent_at) >= interval;
         if self.closing || self.queue.unanswered() > 0 || self.hold.recalls() {
             let waited = now.since(*self.waits_since.get_or_insert(now));
-            if self.wants_close() && (self.ticket.session.0 == 0 || waited >= CLOSE_NS) {
+            // A session whose close stays unconfirmed expires.
+            let is_late = waited >= channel.close_timeout_ns();
+            if self.wants_close() && (self.ticket.session.0 == 0 || is_late) {
                 self.ended = Some(SessionEvent::Closed(CloseCause::Asked));
-            } else if self.link == Link::Attached && waited >= settings.answer_timeout_ns {
+            } else if self.link == Link::Attached && waited >= channel.answer_timeout_ns() {
                 self.detach(now);
             }
         }
@@ -210,7 +217,8 @@ impl Carried {
             ..RequestHeader::new_zeroed()
         };
         channel.carry(header, &[hello.as_bytes(), name].concat());
-        self.link = Link::Greeting(now.plus(HELLO_NS));
+        self.link = Link::Greeting(now.plus(channel.at_distance(HELLO_NS, 2)));
+        self.greeted_at = now;
     }
 
     pub(super) fn has_message(&self) -> bool {

@@ -167,13 +167,11 @@ impl Table {
         if now < self.check_at {
             return;
         }
-        let is_greeting =
-            |session: &&Carried| matches!(session.link, Link::Greeting(until) if now < until);
-        let mut hellos = self.slots.iter().flatten().filter(is_greeting).count();
+        let mut hellos = self.slots.iter().flatten().filter(|it| it.is_greeting(now)).count();
         let (mut next, mut cursor) = (now.plus(CHECK_NS), self.cursor);
         for slot in (cursor..self.slots.len()).chain(0..cursor) {
             self.update(slot, handler, |session, _| {
-                session.check_timers(now, &channel.settings);
+                session.check_timers(now, channel);
                 let (Link::Detached(due) | Link::Greeting(due)) = session.link else { return };
                 if now < due {
                     next = next.min(due);

@@ -2,6 +2,7 @@
 //! reorders datagrams.
 
 mod clients;
+mod distance;
 mod forward;
 mod gateway;
 mod generations;
@@ -73,6 +74,8 @@ pub(crate) struct Wire {
     sent_from: Vec<SocketAddr>,
     /// Mark headers as if datagrams had a MAC.
     pub(crate) keyed: bool,
+    /// Pairs of addresses that are far apart, and the delay in each direction in nanoseconds.
+    distant: Vec<([SocketAddr; 2], u64)>,
 }
 
 impl Wire {
@@ -91,7 +94,9 @@ impl Wire {
             if self.random.below(100) < self.faults.loss {
                 continue;
             }
-            let delay = 10_000 + self.random.below(self.faults.reorder_ns.max(1));
+            let far = self.distant.iter().find(|(pair, _)| [[from, to], [to, from]].contains(pair));
+            let distance_ns = far.map_or(0, |(_, delay_ns)| *delay_ns);
+            let delay = distance_ns + 10_000 + self.random.below(self.faults.reorder_ns.max(1));
             self.sent += 1;
             self.flying.push((self.now.plus(delay), self.sent, from, to, bytes.to_vec()));
         }
@@ -257,6 +262,7 @@ impl World {
             parted: Vec::new(),
             sent_from: Vec::new(),
             keyed: false,
+            distant: Vec::new(),
         }));
         let nodes = nodes.into_iter().map(|settings| Node::new(settings, &wire)).collect();
         Self { nodes, wire, now: Nanos(1) }
