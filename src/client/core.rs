@@ -106,6 +106,12 @@ impl<N: Network> Client<N> {
     pub fn node(&self) -> Option<SocketAddr> {
         self.session.is_open().then(|| self.session.end.peer())
     }
+    /// The number of the open channel, and the term of its leader.
+    #[cfg(feature = "io")]
+    pub(crate) fn channel(&self) -> Option<(u64, crate::types::Leadership)> {
+        let session = &self.session;
+        session.is_open().then(|| (session.counters.lanes, session.scout.leadership()))
+    }
     /// Returns since when the reachable nodes have reported no quorum, on the clock passed to
     /// [`Client::poll`].
     #[must_use]

@@ -47,9 +47,11 @@ pub use ticket::{BadTicket, SessionTicket};
 
 #[cfg(feature = "io")]
 pub use crate::runtime::client::{
+    events::{ClientEvent, ClientEvents, EVENTS_MAX},
     exit::finish,
     polled::PolledClient,
     shared::{Collector, Completion, Operation, Response, SharedGateway, yield_until},
+    stop::StopCause,
 };
 #[cfg(feature = "io")]
 pub use crate::runtime::{
@@ -93,7 +95,7 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Applied => f.write_str("applied"),
-            Self::Rejected { code } => write!(f, "rejected with code {code}"),
+            Self::Rejected { code } => f.write_str(&crate::service::Rejection(*code).explain(&[])),
             Self::Forgotten => f.write_str("processed, but the reply is no longer stored"),
             Self::TooLong => f.write_str("too long"),
             Self::Unknown => f.write_str("unknown"),

@@ -105,7 +105,7 @@ impl fmt::Display for ReadOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Answered => write!(f, "answered"),
-            Self::Rejected { code } => write!(f, "rejected with code {code}"),
+            Self::Rejected { code } => f.write_str(&crate::service::Rejection(*code).explain(&[])),
             Self::TooStale => {
                 write!(f, "the node cannot confirm that its state is fresh enough (TOO_STALE)")
             }

@@ -74,6 +74,11 @@ impl Scout {
         Some(self.shortest_ns?.max(end.sender().round_trip(0).smoothed_ns()))
     }
 
+    #[cfg(feature = "io")]
+    pub(super) fn leadership(&self) -> Leadership {
+        self.leadership
+    }
+
     pub(super) fn leader_timeout_ns(&self) -> u64 {
         self.leader_timeout_ns
     }

@@ -105,7 +105,7 @@ pub(super) struct Session {
     /// When bytes last moved, either way, or the lane began, or the first request was made after quiet.
     waits_since: Nanos,
     probes: Option<Probes>,
-    scout: Scout,
+    pub(super) scout: Scout,
     pub(super) counters: ClientCounters,
 }
 

@@ -278,6 +278,28 @@ impl Rejection {
     /// [`Rejection::COMMAND_MISMATCH`]. Take the session over to continue it.
     pub const AFTER_MISMATCH: Self = Self(0xFF21);
 
+    /// Explains the rejection to a user who may not know the service's codes. `payload` is the reply
+    /// that came with it, or empty.
+    #[must_use]
+    pub fn explain(self, payload: &[u8]) -> String {
+        // A client cannot tell whether the service is typed, so these texts say that they assume it.
+        let typed = match self.0 {
+            1 => Some("for a typed service, this is its own error, which the reply holds"),
+            2 => Some(
+                "for a typed service, this means that it cannot decode the request, or that the \
+                 request needs a later service version (see `quorate set service-version`)",
+            ),
+            _ => None,
+        };
+        let details = self.details(payload);
+        let text = details.as_deref().or(self.engine_text()).or(typed);
+        format!(
+            "rejected with code {}: {}",
+            self.0,
+            text.unwrap_or("the service defines this code")
+        )
+    }
+
     /// Describes an engine code whose payload has details, such as the size of a reply.
     #[must_use]
     pub fn details(self, mut payload: &[u8]) -> Option<String> {

@@ -17,6 +17,8 @@ pub(crate) mod pacing;
 pub mod position;
 #[cfg_attr(not(feature = "io"), allow(dead_code))]
 pub(crate) mod resume;
+#[cfg(feature = "io")]
+pub(crate) mod schema;
 pub mod server;
 #[cfg_attr(not(feature = "io"), allow(dead_code))]
 pub(crate) mod sessions;

@@ -14,6 +14,8 @@ pub(super) const FINGERPRINT_NOTICE: &str = "fingerprint value=";
 /// A client sends this before its login. The server then sends it with the members' output addresses,
 /// as words of the form `ID=HOST:PORT`, and again when they change.
 pub(super) const MEMBERS_NOTICE: &str = "members ";
+/// A client sends this before a login that asks for the schema. The server sends it after the schema.
+pub(super) const SCHEMA_NOTICE: &str = "schema";
 /// Starts the text of a `too-old` notice for a hole that is being filled. Clients match it.
 const RESTORING: &str = "the node is restoring missing messages";
 

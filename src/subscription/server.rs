@@ -2,7 +2,8 @@
 
 use super::history::{Claim, History, Start, session_name, split_session};
 use super::notice::{
-    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, Refusal, fingerprint_notice, parse_fingerprint,
+    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, Refusal, SCHEMA_NOTICE, fingerprint_notice,
+    parse_fingerprint,
 };
 use super::soup::{PAYLOAD_BYTES_MAX, Packet, append_sequenced};
 use crate::frame::lineage::Fingerprint;
@@ -49,7 +50,7 @@ pub enum Phase {
     /// The caller must accept or refuse [`Connection::request`].
     Requested,
     Streaming,
-    /// A refusal is being written.
+    /// A refusal or the schema is being written.
     Closing,
     /// The caller must close the socket.
     Closed,
@@ -70,6 +71,9 @@ pub struct Connection {
     fingerprint: Option<Fingerprint>,
     /// The members that the subscriber knows, if it has asked for them.
     members: Option<String>,
+    /// The login asks for the schema instead of a stream.
+    #[cfg_attr(not(feature = "io"), allow(dead_code))]
+    wants_schema: bool,
     request: Option<Request>,
     /// The login's session field, unless a notice has replaced it.
     session: Option<Vec<u8>>,
@@ -91,6 +95,7 @@ impl Connection {
             notice: None,
             fingerprint: None,
             members: None,
+            wants_schema: false,
             request: None,
             session: None,
             refusal: None,
@@ -162,6 +167,8 @@ impl Connection {
             (Packet::Debug(text), Phase::Connected) => {
                 if let notice @ Some(Notice::Subscribe { .. }) = Notice::parse(text) {
                     self.notice = notice;
+                } else if text == SCHEMA_NOTICE.as_bytes() {
+                    self.wants_schema = true;
                 } else if text.starts_with(MEMBERS_NOTICE.as_bytes()) {
                     self.members = Some(String::new());
                 } else if text.starts_with(FINGERPRINT_NOTICE.as_bytes()) {
@@ -230,6 +237,22 @@ impl Connection {
             outputs.clone_into(known);
             Packet::Debug(format!("{MEMBERS_NOTICE}{outputs}").as_bytes()).append(&mut self.output);
         }
+    }
+
+    /// The login request, if it asks for the schema.
+    #[cfg(feature = "io")]
+    pub(crate) fn schema_request(&self) -> Option<&Request> {
+        self.request.as_ref().filter(|_| self.wants_schema)
+    }
+
+    /// Sends the schema's JSON, and closes the connection.
+    #[cfg(feature = "io")]
+    pub(crate) fn send_schema(&mut self, json: &[u8], now: Nanos) {
+        for part in json.chunks(PAYLOAD_BYTES_MAX) {
+            Packet::Unsequenced(part).append(&mut self.output);
+        }
+        Packet::Debug(SCHEMA_NOTICE.as_bytes()).append(&mut self.output);
+        (self.phase, self.deadline) = (Phase::Closing, now.plus(self.timeouts.silence_ns));
     }
 
     /// Explains the refusal, rejects the login if none was accepted, and closes the connection.

@@ -69,30 +69,17 @@ impl ClientFlags {
                 "with --client, --set takes only group.service, not {key}"
             )));
         }
-        assumed_group(client, |layers| set.apply(layers))
+        let layers = Layers::new().set("group.service", client.service.name());
+        let layers = REQUIRED_KEYS.iter().fold(layers, |layers, (key, text)| layers.set(key, text));
+        // The session learns the group's limit from the leader.
+        Ok(GroupSettings {
+            command_bytes_max: COMMAND_BYTES_MAX,
+            ..set.apply(layers).check()?.group.clone()
+        })
     }
-}
-
-fn assumed_group(
-    client: &ClientConfig,
-    adjust: impl FnOnce(Layers) -> Layers,
-) -> Result<GroupSettings, Failure> {
-    let layers = Layers::new().set("group.service", client.service.name());
-    let layers = REQUIRED_KEYS.iter().fold(layers, |layers, (key, text)| layers.set(key, text));
-    // The session learns the group's limit from the leader.
-    Ok(GroupSettings {
-        command_bytes_max: COMMAND_BYTES_MAX,
-        ..adjust(layers).check()?.group.clone()
-    })
 }
 
 impl Connection {
-    pub(super) fn of_client(client: &ClientConfig) -> Result<Self, Failure> {
-        let (group, mut client) = (assumed_group(client, |layers| layers)?, client.clone());
-        let credential = CredentialFlag { credential: client.credential_file.take() };
-        Ok(Self { group, credential, source: Source::Client(Box::new(client)) })
-    }
-
     pub(super) fn has_credential(&self) -> bool {
         self.credential.credential.is_some()
     }

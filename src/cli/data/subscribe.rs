@@ -8,15 +8,16 @@ use std::{mem, thread};
 use serde_json::json;
 
 use quorate::client::ClientConfig;
+use quorate::io::clock::HostClock;
+use quorate::runtime::client::background::nanoseconds;
+use quorate::runtime::client::schema;
 use quorate::runtime::terminal::complain;
 use quorate::service::describe::Description;
 use quorate::subscribe::{Message, Start, StreamName};
 use quorate::typed::Schema;
 
 use super::codec::{Codec, with_value};
-use super::connection::Connection;
 use super::remote::{Extent, RemoteFlags};
-use super::schema::{Learned, of_nodes};
 use super::tail;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
@@ -120,18 +121,8 @@ fn ask_in_background(client: &ClientConfig) -> Result<Receiver<Attempt>, Failure
 }
 
 fn ask(client: &ClientConfig) -> Attempt {
-    let learned = Connection::of_client(client).and_then(|connection| {
-        let (mut reader, mut nodes) = connection.reader()?;
-        of_nodes(&connection, &mut reader, &mut nodes, 0)
-    });
-    match learned.map_err(|failure| failure.message)? {
-        Learned::Typed(schema) => Ok(Some(*schema)),
-        Learned::Untyped => Ok(None),
-        Learned::Nothing if client.key_file.is_none() => {
-            Err("no node answered without a key_file".to_owned())
-        }
-        Learned::Nothing => Err("no node answered on its data port".to_owned()),
-    }
+    let answer = schema::ask_once(client, HostClock.now().plus(nanoseconds(client.timeout)))?;
+    Schema::from_answer(&answer).map_err(|error| error.to_string())
 }
 
 fn print(

@@ -65,6 +65,13 @@ pub struct ClientConfig {
     /// last one that had a reply or a rejection when the ticket was taken, except those that were
     /// not sent. None is applied twice.
     pub resume: Option<SessionTicket>,
+    /// Whether a [`Client`](crate::Client) stops when the cluster has expired its session. By default
+    /// its next request opens a new session.
+    pub stop_on_expiry: bool,
+    /// Whether a [`Client`](crate::Client) refuses all later commands once one was not sent, or was
+    /// lost with its session. The commands that reach the service are then always a prefix of the
+    /// calls. A rejection does not stop the client. The default is `false`.
+    pub strict_order: bool,
     path: Option<PathBuf>,
     watch: MemberWatch,
     pub(super) group: GroupId,
@@ -145,6 +152,8 @@ impl ClientConfig {
             path: None,
             session_timeout: Duration::from_nanos(SESSION_TIMEOUT_NS_DEFAULT),
             resume: None,
+            stop_on_expiry: false,
+            strict_order: false,
             watch: MemberWatch::default(),
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
@@ -246,6 +255,8 @@ impl ClientConfig {
             path: Some(path.to_owned()),
             session_timeout: Duration::from_nanos(SESSION_TIMEOUT_NS_DEFAULT),
             resume: None,
+            stop_on_expiry: false,
+            strict_order: false,
             watch: MemberWatch::default(),
             group: GroupId(group),
             members: addresses("members", &fields.members)?,

@@ -6,9 +6,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::background::{Background, Next, Task, nanoseconds};
+use super::events::{ClientEvent, ClientEvents, EventSender, Status};
 use super::exit::{self, Unread};
 use super::file::ClientConfig;
 use super::session::{ConnectError, HostClient};
+use super::stop::StopCause;
 use crate::client::{Answer, ClientState, CloseCause, Outcome, Refusal, Request, SessionTicket};
 use crate::types::{ClientSequence, Nanos, Sequence};
 
@@ -27,6 +29,7 @@ pub struct PolledClient {
     session: Background<Session>,
     /// Answers that were taken from the session, and are returned one by one.
     answers: Answers,
+    events: ClientEvents,
     /// The first command after the last one whose reply the program has received.
     resume_at: Option<ClientSequence>,
     in_flight_max: usize,
@@ -40,6 +43,7 @@ pub struct PolledClient {
 struct Session {
     host: HostClient,
     answers: Answers,
+    events: EventSender,
 }
 
 struct Answers {
@@ -75,15 +79,28 @@ impl Answers {
 }
 
 impl Session {
+    /// Polls once, and waits up to `wait_ns` if there was no work. Returns the amount of work.
+    fn poll(&mut self, wait_ns: Option<u64>) -> usize {
+        let store = |answer: Answer<'_>| self.answers.store(answer);
+        let work = match wait_ns {
+            Some(wait_ns) => self.host.turn_within(wait_ns, store),
+            None => self.host.poll(store),
+        };
+        while let Some(event) = self.host.next_event() {
+            self.events.send(event);
+        }
+        work
+    }
+
     /// Polls once, and then while `waits` holds and time is left.
     fn poll_while(&mut self, timeout_ns: u64, waits: impl Fn(&Self) -> bool) {
-        self.host.poll(|answer| self.answers.store(answer));
+        self.poll(None);
         if timeout_ns == 0 {
             return;
         }
         let (deadline, mut left_ns) = (self.host.now().plus(timeout_ns), timeout_ns);
         while left_ns > 0 && waits(self) && !matches!(self.state(), ClientState::Closed(_)) {
-            self.host.turn_within(left_ns.min(SLEEP_NS_MAX), |answer| self.answers.store(answer));
+            self.poll(Some(left_ns.min(SLEEP_NS_MAX)));
             left_ns = deadline.since(self.host.now());
         }
     }
@@ -103,7 +120,7 @@ impl Task for Session {
     const ABSENCE: Duration = Duration::from_millis(20);
 
     fn run(&mut self) -> Next {
-        let work = self.host.poll(|answer| self.answers.store(answer));
+        let work = self.poll(None);
         let is_busy = self.state() == ClientState::Connecting || self.host.client.unanswered() > 0;
         Next::Sleep(match work {
             1.. => Duration::ZERO,
@@ -121,11 +138,13 @@ impl PolledClient {
     pub fn new(config: &ClientConfig) -> Result<Self, ConnectError> {
         let host = config.polled_client()?;
         let created = host.now();
-        let session =
-            Background::start("quorate-client", Session { host, answers: Answers::new() });
+        let session = Session { host, answers: Answers::new(), events: EventSender::new() };
+        let events = session.events.receiver();
+        let session = Background::start("quorate-client", session);
         Ok(Self {
             session: session.map_err(ConnectError::Host)?,
             answers: Answers::new(),
+            events,
             resume_at: None,
             in_flight_max: config.in_flight_max,
             seemed_closed: false,
@@ -260,6 +279,27 @@ impl PolledClient {
     #[must_use]
     pub fn state(&self) -> ClientState {
         self.session.lock().state()
+    }
+
+    /// Returns the events of the session. They arrive whether or not the program polls.
+    #[must_use]
+    pub fn events(&self) -> ClientEvents {
+        self.events.clone()
+    }
+
+    /// Returns why no further command will be applied, unless the program ended the client itself.
+    /// A `PolledClient` never opens a second session.
+    #[must_use]
+    pub fn stop_cause(&self) -> Option<StopCause> {
+        let session = self.session.lock();
+        match Status::of(&session.host.client) {
+            Status::Lost(ClientEvent::Replaced(_)) => Some(StopCause::Replaced),
+            Status::Lost(_) => Some(StopCause::SessionExpired),
+            _ if session.state() == ClientState::Closed(CloseCause::TooLong) => {
+                Some(StopCause::CommandNotSent)
+            }
+            _ => None,
+        }
     }
 
     /// Returns a ticket for [`ClientConfig::resume`], unless the session has ended or never opened.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::events::{ClientEvent, Observer, Status};
 use crate::client::{
     Answer, Client, ClientSettings, ClientSettingsError, ClientState, CloseCause,
     FORWARD_AFTER_NS_DEFAULT, Obstacle, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
@@ -173,6 +174,7 @@ pub struct HostClient<N = UdpNetwork> {
     pub(super) idler: Idler,
     pub(super) wake: Arc<dyn Wake>,
     clock: HostClock,
+    observer: Observer,
 }
 
 impl HostClient {
@@ -211,7 +213,8 @@ impl<N: LiveNetwork> HostClient<N> {
         let client = Client::new(settings, network).map_err(ConnectError::Settings)?;
         // A client's thread has nothing to say about its CPU: it shares it until told otherwise.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
-        Ok(Self { client, group: options.group, named: None, idler, wake, clock: HostClock })
+        let (group, observer) = (options.group, Observer::default());
+        Ok(Self { client, group, named: None, idler, wake, clock: HostClock, observer })
     }
 
     /// Makes the client prove an identity, which the service sees as
@@ -324,6 +327,13 @@ impl<N: LiveNetwork> HostClient<N> {
         let now = self.clock.now();
         self.follow_names(now);
         self.client.poll(now, handler)
+    }
+
+    /// Returns the next change of the session since the last call. Call it after polling, until it
+    /// returns `None`. Several reconnections between two calls are reported as one.
+    #[inline]
+    pub fn next_event(&mut self) -> Option<ClientEvent> {
+        self.observer.next(Status::of(&self.client))
     }
 
     /// Closes the session, waiting at most `timeout_ns` nanoseconds for outstanding replies.

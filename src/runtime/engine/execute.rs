@@ -34,7 +34,7 @@ pub enum ExecuteError {
     #[error("not sent: {0}")]
     Refused(#[source] Refusal),
     /// The service or the engine rejected the request. The state did not change.
-    #[error("{} at log entry {sequence}", crate::service::Rejection(*.code))]
+    #[error("log entry {sequence} was {}", crate::service::Rejection(*.code).explain(&[]))]
     Rejected {
         /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,

@@ -5,6 +5,7 @@ mod host;
 mod in_memory;
 mod in_process;
 pub(crate) mod lane;
+pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod udp;
 

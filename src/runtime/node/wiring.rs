@@ -92,6 +92,7 @@ use crate::runtime::environment::{
 use crate::runtime::idle::Idler;
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::server::{Links, Server};
+use crate::service::schema::BuildSchema;
 use crate::service::{Service, ServiceKind};
 use crate::session::State;
 use crate::types::{Applied, Commit, Nanos};
@@ -188,6 +189,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let controller = Controller::new(HostClock.now(), controller, Arc::clone(&shared));
     let monitor = NetworkMonitor::new(settings, &network);
     let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id, time.clone()));
+    let schema = state.schema().build().map_or(&[][..], BuildSchema::json);
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let mut core = equip::<E, S>(core, settings, options);
     core.set_recorder(recorder);
@@ -214,6 +216,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
             state: handler.state(),
             shared: Arc::clone(&shared),
             ended: Arc::clone(&ended),
+            schema,
         };
         (Some(Server::open(settings, subscription, links)?), Some(handler))
     } else {

@@ -4,8 +4,9 @@ use core::hint::black_box;
 
 use crate::frame::output::{IdentityName, StreamName};
 use crate::journal::output::OutputReader;
+use crate::runtime::client::output_port::{Password, key_password, key_user};
 use crate::runtime::security::directory::{Directory, Login};
-use crate::stream::keys::{Key, KeyKind, Keyring};
+use crate::stream::keys::{KeyKind, Keyring};
 use crate::subscription::delivery::Rights;
 use crate::subscription::history::Claim;
 use crate::subscription::notice::{Reason, Refusal};
@@ -13,23 +14,6 @@ use crate::subscription::server::{Connection, Request};
 use crate::subscription::sessions::{self, Reader};
 use crate::subscription::soup::PASSWORD_BYTES;
 use crate::types::Sequence;
-
-type Password = [u8; PASSWORD_BYTES];
-
-/// The login user of those who hold a key of this kind.
-pub(super) const fn key_user(kind: KeyKind) -> &'static [u8] {
-    match kind {
-        KeyKind::Client => b"-",
-        KeyKind::Group => b"-node",
-    }
-}
-
-/// A 50-bit password that proves possession of `key` without revealing it.
-pub(super) fn key_password(key: &Key) -> Password {
-    const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
-    let tag = key.tag(&[b"subscribe"]);
-    core::array::from_fn(|index| DIGITS[(tag >> (5 * index)) as usize % DIGITS.len()])
-}
 
 /// The passwords of a node's keys. `None` if the group has no keys, and so trusts its network.
 #[derive(Clone, PartialEq, Eq)]
@@ -85,12 +69,8 @@ impl Rights for Access {
 }
 
 impl Access {
-    /// Authenticates a login request, and returns the stream and the claim that it names.
-    pub(super) fn admit(
-        &self,
-        (connection, request): (&Connection, &Request),
-        output: &OutputReader,
-    ) -> Result<(User, StreamName, Claim), Refusal> {
+    /// Returns who has sent a login request.
+    pub(super) fn authenticate(&self, request: &Request) -> Result<User, Refusal> {
         let name = if request.user.is_empty() { key_user(KeyKind::Client) } else { &request.user };
         let kind = KeyKind::ALL.into_iter().find(|&kind| name.eq_ignore_ascii_case(key_user(kind)));
         let user = match kind {
@@ -98,7 +78,16 @@ impl Access {
             None => self.identities.login(name, &request.password).map(User::Identity),
         };
         let text = "wrong user or password, or the credential was revoked";
-        let user = user.ok_or_else(|| Refusal::new(Reason::Denied, text))?;
+        user.ok_or_else(|| Refusal::new(Reason::Denied, text))
+    }
+
+    /// Authenticates a login request, and returns the stream and the claim that it names.
+    pub(super) fn admit(
+        &self,
+        (connection, request): (&Connection, &Request),
+        output: &OutputReader,
+    ) -> Result<(User, StreamName, Claim), Refusal> {
+        let user = self.authenticate(request)?;
         let reader = Applicant { access: self, output, user, request };
         let (stream, claim) = sessions::requested(connection, request, &reader)?;
         self.check(user, request, stream).map(|()| (user, stream, claim))

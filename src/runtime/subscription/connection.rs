@@ -6,18 +6,15 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use mio::{Events, Poll, Token};
-use rustls::ClientConnection;
 
-use super::access::{key_password, key_user};
-use super::socket::{self, Socket};
 use crate::frame::output::StreamName;
 use crate::limits::NODES_MAX;
 use crate::runtime::client::background::nanoseconds;
 use crate::runtime::client::file::{ClientConfig, parse_member};
+use crate::runtime::client::output_port::{dial, login};
+use crate::runtime::environment::socket::Socket;
 use crate::runtime::names::{Endpoint, KnownMembers, MemberAddresses};
 use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::read_keys;
-use crate::stream::keys::KeyKind;
 use crate::subscription::client::{Follower, SubscribeError};
 use crate::subscription::history::Start;
 use crate::subscription::notice::Refusal;
@@ -67,7 +64,7 @@ impl Connection {
             addresses: MemberAddresses::of(config.outputs.clone()),
             first_turn: None,
             has_tried: false,
-            login: login(config, stream)?,
+            login: login(config, stream).map_err(invalid)?,
             trust: config.trust().map_err(invalid)?,
             socket: None,
             poll: Poll::new().map_err(invalid)?,
@@ -207,29 +204,12 @@ impl Connection {
             let why = self.addresses.failures();
             io::Error::other(why.unwrap_or_else(|| "its DNS name is not resolved yet".to_owned()))
         })?;
-        let tls = |trust: &Trust| ClientConnection::new(trust.client.clone(), trust.name(node));
-        let tls = self.trust.as_ref().map(tls).transpose().map_err(io::Error::other)?;
-        let tcp = mio::net::TcpStream::connect(address)?;
-        socket::register(tcp.into(), tls.map(Into::into), self.poll.registry(), Token(0))
+        dial((node, address), self.trust.as_ref(), self.poll.registry(), Token(0))
     }
 }
 
 fn ids(endpoints: &[(NodeId, Endpoint)]) -> Vec<NodeId> {
     endpoints.iter().map(|&(node, _)| node).collect()
-}
-
-/// The user and password for `stream`.
-fn login(config: &ClientConfig, stream: StreamName) -> Result<(Vec<u8>, Vec<u8>), SubscribeError> {
-    if let Some(credential) = config.credential().map_err(invalid)? {
-        return Ok((credential.soup_user().into(), credential.soup_password().into()));
-    }
-    let wanted = if stream == StreamName::LOG { KeyKind::Group } else { KeyKind::Client };
-    let Some(path) = &config.key_file else { return Ok((key_user(wanted).into(), Vec::new())) };
-    let keys = read_keys(path, &[KeyKind::Client]).map_err(invalid)?;
-    // Without the group key, the node explains what the log needs.
-    let key = keys.signer(wanted).or_else(|| keys.signer(KeyKind::Client));
-    let key = key.ok_or_else(|| invalid("the key file has no client key"))?;
-    Ok((key_user(key.kind).into(), key_password(key).into()))
 }
 
 pub(super) fn invalid(error: impl fmt::Display) -> SubscribeError {

@@ -11,6 +11,5 @@ mod peer;
 #[cfg(feature = "http")]
 pub(crate) mod roster;
 pub(crate) mod server;
-mod socket;
 pub(crate) mod state;
 pub(crate) mod subscriber;

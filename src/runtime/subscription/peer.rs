@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use super::access::{Access, User};
-use super::socket::Socket;
 use crate::journal::output::OutputReader;
+use crate::runtime::environment::socket::Socket;
 use crate::subscription::delivery::Subscription;
 use crate::subscription::notice::Refusal;
 use crate::subscription::server::Connection;

@@ -22,7 +22,6 @@ use super::capacity::Capacity;
 use super::log_source::LogSource;
 use super::mold::Publisher;
 use super::peer::Peer;
-use super::socket;
 use super::state::{Counters, SharedState};
 use crate::control::election::Mutants;
 use crate::frame::output::{IdentityName, StreamName};
@@ -34,6 +33,7 @@ use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::config::subscription::SubscriptionSettings;
 use crate::runtime::environment::error::NodeError;
+use crate::runtime::environment::socket;
 use crate::runtime::security::directory::Directory;
 use crate::subscription::currency::Currency;
 use crate::subscription::delivery::{self, LogFeed};
@@ -66,12 +66,15 @@ pub(crate) struct Links {
     pub(crate) state: SharedState,
     pub(crate) shared: Shared,
     pub(crate) ended: Arc<AtomicBool>,
+    /// The JSON of the service's schema, or empty.
+    pub(crate) schema: &'static [u8],
 }
 
 pub(crate) struct Server {
     settings: SubscriptionSettings,
     capacity: Capacity,
     data_dir: PathBuf,
+    schema: &'static [u8],
     output: OutputReader,
     access: Access,
     /// The revision of the identities against which all subscribers were checked.
@@ -108,7 +111,7 @@ impl Server {
         links: Links,
     ) -> Result<Self, NodeError> {
         let host = |action| move |error| NodeError::Host { action, error };
-        let Links { output, identities, state, shared, ended } = links;
+        let Links { output, identities, state, shared, ended, schema } = links;
         let (poll, parker) = event_loop(&output).map_err(host("starting the output server"))?;
         let capacity = Capacity::of(node, open_files::raise_limit());
         let backlog = capacity.connections.max(BACKLOG_MIN).try_into().unwrap_or(i32::MAX);
@@ -130,6 +133,7 @@ impl Server {
             settings,
             capacity,
             data_dir: node.node.data_dir.clone(),
+            schema,
             output,
             revision: identities.revision(),
             access: Access { keys, identities, checked },
@@ -348,6 +352,12 @@ impl Server {
         self.currency.update(self.state.lock().verdict, now);
         let Self { access, capacity, subscribers, data_dir, output, currency, .. } = self;
         let Some(peer) = self.peers.get_mut(&token) else { return };
+        if let Some(request) = peer.connection.schema_request() {
+            return match access.authenticate(request) {
+                Ok(_) => peer.connection.send_schema(self.schema, now),
+                Err(refusal) => peer.connection.refuse(refusal, now),
+            };
+        }
         let (applied, mutants) = (self.applied, Mutants::NONE);
         let generation = self.shared.words().generation.load(Ordering::Relaxed);
         let mut logins = Logins { output, currency, applied, generation, mutants };

@@ -21,6 +21,7 @@ mod book_q1;
 mod channel_garbage;
 mod cli_config;
 mod client_lanes;
+mod client_sessions;
 mod config;
 mod conformance;
 mod conformance_bites;

@@ -4,3 +4,4 @@ mod clocks;
 mod diverged;
 mod gateway;
 mod repeats;
+mod schema;

@@ -1,7 +1,8 @@
 //! The channel under the sessions of a client thread.
 
-use crate::client::{Answer, ClientState, Refusal, Request, SessionTicket};
+use crate::client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket};
 use crate::io::udp::UdpNetwork;
+use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::session::{ConnectError, HostClient};
 use crate::types::{ClientSequence, Nanos};
@@ -13,8 +14,25 @@ pub(super) const SESSION_ENDED: &str = "the session ended";
 
 pub(super) enum Event<'a> {
     Answer(Answer<'a>),
-    /// The session has closed or was refused, for this reason. The carrier has forgotten it.
-    Ended(String),
+    /// The session has opened on a channel that was open before.
+    Opened,
+    /// The session has closed or was refused. The carrier has forgotten it.
+    Ended(End),
+}
+
+/// Why a session has ended.
+pub(super) enum End {
+    Expired,
+    Other(String),
+}
+
+impl End {
+    pub(super) fn of(cause: CloseCause) -> Self {
+        match cause {
+            CloseCause::SessionLost => Self::Expired,
+            _ => Self::Other(SESSION_ENDED.to_owned()),
+        }
+    }
 }
 
 /// Carries at most one session for each line.
@@ -22,6 +40,8 @@ pub(super) trait Carrier: Send {
     fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError>;
     /// `None` if the line has no session.
     fn state(&self, line: LineId) -> Option<ClientState>;
+    /// [`Status::Quiet`] if the line has no session.
+    fn status(&self, line: LineId) -> Status;
     fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal>;
     fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal>;
     fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
@@ -34,8 +54,8 @@ pub(super) trait Carrier: Send {
     fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize;
     /// What to wait for, and when to poll at the latest.
     fn awaited(&self) -> Option<(&UdpNetwork, Nanos)>;
-    /// Counts the channels that were opened. It changes with the leader.
-    fn channels(&self) -> u64;
+    /// The number of the open channel, if there is one. It changes with the leader.
+    fn channel(&self) -> Option<u64>;
     fn diagnosis(&self, line: LineId) -> Option<String>;
 }
 
@@ -60,6 +80,10 @@ impl Carrier for Direct {
 
     fn state(&self, _: LineId) -> Option<ClientState> {
         Some(self.host.as_ref()?.client.state())
+    }
+
+    fn status(&self, _: LineId) -> Status {
+        self.host.as_ref().map_or(Status::Quiet, |host| Status::of(&host.client))
     }
 
     fn send(&mut self, _: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
@@ -91,17 +115,17 @@ impl Carrier for Direct {
     fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
         let Some(host) = &mut self.host else { return 0 };
         let work = host.poll(|answer| handler(self.line, Event::Answer(answer)));
-        let reason = if let ClientState::Closed(_) = host.client.state() {
-            SESSION_ENDED.to_owned()
+        let end = if let ClientState::Closed(cause) = host.client.state() {
+            End::of(cause)
         } else if host.client.counters().lanes == 0
             && let Err(refusal) = host.check_credential()
         {
-            refusal.to_string()
+            End::Other(refusal.to_string())
         } else {
             return work;
         };
         self.host = None;
-        handler(self.line, Event::Ended(reason));
+        handler(self.line, Event::Ended(end));
         work + 1
     }
 
@@ -109,8 +133,8 @@ impl Carrier for Direct {
         self.host.as_ref().map(|host| (host.client.network(), host.client.deadline()))
     }
 
-    fn channels(&self) -> u64 {
-        self.host.as_ref().map_or(0, |host| host.client.counters().lanes)
+    fn channel(&self) -> Option<u64> {
+        Some(self.host.as_ref()?.client.channel()?.0)
     }
 
     fn diagnosis(&self, _: LineId) -> Option<String> {

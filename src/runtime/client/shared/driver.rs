@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use super::backlog::Backlog;
 use super::carrier::{Carrier, Event, LineId};
-use super::line::{Job, Line, Shared};
+use super::line::{Job, Line};
 use crate::io::clock::HostClock;
 use crate::io::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
+use crate::runtime::client::events::{ClientEvents, EventSender};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::idle::{Deadlines, Idle, IdleAction, IdleKind};
 use crate::runtime::names::LiveMembers;
 use crate::typed::Schema;
 use crate::types::Nanos;
 
-/// The most memory that one client's requests may occupy while they wait to be sent.
-const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The shortest time between two checks of the timeouts, and the longest sleep while requests wait.
 const SWEEP_NS: u64 = 5 * Nanos::MILLISECOND;
 /// Under traffic, a thread yields for this long after its last work, and only then sleeps.
@@ -34,7 +34,7 @@ enum Mail {
 
 /// A running thread. It finishes its work and exits when this is dropped.
 pub(super) struct Thread {
-    /// Bounded by each line's `Shared::queued_bytes`.
+    /// Bounded by each line's [`Backlog`].
     mail: Sender<Mail>,
     waker: Waker,
     next_line: AtomicU64,
@@ -52,6 +52,8 @@ impl Thread {
             parker,
             lines: BTreeMap::new(),
             waiting: BTreeSet::new(),
+            channel: None,
+            unattached: BTreeSet::new(),
             sweep_at: Nanos(0),
             is_stopping: false,
         };
@@ -76,35 +78,30 @@ impl Drop for Thread {
 pub(super) struct Link {
     thread: Arc<Thread>,
     line: LineId,
-    shared: Arc<Shared>,
+    pub(super) backlog: Arc<Backlog>,
+    pub(super) events: ClientEvents,
 }
 
 impl Link {
     pub(super) fn new(thread: Arc<Thread>, config: ClientConfig) -> Self {
-        let (line, shared) = (thread.next_line.fetch_add(1, Ordering::Relaxed), Arc::default());
-        thread.post(Mail::Add(line, Box::new(Line::new(line, config, Arc::clone(&shared)))));
-        Self { thread, line, shared }
+        let line = thread.next_line.fetch_add(1, Ordering::Relaxed);
+        let (backlog, sender) = (Arc::new(Backlog::default()), EventSender::new());
+        backlog.is_strict.store(config.strict_order, Ordering::Relaxed);
+        let events = sender.receiver();
+        thread.post(Mail::Add(line, Line::new(line, config, Arc::clone(&backlog), sender).into()));
+        Self { thread, line, backlog, events }
     }
 
     /// From now on, each session starts by comparing this schema with the leader's.
     pub(super) fn require(&self, schema: impl FnOnce() -> &'static Schema) -> &'static Schema {
-        self.shared.schema.get_or_init(schema)
-    }
-
-    pub(super) fn queued_bytes(&self) -> usize {
-        self.shared.queued_bytes.load(Ordering::Relaxed)
+        self.backlog.schema.get_or_init(schema)
     }
 
     /// Queues a job without blocking.
     pub(super) fn submit(&self, job: Job) {
-        let bytes = job.operation.bytes();
-        let grow = |queued| Some(queued + bytes).filter(|sum| *sum <= QUEUE_BYTES_MAX);
-        if self.shared.queued_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow).is_ok()
-        {
-            self.thread.post(Mail::Job(self.line, job));
-        } else {
-            let limit = QUEUE_BYTES_MAX >> 20;
-            job.responder.not_sent(format_args!("the send queue is limited to {limit} MiB"));
+        match self.backlog.admit(&job.operation) {
+            Ok(()) => self.thread.post(Mail::Job(self.line, job)),
+            Err(error) => job.responder.end(Err(error)),
         }
     }
 }
@@ -122,6 +119,10 @@ struct Driver {
     lines: BTreeMap<LineId, Box<Line>>,
     /// The lines that have something to send.
     waiting: BTreeSet<LineId>,
+    /// The carrier's channel after the last poll.
+    channel: Option<u64>,
+    /// The lines whose sessions may not have reported that they are connected to it.
+    unattached: BTreeSet<LineId>,
     sweep_at: Nanos,
     is_stopping: bool,
 }
@@ -134,7 +135,7 @@ impl Driver {
             let now = HostClock.now();
             if now >= self.sweep_at {
                 let lines = self.lines.values_mut();
-                let next = lines.map(|line| line.expire(&*self.carrier, now)).min();
+                let next = lines.map(|line| line.expire(&mut *self.carrier, now)).min();
                 self.sweep_at = next.unwrap_or(Nanos(u64::MAX)).max(now.plus(SWEEP_NS));
             }
             let work = mail + self.send(now) + self.poll();
@@ -191,13 +192,28 @@ impl Driver {
         let work = self.carrier.poll(&mut |id, event| match (event, self.lines.get_mut(&id)) {
             (Event::Answer(answer), Some(line)) => line.hear(&answer),
             (Event::Answer(_), None) => {}
-            (Event::Ended(reason), _) => ended.push((id, reason)),
+            (Event::Opened, _) => _ = self.unattached.insert(id),
+            (Event::Ended(end), _) => ended.push((id, end)),
         });
-        for (id, reason) in ended {
+        for (id, end) in ended {
             self.receive();
-            self.lines.entry(id).and_modify(|line| line.end_session(&reason));
+            self.lines.entry(id).and_modify(|line| line.end_session(&end));
         }
+        self.observe(work > 0);
         work
+    }
+
+    /// Reports the events that a change of the channel causes.
+    fn observe(&mut self, has_worked: bool) {
+        let channel = self.carrier.channel();
+        let has_changed = std::mem::replace(&mut self.channel, channel) != channel;
+        if has_changed {
+            self.unattached.extend(self.lines.keys());
+        }
+        if has_changed || has_worked && channel.is_some() {
+            self.unattached
+                .retain(|id| self.lines.get_mut(id).is_some_and(|it| it.observe(&*self.carrier)));
+        }
     }
 
     fn sleep(&self, now: Nanos) {

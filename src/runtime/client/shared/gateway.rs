@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use super::carrier::{Carrier, Event, LineId, SESSION_ENDED};
+use super::carrier::{Carrier, End, Event, LineId};
 use super::driver::Thread;
 use super::local_reads::LocalReads;
 use super::{Client, Pending};
@@ -13,6 +13,7 @@ use crate::client::{
 };
 use crate::io::udp::UdpNetwork;
 use crate::runtime::client::background::nanoseconds;
+use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::gateway::HostGateway;
 use crate::runtime::client::session::ConnectError;
@@ -100,6 +101,14 @@ impl Carrier for Multiplexed {
         self.host.as_ref()?.gateway.state(*self.keys.get(&line)?)
     }
 
+    fn status(&self, line: LineId) -> Status {
+        let status = || {
+            let (gateway, key) = (&self.host.as_ref()?.gateway, *self.keys.get(&line)?);
+            Some(Status::new(gateway.state(key)?, gateway.session(key), gateway.channel.channel()))
+        };
+        status().unwrap_or(Status::Quiet)
+    }
+
     fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
         self.session(line).and_then(|(host, key)| host.gateway.send(key, command))
     }
@@ -133,15 +142,16 @@ impl Carrier for Multiplexed {
         let Some(host) = &mut self.host else { return 0 };
         host.poll(|key, event| {
             let Some(&line) = self.lines.get(&key) else { return };
-            let reason = match event {
-                SessionEvent::Opened(_) | SessionEvent::Replaced => return,
+            let end = match event {
+                SessionEvent::Opened(_) => return handler(line, Event::Opened),
+                SessionEvent::Replaced => return,
                 SessionEvent::Answer(answer) => return handler(line, Event::Answer(answer)),
-                SessionEvent::Refused(obstacle) => obstacle.to_string(),
-                SessionEvent::Closed(_) => SESSION_ENDED.to_owned(),
+                SessionEvent::Refused(obstacle) => End::Other(obstacle.to_string()),
+                SessionEvent::Closed(cause) => End::of(cause),
             };
             self.lines.remove(&key);
             self.keys.remove(&line);
-            handler(line, Event::Ended(reason));
+            handler(line, Event::Ended(end));
         })
     }
 
@@ -149,8 +159,8 @@ impl Carrier for Multiplexed {
         self.host.as_ref().map(|host| (host.gateway.network(), host.gateway.deadline()))
     }
 
-    fn channels(&self) -> u64 {
-        self.host.as_ref().map_or(0, |host| host.gateway.counters().lanes)
+    fn channel(&self) -> Option<u64> {
+        Some(self.host.as_ref()?.gateway.channel.channel()?.0)
     }
 
     fn diagnosis(&self, line: LineId) -> Option<String> {

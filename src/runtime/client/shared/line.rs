@@ -1,36 +1,34 @@
 //! One client's requests, in order: those that wait and those in flight.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 
-use super::carrier::{Carrier, LineId};
+use super::backlog::Backlog;
+use super::carrier::{Carrier, End, LineId, SESSION_ENDED};
 use super::json::Decoder;
 use super::operation::{Operation, Responder, Response};
 use super::pending::ClientError;
 use super::schema_gate::SchemaGate;
 use crate::client::{Answer, ClientState, Outcome, Refusal, Request};
+use crate::runtime::client::events::{ClientEvent, EventSender, Observer, Status};
 use crate::runtime::client::file::ClientConfig;
-use crate::typed::Schema;
-use crate::types::{ClientSequence, Nanos};
+use crate::runtime::client::stop::StopCause;
+use crate::types::{ClientSequence, Nanos, SessionId};
 
 /// How long closing a session waits for the group.
 const CLOSE_NS: u64 = Nanos::SECOND;
+/// The most senders that may wait for room.
+const WAITERS_MAX: usize = 1 << 20;
 const NEVER: Nanos = Nanos(u64::MAX);
 
 pub(super) struct Job {
     pub(super) operation: Operation,
     pub(super) is_json: bool,
+    /// The only number under which a command may be sent.
+    pub(super) number: Option<ClientSequence>,
     pub(super) deadline: Nanos,
     pub(super) responder: Responder,
-}
-
-/// What a client's handles share with its thread.
-#[derive(Default)]
-pub(super) struct Shared {
-    pub(super) queued_bytes: AtomicUsize,
-    pub(super) schema: OnceLock<&'static Schema>,
 }
 
 struct Flight {
@@ -48,12 +46,18 @@ enum Step {
 /// What is forgotten when a session ends.
 #[derive(Default)]
 struct Session {
+    /// Known once the session is open, or from the ticket that resumes it.
+    id: Option<SessionId>,
+    observer: Observer,
     gate: SchemaGate,
     /// Each is sorted by request.
     commands: VecDeque<Flight>,
     queries: VecDeque<Flight>,
     /// The first command after the last one whose reply was delivered.
     resume_at: Option<ClientSequence>,
+    /// The number of the last command that was sent, and whether that is unanswered.
+    last_sent: Option<ClientSequence>,
+    is_in_doubt: bool,
     /// The program has a ticket, so only an explicit request closes the session.
     is_resumable: bool,
     closed_by: Option<Nanos>,
@@ -75,8 +79,14 @@ impl Session {
 pub(super) struct Line {
     id: LineId,
     config: ClientConfig,
-    shared: Arc<Shared>,
+    backlog: Arc<Backlog>,
+    events: EventSender,
     queue: VecDeque<Job>,
+    /// The senders that wait for room.
+    waiters: VecDeque<Job>,
+    /// Why jobs that were on their way to the thread are refused. A stop that a handle has caused is
+    /// not noted here, because those jobs precede it.
+    stop: Option<StopCause>,
     session: Session,
     /// No request times out before this.
     next_deadline: Nanos,
@@ -85,19 +95,64 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub(super) fn new(id: LineId, config: ClientConfig, shared: Arc<Shared>) -> Self {
-        let (queue, session) = (VecDeque::new(), Session::default());
-        Self { id, config, shared, queue, session, next_deadline: NEVER, is_abandoned: false }
+    pub(super) fn new(
+        id: LineId,
+        config: ClientConfig,
+        backlog: Arc<Backlog>,
+        events: EventSender,
+    ) -> Self {
+        Self {
+            id,
+            config,
+            backlog,
+            events,
+            queue: VecDeque::new(),
+            waiters: VecDeque::new(),
+            stop: None,
+            session: Session::default(),
+            next_deadline: NEVER,
+            is_abandoned: false,
+        }
     }
 
     pub(super) fn push(&mut self, job: Job) {
         self.next_deadline = self.next_deadline.min(job.deadline);
-        self.queue.push_back(job);
+        if !matches!(job.operation, Operation::Room) {
+            self.keep_unless_stopped(job);
+        } else if self.waiters.len() < WAITERS_MAX {
+            self.waiters.push_back(job);
+        } else {
+            job.responder.not_sent(format_args!("{WAITERS_MAX} senders already wait for room"));
+        }
+    }
+
+    fn keep_unless_stopped(&mut self, job: Job) {
+        match self.stop.filter(|cause| job.operation.is_stopped_by(*cause)) {
+            Some(cause) => {
+                self.backlog.release(&job.operation);
+                job.responder.end(Err(ClientError::Stopped(cause)));
+            }
+            None => self.queue.push_back(job),
+        }
+    }
+
+    /// Refuses jobs from now on. Those in the queue are not affected.
+    fn refuse_jobs(&mut self, cause: StopCause) {
+        self.backlog.stop.raise(cause);
+        self.stop = self.backlog.stop.get();
+    }
+
+    /// Refuses the queued jobs, and all later ones.
+    fn stop(&mut self, cause: StopCause) {
+        self.refuse_jobs(cause);
+        for job in std::mem::take(&mut self.queue) {
+            self.keep_unless_stopped(job);
+        }
     }
 
     /// Whether [`Line::send`] or [`Line::wind_up`] has work left.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.queue.is_empty() || self.is_abandoned
+        !self.queue.is_empty() || !self.waiters.is_empty() || self.is_abandoned
     }
 
     /// Passes jobs to the session, in order, until it takes no more. Returns how many. The commands
@@ -105,11 +160,13 @@ impl Line {
     pub(super) fn send(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> usize {
         let waiting = self.queue.len();
         while let Poll::Ready(step) = self.start_first(carrier, now) {
-            let Job { deadline, responder, .. } = self.pop();
+            let Job { operation, deadline, mut responder, .. } = self.pop();
             match step {
                 Ok(Step::Sent(request, decoder)) => {
                     if let Request::Command(number) = request {
                         self.session.resume_at.get_or_insert(number);
+                        (self.session.last_sent, self.session.is_in_doubt) = (Some(number), true);
+                        responder.number = Some(number);
                     }
                     let flight = Flight { request, deadline, decoder, responder };
                     self.session.flights(request).push_back(flight);
@@ -117,8 +174,16 @@ impl Line {
                 Ok(Step::Done(bytes)) => {
                     responder.end(Ok(Response { bytes, ..Response::default() }));
                 }
-                Err(error) => responder.end(Err(error)),
+                Err(error) => {
+                    if operation.is_command() && self.backlog.note_unsent() {
+                        self.stop(StopCause::CommandNotSent);
+                    }
+                    responder.end(Err(error));
+                }
             }
+        }
+        if !self.waiters.is_empty() && self.backlog.has_drained() {
+            self.waiters.drain(..).for_each(|job| job.responder.end(Ok(Response::default())));
         }
         waiting - self.queue.len()
     }
@@ -140,8 +205,9 @@ impl Line {
             Some(Operation::Ticket) => return Poll::Ready(self.ticket(carrier)),
             Some(_) => ready!(self.open(carrier)),
         }
+        self.check_number(carrier)?;
         let (id, job, gate) = (self.id, &self.queue[0], &mut self.session.gate);
-        if let Some(own) = self.shared.schema.get() {
+        if let Some(own) = self.backlog.schema.get() {
             ready!(gate.compare((carrier, id), own))?;
         }
         let (mut encoded, mut decoder) = (None, None);
@@ -166,6 +232,21 @@ impl Line {
         }
     }
 
+    /// Fails if the first job is a command that must have another number than the next one.
+    fn check_number(&self, carrier: &dyn Carrier) -> Result<(), ClientError> {
+        let job = &self.queue[0];
+        let Some(wanted) = job.number.filter(|_| job.operation.is_command()) else { return Ok(()) };
+        let next = match self.session.last_sent {
+            Some(last) => last.0 + 1,
+            None => carrier.ticket(self.id).map_or(1, |ticket| ticket.next().0),
+        };
+        if wanted.0 == next {
+            return Ok(());
+        }
+        let wanted = wanted.0;
+        Err(ClientError::NotSent(format!("it is numbered {wanted}, but the next number is {next}")))
+    }
+
     fn open(&mut self, carrier: &mut dyn Carrier) -> Poll<()> {
         match carrier.state(self.id) {
             Some(ClientState::Open) => {
@@ -175,8 +256,9 @@ impl Line {
             }
             Some(_) => {}
             None => {
+                self.session.id = self.config.resume.map(|ticket| ticket.session());
                 if let Err(error) = carrier.open(self.id, &self.config) {
-                    self.end_session(&error.to_string());
+                    self.end_session(&End::Other(error.to_string()));
                 }
             }
         }
@@ -215,8 +297,34 @@ impl Line {
         self.close(carrier, now).is_ready()
     }
 
+    /// Reports the session's events. Returns whether it has yet to attach to the carrier's channel.
+    pub(super) fn observe(&mut self, carrier: &dyn Carrier) -> bool {
+        let status = carrier.status(self.id);
+        self.report(status);
+        if let Status::Attached(session, _) = status {
+            self.session.id = Some(session);
+            return false;
+        }
+        carrier.state(self.id).is_some()
+    }
+
+    fn report(&mut self, status: Status) {
+        while let Some(event) = self.session.observer.next(status) {
+            self.events.send(event);
+        }
+    }
+
     pub(super) fn hear(&mut self, answer: &Answer<'_>) {
         self.session.gate.hear(answer);
+        if answer.outcome == Outcome::Unknown {
+            return; // the session is ending, and `end_session` knows why
+        }
+        if let Request::Command(number) = answer.request {
+            self.session.is_in_doubt = self.session.last_sent != Some(number);
+            if answer.outcome == Outcome::TooLong && self.backlog.note_unsent() {
+                self.stop(StopCause::CommandNotSent);
+            }
+        }
         let flights = self.session.flights(answer.request);
         let index = match flights.front() {
             Some(first) if first.request == answer.request => Ok(0),
@@ -237,17 +345,42 @@ impl Line {
 
     /// Unless the client asked for the end, fails the queue too: its commands may depend on those
     /// whose outcome is now unknown.
-    pub(super) fn end_session(&mut self, reason: &str) {
-        if self.session.closed_by.is_none() {
-            self.session = Session::default();
-            while !self.queue.is_empty() {
-                self.pop().responder.not_sent(reason);
+    pub(super) fn end_session(&mut self, end: &End) {
+        if self.session.closed_by.is_some() {
+            return;
+        }
+        let loses_commands =
+            self.session.is_in_doubt || self.queue.iter().any(|job| job.operation.is_command());
+        let breaks_order = loses_commands && self.backlog.note_unsent();
+        let (event, cause, reason) = match end {
+            End::Expired => {
+                let stops = self.config.stop_on_expiry || breaks_order;
+                let event = self.session.id.map(ClientEvent::SessionExpired);
+                (event, stops.then_some(StopCause::SessionExpired), SESSION_ENDED)
             }
+            End::Other(reason) => (None, None, reason.as_str()),
+        };
+        // Whoever sees the event or a failed request must also see that the client has stopped.
+        if let Some(cause) = cause {
+            self.refuse_jobs(cause);
+        }
+        if let Some(event) = event {
+            self.report(Status::Lost(event));
+        }
+        self.session = Session::default();
+        if let Some(cause) = cause {
+            return self.stop(cause);
+        }
+        if breaks_order {
+            self.refuse_jobs(StopCause::CommandNotSent);
+        }
+        while !self.queue.is_empty() {
+            self.pop().responder.not_sent(reason);
         }
     }
 
     /// Ends the requests that have timed out. Returns a time before which no other does.
-    pub(super) fn expire(&mut self, carrier: &dyn Carrier, now: Nanos) -> Nanos {
+    pub(super) fn expire(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> Nanos {
         if now < self.next_deadline {
             return self.next_deadline;
         }
@@ -258,15 +391,29 @@ impl Line {
             Some(ClientState::Open) => "earlier requests are unanswered",
             _ => "no leader answered; check that the nodes are running",
         });
-        for _ in 0..self.queue.len() {
-            if now < self.queue[0].deadline {
-                self.queue.rotate_left(1);
+        // A stop applies only to the jobs after the one that causes it.
+        let earlier_stop = self.stop.take();
+        for job in std::mem::take(&mut self.queue) {
+            if now < job.deadline {
+                self.keep_unless_stopped(job);
+                continue;
+            }
+            self.backlog.release(&job.operation);
+            if job.operation.is_command() && self.backlog.note_unsent() {
+                self.refuse_jobs(StopCause::CommandNotSent);
+            }
+            job.responder.not_sent(format_args!("timed out: {cause}"));
+        }
+        self.stop = self.stop.or(earlier_stop);
+        for job in std::mem::take(&mut self.waiters) {
+            if now < job.deadline {
+                self.waiters.push_back(job);
             } else {
-                self.pop().responder.not_sent(format_args!("timed out: {cause}"));
+                job.responder.not_sent(format_args!("timed out waiting for room: {cause}"));
             }
         }
         let flights = self.session.commands.iter().chain(&self.session.queries);
-        let deadlines = self.queue.iter().map(|job| job.deadline);
+        let deadlines = self.queue.iter().chain(&self.waiters).map(|job| job.deadline);
         self.next_deadline =
             deadlines.chain(flights.map(|flight| flight.deadline)).min().unwrap_or(NEVER);
         self.next_deadline
@@ -274,7 +421,7 @@ impl Line {
 
     fn pop(&mut self) -> Job {
         let job = self.queue.pop_front().expect("the caller has seen the job");
-        self.shared.queued_bytes.fetch_sub(job.operation.bytes(), Ordering::Relaxed);
+        self.backlog.release(&job.operation);
         job
     }
 }

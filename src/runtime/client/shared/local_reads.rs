@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
@@ -17,6 +17,7 @@ use crate::io::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::reader::HostReader;
+use crate::runtime::client::schema;
 use crate::runtime::names::LiveMembers;
 use crate::service::Rejection;
 use crate::typed::Schema;
@@ -24,6 +25,8 @@ use crate::types::{Nanos, NodeId};
 
 /// The most reads that may wait to be sent.
 const QUEUE_MAX: usize = 4096;
+/// The most requests for the schema at one time. Each has a thread.
+const FETCHES_MAX: usize = 64;
 
 struct Job {
     read: line::Job,
@@ -45,13 +48,27 @@ impl Job {
 
 /// Starts the thread at the first read. The thread ends when this is dropped.
 pub(super) struct LocalReads {
-    config: ClientConfig,
+    /// Each thread that fetches the schema holds a reference.
+    config: Arc<ClientConfig>,
     thread: Mutex<Option<(Sender<Job>, Waker)>>,
 }
 
 impl LocalReads {
     pub(super) fn new(config: ClientConfig) -> Self {
-        Self { config, thread: Mutex::default() }
+        Self { config: Arc::new(config), thread: Mutex::default() }
+    }
+
+    /// Starts to fetch the schema, without blocking.
+    pub(super) fn fetch_schema(&self, job: line::Job) {
+        if Arc::strong_count(&self.config) > FETCHES_MAX {
+            return job.responder.not_sent("too many requests for the schema are in progress");
+        }
+        let config = Arc::clone(&self.config);
+        // If the thread cannot start, the dropped job ends as unknown.
+        drop(spawn_without_signals("quorate-schema", move || {
+            let answer = schema::fetch(&config, job.deadline).map_err(ClientError::NotSent);
+            job.responder.end(answer.map(|bytes| Response { bytes, ..Response::default() }));
+        }));
     }
 
     /// Queues a read without blocking.
@@ -72,7 +89,7 @@ impl LocalReads {
     fn thread(&self) -> io::Result<(Sender<Job>, Waker)> {
         Ok(match &mut *self.thread.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(started) => started.clone(),
-            absent => absent.insert(start(self.config.clone())?).clone(),
+            absent => absent.insert(start(ClientConfig::clone(&self.config))?).clone(),
         })
     }
 }

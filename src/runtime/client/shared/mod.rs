@@ -1,5 +1,6 @@
 //! A client that threads and async tasks share. A background thread polls its session.
 
+mod backlog;
 mod carrier;
 mod driver;
 mod gateway;
@@ -8,6 +9,7 @@ mod line;
 mod local_reads;
 mod operation;
 mod pending;
+mod room;
 mod schema_gate;
 mod typed;
 
@@ -24,12 +26,16 @@ use self::local_reads::LocalReads;
 pub use self::operation::{Collector, Completion, Operation, Response};
 use self::operation::{Recipient, Responder};
 pub use self::pending::{ClientError, Pending, yield_until};
+use self::room::unsent;
 use super::background::nanoseconds;
+use super::events::ClientEvents;
 use super::file::ClientConfig;
+use super::stop::StopCause;
 use crate::client::SessionTicket;
 use crate::io::clock::HostClock;
+use crate::typed::Schema;
 use crate::typed::schema::registry;
-use crate::types::NodeId;
+use crate::types::{ClientSequence, NodeId};
 
 /// A session with a group, for blocking and async code.
 ///
@@ -37,7 +43,8 @@ use crate::types::NodeId;
 /// without a parameter.
 /// Every call queues its request at once and returns a [`Pending`] result: `.await` it under any
 /// runtime, or block with [`wait`](Pending::wait). To pipeline, make several calls before waiting.
-/// Commands are applied exactly once, in the order of the calls, through failovers.
+/// Commands are applied exactly once, in the order of the calls, through failovers. A loop that may
+/// be faster than the cluster should call `send`, which waits for room in the queue.
 ///
 /// ```no_run
 /// let client: quorate::Client = quorate::Client::connect("client.toml").wait()?;
@@ -49,13 +56,15 @@ use crate::types::NodeId;
 ///
 /// Clones share the session. A background thread keeps it alive, and closes it when the last clone
 /// is dropped. If the group expires the session, the outstanding requests fail and the next request
-/// opens a new one. For the lowest latency, use a [`PolledClient`](crate::client::PolledClient).
+/// opens a new one: see [`events`](Self::events) and [`ClientConfig::stop_on_expiry`]. For the lowest latency, use a [`PolledClient`](crate::client::PolledClient).
 pub struct Client<M = Untyped> {
     link: Arc<Link>,
     reads: Arc<LocalReads>,
     read_node: Option<NodeId>,
     timeout: Duration,
     is_json: bool,
+    /// The only number under which this handle's commands may be sent.
+    number: Option<ClientSequence>,
     machine: PhantomData<fn(M)>,
 }
 
@@ -89,6 +98,14 @@ impl<M> Client<M> {
         Self { read_node: Some(node), ..self.clone() }
     }
 
+    /// Returns a handle to the same session whose command is sent only if it gets exactly this
+    /// number. Otherwise it fails with [`ClientError::NotSent`]. A session's first command has the
+    /// number 1. Use it to keep a journal that a standby can compare with the session.
+    #[must_use]
+    pub fn numbered(&self, number: ClientSequence) -> Self {
+        Self { number: Some(number), ..self.clone() }
+    }
+
     /// Creates a client whose first request opens the session. Never blocks.
     ///
     /// # Errors
@@ -100,7 +117,8 @@ impl<M> Client<M> {
 
     fn on(thread: Arc<Thread>, reads: Arc<LocalReads>, config: ClientConfig) -> Self {
         let (timeout, link) = (config.timeout, Arc::new(Link::new(thread, config)));
-        Self { link, reads, read_node: None, timeout, is_json: false, machine: PhantomData }
+        let (read_node, number) = (None, None);
+        Self { link, reads, read_node, timeout, is_json: false, number, machine: PhantomData }
     }
 
     /// Waits for the requests queued so far, and returns a ticket for [`ClientConfig::resume`]. From
@@ -112,11 +130,28 @@ impl<M> Client<M> {
         })
     }
 
-    /// Returns the memory of the requests that wait to be sent. Beyond 64 MiB, new ones fail with
-    /// [`ClientError::NotSent`].
+    /// Returns the events of the client's sessions, such as a new leader or an expiry.
     #[must_use]
-    pub fn queued_bytes(&self) -> usize {
-        self.link.queued_bytes()
+    pub fn events(&self) -> ClientEvents {
+        self.link.events.clone()
+    }
+
+    /// Returns why the client has stopped, if it has. That is final, for all its clones.
+    #[must_use]
+    pub fn stop_cause(&self) -> Option<StopCause> {
+        self.link.backlog.stop.get()
+    }
+
+    /// Fetches a typed service's schema from any node, or `None` if the service has none.
+    ///
+    /// It needs no session and no quorum. A client without the client key logs in at the output
+    /// ports with its credential.
+    pub fn schema(&self) -> Pending<Option<Schema>> {
+        Pending::new(self.start(Operation::Schema), |ended| {
+            let answer = ended?.bytes;
+            Schema::from_answer(&answer)
+                .map_err(|error| ClientError::Incompatible(error.to_string()))
+        })
     }
 
     fn start(&self, operation: Operation) -> oneshot::Receiver<Completion> {
@@ -128,9 +163,11 @@ impl<M> Client<M> {
     fn queue(&self, operation: Operation, recipient: Recipient) {
         let responder = Responder::new(&operation, recipient);
         let deadline = HostClock.now().plus(nanoseconds(self.timeout));
-        let job = Job { operation, is_json: self.is_json, deadline, responder };
+        let job =
+            Job { operation, is_json: self.is_json, number: self.number, deadline, responder };
         match job.operation {
             Operation::LocalQuery(..) => self.reads.submit(job, self.read_node),
+            Operation::Schema => self.reads.fetch_schema(job),
             _ => self.link.submit(job),
         }
     }
@@ -172,6 +209,19 @@ impl Client {
     /// Sends a command. The result is the service's reply.
     pub fn execute(&self, command: &[u8]) -> Pending<Vec<u8>> {
         Pending::new(self.start(Operation::Command(command.to_vec())), |ended| Ok(ended?.bytes))
+    }
+
+    /// Like `execute`, but first blocks until the queue has room, at most for the client's timeout.
+    pub fn send(&self, command: &[u8]) -> Pending<Vec<u8>> {
+        self.block_for_room().map_or_else(unsent, |()| self.execute(command))
+    }
+
+    /// Like `send`, for async code. The future ends when the command is queued. If it is dropped
+    /// before that, the command is not sent.
+    #[allow(clippy::async_yields_async)] // the caller awaits the reply separately, to pipeline
+    pub fn send_async(&self, command: &[u8]) -> impl Future<Output = Pending<Vec<u8>>> {
+        let room = self.await_room();
+        async move { room.await.map_or_else(unsent, |()| self.execute(command)) }
     }
 
     /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.

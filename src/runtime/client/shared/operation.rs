@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::pending::ClientError;
 use crate::client::{Demand, Lag, Outcome};
 use crate::runtime::client::exit::{self, Unread};
+use crate::runtime::client::stop::StopCause;
 use crate::service::Rejection;
-use crate::types::Sequence;
+use crate::types::{ClientSequence, Sequence};
 
 /// A request for [`Client::submit`](super::Client::submit) or [`Client::request`](super::Client::request).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,9 +27,24 @@ pub enum Operation {
     Ticket,
     /// Closes the session after the earlier requests.
     Close,
+    /// Ends when the queue has room: see [`Client::has_room`](super::Client::has_room). It takes no
+    /// room itself, and opens no session.
+    Room,
+    /// See [`Client::schema`](super::Client::schema). The reply is a node's answer to
+    /// [`Schema::QUERY`](crate::typed::Schema::QUERY), and is empty if the service has no schema.
+    Schema,
 }
 
 impl Operation {
+    pub(super) fn is_command(&self) -> bool {
+        matches!(self, Self::Command(_) | Self::Batch(_))
+    }
+
+    /// Whether a client that has stopped for `cause` refuses it.
+    pub(super) fn is_stopped_by(&self, cause: StopCause) -> bool {
+        self.is_command() || !(cause.keeps_session() || matches!(self, Self::Close))
+    }
+
     /// The memory that it occupies while it is queued, roughly.
     pub(super) fn bytes(&self) -> usize {
         256 + match self {
@@ -36,7 +52,7 @@ impl Operation {
             Self::Batch(commands) => {
                 commands.iter().map(|bytes| size_of::<Vec<u8>>() + bytes.len()).sum()
             }
-            Self::Open | Self::Ticket | Self::Close => 0,
+            Self::Open | Self::Ticket | Self::Close | Self::Room | Self::Schema => 0,
         }
     }
 }
@@ -51,6 +67,8 @@ pub struct Response {
     pub sequence: Sequence,
     /// The progress of the node that answered a local read.
     pub lag: Option<Box<Lag>>,
+    /// The command's number in its session.
+    pub number: Option<ClientSequence>,
 }
 
 pub(super) type Ended = Result<Response, ClientError>;
@@ -58,7 +76,7 @@ pub(super) type Ended = Result<Response, ClientError>;
 impl Response {
     pub(super) fn of(outcome: Outcome, sequence: Sequence, bytes: Vec<u8>) -> Ended {
         match outcome {
-            Outcome::Applied => Ok(Self { bytes, sequence, lag: None }),
+            Outcome::Applied => Ok(Self { bytes, sequence, ..Self::default() }),
             Outcome::Rejected { code } => Err(ClientError::Rejected(Rejection(code), bytes)),
             Outcome::TooLong => Err(ClientError::NotSent("it exceeds the size limit".to_owned())),
             Outcome::Forgotten | Outcome::Unknown => Err(ClientError::Unknown),
@@ -72,9 +90,16 @@ impl Response {
 pub struct Completion {
     result: Ended,
     failure: Option<Unread>,
+    number: Option<ClientSequence>,
 }
 
 impl Completion {
+    /// Returns the command's number in its session, whatever its result. It is `None` if the command
+    /// was not sent.
+    pub fn number(&self) -> Option<ClientSequence> {
+        self.number
+    }
+
     /// Reads the result.
     pub fn result(&self) -> &Result<Response, ClientError> {
         self.failure.iter().for_each(Unread::mark_read);
@@ -107,15 +132,17 @@ pub(super) enum Recipient {
 pub(super) struct Responder {
     recipient: Option<Recipient>,
     is_command: bool,
+    /// Set when a command is sent.
+    pub(super) number: Option<ClientSequence>,
 }
 
 impl Responder {
     pub(super) fn new(operation: &Operation, recipient: Recipient) -> Self {
-        let is_command = matches!(operation, Operation::Command(_) | Operation::Batch(_));
+        let is_command = operation.is_command();
         if is_command {
             exit::accepted();
         }
-        Self { recipient: Some(recipient), is_command }
+        Self { recipient: Some(recipient), is_command, number: None }
     }
 
     pub(super) fn end(mut self, result: Ended) {
@@ -126,7 +153,7 @@ impl Responder {
         self.end(Err(ClientError::NotSent(reason.to_string())));
     }
 
-    fn deliver(&mut self, result: Ended) {
+    fn deliver(&mut self, mut result: Ended) {
         let Some(recipient) = self.recipient.take() else { return };
         let mut failure = None;
         if self.is_command {
@@ -137,7 +164,10 @@ impl Responder {
             failure = (!has_arrived).then(Unread::new);
             exit::ended(1);
         }
-        let completion = Completion { result, failure };
+        if let Ok(response) = &mut result {
+            response.number = self.number;
+        }
+        let completion = Completion { result, failure, number: self.number };
         match recipient {
             Recipient::Pending(sender) => drop(sender.send(completion)),
             Recipient::Collector(collector, token) => collector.collect(token, completion),

@@ -14,8 +14,10 @@ use crate::client::ReadOutcome;
 use crate::io::clock::HostClock;
 use crate::runtime::client::background::nanoseconds;
 use crate::runtime::client::file::ClientFileError;
+use crate::runtime::client::stop::StopCause;
 use crate::runtime::idle::{Deadlines, Idle, IdleAction, IdleKind};
 use crate::service::Rejection;
+use crate::types::ClientSequence;
 
 /// Why a request of a [`Client`](super::Client) failed. `E` is the service's error type.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +27,7 @@ pub enum ClientError<E = Infallible> {
     #[error("the service rejected the command: {0:?}")]
     Service(E),
     /// The request was rejected with this code and payload. The state did not change.
-    #[error("{}", rejected(*.0, .1))]
+    #[error("{}", .0.explain(.1))]
     Rejected(Rejection, Vec<u8>),
     /// The request was not sent, for this reason. It is safe to retry.
     #[error("the request was not sent: {0}")]
@@ -55,6 +57,23 @@ pub enum ClientError<E = Infallible> {
         /// The description, which includes the path.
         message: String,
     },
+    /// The request was not applied, because the client has stopped.
+    #[error("the client has stopped, and the request was not applied: {0}")]
+    Stopped(StopCause),
+    /// Another client took the session over while the request was in flight. A command may have
+    /// been applied before the takeover, which the other client knows, but never after it.
+    #[error(
+        "another client has taken over the session; a command may have been applied before that, \
+         but not after"
+    )]
+    Replaced,
+    /// The client resumed a session, and another command was already applied under this command's
+    /// number. This one was not applied, and the client has stopped.
+    #[error(
+        "the command was not applied, because the resumed session has applied another command \
+         under its number; take the session over to continue with new numbers"
+    )]
+    NumberReused,
 }
 
 impl ClientError {
@@ -69,14 +88,10 @@ impl ClientError {
             Self::Incompatible(change) => ClientError::Incompatible(change),
             Self::File(error) => ClientError::File(error),
             Self::Unencodable { path, message } => ClientError::Unencodable { path, message },
+            Self::Stopped(cause) => ClientError::Stopped(cause),
+            Self::Replaced => ClientError::Replaced,
+            Self::NumberReused => ClientError::NumberReused,
         }
-    }
-}
-
-fn rejected(rejection: Rejection, payload: &[u8]) -> String {
-    match rejection.details(payload) {
-        Some(text) => format!("rejected with code {}: {text}", rejection.0),
-        None => rejection.to_string(),
     }
 }
 
@@ -89,6 +104,7 @@ type Finish<T, E> = Box<dyn FnOnce(Ended) -> Result<T, ClientError<E>> + Send>;
 pub struct Pending<T, E = Infallible> {
     response: oneshot::AsyncReceiver<Completion>,
     finish: Option<Finish<T, E>>,
+    number: Option<ClientSequence>,
 }
 
 impl<T, E: Send + 'static> Pending<T, E> {
@@ -96,18 +112,26 @@ impl<T, E: Send + 'static> Pending<T, E> {
         response: oneshot::Receiver<Completion>,
         finish: impl FnOnce(Ended) -> Result<T, ClientError<E>> + Send + 'static,
     ) -> Self {
-        Self { response: response.into_future(), finish: Some(Box::new(finish)) }
+        Self { response: response.into_future(), finish: Some(Box::new(finish)), number: None }
     }
 
     pub(super) fn failed(error: ClientError<E>) -> Self {
         Self {
             response: oneshot::channel().1.into_future(),
             finish: Some(Box::new(|_| Err(error))),
+            number: None,
         }
     }
 }
 
 impl<T, E> Pending<T, E> {
+    /// Returns the command's number in its session, once [`wait_for`](Self::wait_for) or awaiting
+    /// `&mut pending` has returned the result. It is `None` if the command was not sent.
+    #[must_use]
+    pub fn number(&self) -> Option<ClientSequence> {
+        self.number
+    }
+
     /// Blocks until the result is known.
     ///
     /// # Errors
@@ -179,6 +203,7 @@ impl<T, E> Future for Pending<T, E> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(Pin::new(&mut self.response).poll(context));
+        self.number = response.as_ref().ok().and_then(Completion::number);
         let ended = response.map_or(Err(ClientError::Unknown), Completion::into_result);
         Poll::Ready(self.finish.take().expect("polled after completion")(ended))
     }

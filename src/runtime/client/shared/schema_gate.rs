@@ -17,7 +17,7 @@ pub(super) struct SchemaGate {
     answer: Option<Vec<u8>>,
     comparison: Option<Result<(), String>>,
     /// The schema for JSON, and the channel that it came over. Another leader may have a newer one.
-    schema: Option<(Fetched, u64)>,
+    schema: Option<(Fetched, Option<u64>)>,
 }
 
 impl SchemaGate {
@@ -43,14 +43,14 @@ impl SchemaGate {
         operation: &Operation,
     ) -> Poll<Result<(Operation, Decoder), ClientError>> {
         if let Some((schema, channel)) = &self.schema
-            && *channel == carrier.channels()
+            && carrier.channel().is_none_or(|open| *channel == Some(open))
             && let Ok(encoded) = json::encode(schema, operation)
         {
             return Poll::Ready(Ok(encoded));
         }
         self.schema = None;
         let schema = json::fetched(&ready!(self.fetch(carrier, line)));
-        Poll::Ready(json::encode(&self.schema.insert((schema, carrier.channels())).0, operation))
+        Poll::Ready(json::encode(&self.schema.insert((schema, carrier.channel())).0, operation))
     }
 
     fn fetch(&mut self, carrier: &mut dyn Carrier, line: LineId) -> Poll<Vec<u8>> {

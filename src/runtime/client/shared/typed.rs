@@ -1,5 +1,6 @@
 //! The requests of a client whose messages are those of a [`Machine`].
 
+use super::room::unsent;
 use super::{Client, ClientError, Completion, Operation, Pending, Response};
 use crate::client::{Demand, Lag};
 use crate::service::batch_items;
@@ -12,15 +13,29 @@ type Submitted = Result<oneshot::Receiver<Completion>, String>;
 impl<M: Machine> Client<M> {
     /// Sends a command. An error of the machine arrives as [`ClientError::Service`].
     pub fn execute(&self, command: &M::Command) -> Pending<M::Reply, M::Error> {
-        pending(self.send(Operation::Command, command), M::Error::decode, |_, bytes| {
-            M::Reply::decode(bytes)
-        })
+        pending(self.command(command), M::Error::decode, |_, bytes| M::Reply::decode(bytes))
+    }
+
+    /// Like `execute`, but first blocks until the queue has room, at most for the client's timeout.
+    pub fn send(&self, command: &M::Command) -> Pending<M::Reply, M::Error> {
+        self.block_for_room().map_or_else(unsent, |()| self.execute(command))
+    }
+
+    /// Like `send`, for async code. The future ends when the command is queued. If it is dropped
+    /// before that, the command is not sent.
+    #[allow(clippy::async_yields_async)] // the caller awaits the reply separately, to pipeline
+    pub fn send_async(
+        &self,
+        command: &M::Command,
+    ) -> impl Future<Output = Pending<M::Reply, M::Error>> {
+        let room = self.await_room();
+        async move { room.await.map_or_else(unsent, |()| self.execute(command)) }
     }
 
     /// Like `execute`, and also returns the sequence number of the command's log entry. Pass it as
     /// [`Demand::at_least`] to read your own write.
     pub fn execute_at(&self, command: &M::Command) -> Pending<(Sequence, M::Reply), M::Error> {
-        pending(self.send(Operation::Command, command), M::Error::decode, |(entry, _), bytes| {
+        pending(self.command(command), M::Error::decode, |(entry, _), bytes| {
             Some((entry, M::Reply::decode(bytes)?))
         })
     }
@@ -28,6 +43,7 @@ impl<M: Machine> Client<M> {
     /// Sends commands as one transaction. The first error rolls all of them back.
     pub fn execute_batch(&self, commands: &[M::Command]) -> Pending<Vec<M::Reply>, M::Error> {
         let encoded: Result<_, _> = commands.iter().map(|command| self.encode(command)).collect();
+        let encoded = encoded.inspect_err(|_| self.report_unsent());
         let submitted = encoded.map(|batch| self.start(Operation::Batch(batch)));
         pending(submitted, M::Error::decode, |_, bytes| {
             batch_items(bytes).map(|item| M::Reply::decode(item.ok()?)).collect()
@@ -36,12 +52,12 @@ impl<M: Machine> Client<M> {
 
     /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.
     pub fn query(&self, query: &M::Query) -> Pending<M::Answer> {
-        pending(self.send(Operation::Query, query), |_| None, |_, bytes| M::Answer::decode(bytes))
+        pending(self.ask(Operation::Query, query), |_| None, |_, bytes| M::Answer::decode(bytes))
     }
 
     /// Like `query`, but an error of [`Machine::query_with`] arrives as [`ClientError::Service`].
     pub fn try_query(&self, query: &M::Query) -> Pending<M::Answer, M::Error> {
-        pending(self.send(Operation::Query, query), M::Error::decode, |_, bytes| {
+        pending(self.ask(Operation::Query, query), M::Error::decode, |_, bytes| {
             M::Answer::decode(bytes)
         })
     }
@@ -56,11 +72,15 @@ impl<M: Machine> Client<M> {
         query: &M::Query,
         demand: Demand,
     ) -> Pending<(Lag, M::Answer), M::Error> {
-        let submitted = self.send(|query| Operation::LocalQuery(query, demand), query);
+        let submitted = self.ask(|query| Operation::LocalQuery(query, demand), query);
         pending(submitted, M::Error::decode, |(_, lag), bytes| lag.zip(M::Answer::decode(bytes)))
     }
 
-    fn send(&self, wrap: impl FnOnce(Vec<u8>) -> Operation, request: &impl Message) -> Submitted {
+    fn command(&self, command: &M::Command) -> Submitted {
+        self.ask(Operation::Command, command).inspect_err(|_| self.report_unsent())
+    }
+
+    fn ask(&self, wrap: impl FnOnce(Vec<u8>) -> Operation, request: &impl Message) -> Submitted {
         Ok(self.start(wrap(self.encode(request)?)))
     }
 
@@ -84,7 +104,7 @@ fn pending<T, E: Send + 'static>(
         {
             return Err(ClientError::Service(error));
         }
-        let Response { bytes, sequence, lag } = ended.map_err(ClientError::widen)?;
+        let Response { bytes, sequence, lag, .. } = ended.map_err(ClientError::widen)?;
         decode((sequence, lag.map(|lag| *lag)), &bytes).ok_or(ClientError::Undecodable(bytes))
     })
 }

@@ -7,14 +7,14 @@ use std::os::fd::AsRawFd;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 
-use crate::runtime::environment::tls::TlsStream;
+use super::tls::TlsStream;
 
-pub(super) trait Socket: Read + Write + Send {}
+pub(crate) trait Socket: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Socket for T {}
 
 /// Registers `tcp` for edge-triggered events, until the returned socket is dropped.
-pub(super) fn register(
+pub(crate) fn register(
     tcp: TcpStream,
     tls: Option<rustls::Connection>,
     registry: &Registry,
