@@ -22,8 +22,10 @@ use crate::types::{ClientSequence, Nanos, Sequence, SessionId};
 /// The wait after a refusal. It doubles with each further one, [`DOUBLINGS_MAX`] times.
 const RETRY_NS: u64 = 4 * Nanos::MILLISECOND;
 const DOUBLINGS_MAX: u32 = 6;
-/// The shortest wait for the answer to a hello, which a leader may drop.
-const HELLO_NS: u64 = 50 * Nanos::MILLISECOND;
+/// The shortest wait for the answer to a hello, which a leader may drop. It doubles with each
+/// repetition, [`HELLO_DOUBLINGS_MAX`] times.
+pub(super) const HELLO_NS: u64 = 50 * Nanos::MILLISECOND;
+const HELLO_DOUBLINGS_MAX: u32 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Link {
@@ -59,7 +61,8 @@ pub(super) struct Carried {
     next_query: u64,
     in_flight_max: usize,
     sent_at: Nanos,
-    greeted_at: Nanos,
+    /// How often the current hello was repeated.
+    repeats: u32,
     /// Since when an answer or the close has been awaited, as of the last check.
     waits_since: Option<Nanos>,
     opened: bool,
@@ -109,7 +112,7 @@ impl Carried {
             next_query: 1,
             in_flight_max: 1,
             sent_at: Nanos(0),
-            greeted_at: Nanos(0),
+            repeats: 0,
             waits_since: None,
             opened: false,
             closing: false,
@@ -176,10 +179,10 @@ impl Carried {
         self.closing && self.queue.unanswered() == 0
     }
 
-    /// Whether a hello is unanswered and so recent that the leader may still be working on it. Older
-    /// ones of a distant gateway are only travelling, and must not hold back the other sessions.
-    pub(super) fn is_greeting(&self, now: Nanos) -> bool {
-        matches!(self.link, Link::Greeting(_)) && now.since(self.greeted_at) < HELLO_NS
+    /// Whether the leader may still be working on a hello. One that it keeps ignoring must not hold
+    /// back the other sessions.
+    pub(super) fn is_greeting(&self) -> bool {
+        matches!(self.link, Link::Greeting(_)) && self.repeats < HELLO_DOUBLINGS_MAX
     }
 
     pub(super) fn check_timers(&mut self, now: Nanos, channel: &Session) {
@@ -217,8 +220,9 @@ impl Carried {
             ..RequestHeader::new_zeroed()
         };
         channel.carry(header, &[hello.as_bytes(), name].concat());
-        self.link = Link::Greeting(now.plus(channel.at_distance(HELLO_NS, 2)));
-        self.greeted_at = now;
+        let is_repeated = matches!(self.link, Link::Greeting(_));
+        self.repeats = if is_repeated { HELLO_DOUBLINGS_MAX.min(self.repeats + 1) } else { 0 };
+        self.link = Link::Greeting(now.plus(channel.at_distance(HELLO_NS << self.repeats, 2)));
     }
 
     pub(super) fn has_message(&self) -> bool {

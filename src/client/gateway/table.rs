@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::carried::{Carried, Link};
+use super::carried::{Carried, HELLO_NS, Link};
 use super::{SessionEvent, SessionKey};
 use crate::client::Obstacle;
 use crate::client::session::Session;
@@ -13,7 +13,8 @@ use crate::types::Nanos;
 
 /// The longest interval between checks of the sessions' timers.
 const CHECK_NS: u64 = 50 * Nanos::MILLISECOND;
-/// The most unanswered hellos. Each costs the leader far more than a command.
+/// The most unanswered hellos. Each costs the leader far more than a command. A distant gateway has
+/// this many for each [`HELLO_NS`] of its round trip, because most of them are only travelling.
 const HELLOS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -167,18 +168,20 @@ impl Table {
         if now < self.check_at {
             return;
         }
-        let mut hellos = self.slots.iter().flatten().filter(|it| it.is_greeting(now)).count();
+        let mut hellos = self.slots.iter().flatten().filter(|it| it.is_greeting()).count();
+        let hellos_max = HELLOS_MAX * (channel.at_distance(HELLO_NS, 1) / HELLO_NS) as usize;
         let (mut next, mut cursor) = (now.plus(CHECK_NS), self.cursor);
         for slot in (cursor..self.slots.len()).chain(0..cursor) {
             self.update(slot, handler, |session, _| {
                 session.check_timers(now, channel);
                 let (Link::Detached(due) | Link::Greeting(due)) = session.link else { return };
+                let is_counted = session.is_greeting();
                 if now < due {
                     next = next.min(due);
-                } else if hellos < HELLOS_MAX && session.ended.is_none() {
+                } else if (is_counted || hellos < hellos_max) && session.ended.is_none() {
                     if channel.can_carry() {
                         session.greet(now, channel);
-                        (hellos, cursor) = (hellos + 1, slot + 1);
+                        (hellos, cursor) = (hellos + usize::from(!is_counted), slot + 1);
                     } else if channel.is_open() && channel.packs {
                         next = next.min(now.plus(Nanos::MILLISECOND));
                     }

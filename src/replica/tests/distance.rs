@@ -195,6 +195,29 @@ fn distant_gateway_keeps_hundreds_of_sessions_through_a_failover() {
 }
 
 #[test]
+fn gateway_does_not_pile_up_hellos_at_a_slow_leader() {
+    let mut world = cluster(0, Faults::default());
+    let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
+    until(&mut world, |now| {
+        gateway.poll(now, |_, _| {});
+        gateway.channel_state() == ClientState::Open
+    });
+    let entries = |world: &World| world.nodes[0].core.log.tail().sequence.0;
+    let before = entries(&world);
+    // No session opens while the leader's disk stalls.
+    world.nodes[0].stalled = true;
+    for _ in 0..200 {
+        gateway.open(SessionOptions::default()).unwrap();
+    }
+    let end = world.now.plus(300 * MS);
+    until(&mut world, |now| {
+        gateway.poll(now, |_, _| {});
+        now >= end
+    });
+    assert_eq!(entries(&world) - before, 64);
+}
+
+#[test]
 fn distant_reader_is_answered_and_notices_a_silent_node() {
     let mut world = cluster(ROUND_TRIP_NS, Faults::default());
     let mut reader = reader(&world);
