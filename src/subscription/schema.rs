@@ -6,7 +6,6 @@
 use super::notice::{Notice, SCHEMA_NOTICE};
 use super::soup::{PAYLOAD_BYTES_MAX, Packet};
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::service::schema::SCHEMA_ANSWER;
 use crate::text::escape;
 
 /// The bytes that a client sends.
@@ -25,8 +24,8 @@ pub(crate) struct SchemaReader {
 }
 
 impl SchemaReader {
-    /// Takes bytes from the node. Once they are complete, returns what the node would answer to the
-    /// query for its schema.
+    /// Takes bytes from the node. Once they are complete, returns the schema's JSON, which is empty
+    /// if the service has none.
     pub(crate) fn receive(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
         self.input.extend_from_slice(bytes);
         while let Some((packet, length)) =
@@ -38,8 +37,7 @@ impl SchemaReader {
                 }
                 Packet::Unsequenced(part) => self.json.extend_from_slice(part),
                 Packet::Debug(text) if text == SCHEMA_NOTICE.as_bytes() => {
-                    let start = if self.json.is_empty() { &[] } else { SCHEMA_ANSWER };
-                    return Ok(Some([start, &self.json[..]].concat()));
+                    return Ok(Some(core::mem::take(&mut self.json)));
                 }
                 Packet::Debug(text) => {
                     if let Some(Notice::Refused(refusal)) = Notice::parse(text) {

@@ -14,6 +14,7 @@ use crate::runtime::environment::socket::{self, Socket};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::key_file::read_keys;
+use crate::service::schema::SCHEMA_ANSWER;
 use crate::stream::keys::{Key, KeyKind};
 use crate::subscription::client::SILENCE_NS;
 use crate::subscription::schema::{SchemaReader, request};
@@ -77,7 +78,8 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
     let mut reasons = Vec::new();
     for node in addresses.located() {
         match ask(node, trust.as_ref(), &request, deadline) {
-            Ok(answer) => return Ok(answer),
+            Ok(json) if json.is_empty() => return Ok(json),
+            Ok(json) => return Ok([SCHEMA_ANSWER, &json[..]].concat()),
             Err(error) => reasons.push(format!("node {}: {error}", node.0)),
         }
     }

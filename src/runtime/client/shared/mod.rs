@@ -56,7 +56,8 @@ use crate::types::{ClientSequence, NodeId};
 ///
 /// Clones share the session. A background thread keeps it alive, and closes it when the last clone
 /// is dropped. If the group expires the session, the outstanding requests fail and the next request
-/// opens a new one: see [`events`](Self::events) and [`ClientConfig::stop_on_expiry`]. For the lowest latency, use a [`PolledClient`](crate::client::PolledClient).
+/// opens a new one: see [`events`](Self::events) and [`ClientConfig::stop_on_expiry`]. For the
+/// lowest latency, use a [`PolledClient`](crate::client::PolledClient).
 pub struct Client<M = Untyped> {
     link: Arc<Link>,
     reads: Arc<LocalReads>,
