@@ -399,7 +399,7 @@ impl Session {
                     return None;
                 }
                 if let Some(refused) = self.hold.on_refusal(refuse, header.stamp.get()) {
-                    return self.on_hold_refused(from, refused);
+                    return self.on_hold_refused(now, from, refused);
                 }
                 self.obstacle = Obstacle::of(refuse).or(self.obstacle);
                 let reason = RefuseReason::from_u32(refuse.reason.get())?;
@@ -438,7 +438,12 @@ impl Session {
         self.no_space = lacks.then(|| self.no_space.unwrap_or(now));
     }
 
-    fn on_hold_refused(&mut self, from: SocketAddr, refused: Refused) -> Option<Reaction> {
+    fn on_hold_refused(
+        &mut self,
+        now: Nanos,
+        from: SocketAddr,
+        refused: Refused,
+    ) -> Option<Reaction> {
         match (refused, &mut self.phase) {
             (Refused::Replaced, _) => self.phase = Phase::Closed(CloseCause::SessionLost),
             (Refused::NeedsUpgrade, _) => {
@@ -448,7 +453,7 @@ impl Session {
             (Refused::LowEpoch(least), Phase::Searching(search)) if search.epoch < least => {
                 search.epoch = SessionTicket::scattered(least, &mut self.random);
                 self.epoch = search.epoch;
-                return Some(search.on_invitation(from).map_or(Reaction::None, Reaction::Ask));
+                return Some(search.on_invitation(now, from).map_or(Reaction::None, Reaction::Ask));
             }
             (Refused::LowEpoch(_) | Refused::NotOurs, _) => return None,
         }
