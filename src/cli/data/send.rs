@@ -141,12 +141,20 @@ pub(super) fn run_with(
     {
         return Ok(code);
     }
-    let mut sender = Sender { client, replies, timeout_ns, is_interrupted };
+    let resumed_file = args.session.clone().filter(|_| saved.ticket.is_some());
+    let mut sender = Sender { client, replies, timeout_ns, is_interrupted, resumed_file };
     let sent = sender.resend(&saved.commands).and_then(|()| sender.send_all(&mut requests));
     let stopped = sent.map(|()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE }).exit_code();
     let Sender { client, replies, .. } = sender.close();
     replies.summarize();
     let stored = match (&args.session, replies.unanswered) {
+        // The file now belongs to the run that has the session.
+        _ if client.client.is_replaced() => {
+            complain(
+                &"another client has taken over the session, and has the results of its commands",
+            );
+            Ok(())
+        }
         (Some(file), Some(commands)) => {
             let saved = SavedSession { ticket: client.client.ticket(), commands: commands.into() };
             saved.write(file).map_err(|error| Failure::file(file, error))
@@ -155,7 +163,8 @@ pub(super) fn run_with(
     };
     let written = replies.output.finish();
     stored?;
-    let codes = [written, stopped, replies.counts.exit_code()];
+    let mismatch = if client.client.mismatch().is_some() { EXIT_FAILURE } else { EXIT_DONE };
+    let codes = [written, stopped, mismatch, replies.counts.exit_code()];
     Ok(codes.into_iter().find(|code| *code != EXIT_DONE).unwrap_or(EXIT_DONE))
 }
 
@@ -183,6 +192,8 @@ struct Sender {
     timeout_ns: u64,
     /// A signal has arrived, and the session must be saved.
     is_interrupted: Arc<AtomicBool>,
+    /// The file from which the session was resumed, until new commands make it obsolete.
+    resumed_file: Option<PathBuf>,
 }
 
 impl Sender {
@@ -212,6 +223,10 @@ impl Sender {
                 }
                 Next::End => return Ok(()),
             };
+            if let Some(why) = self.obstacle_to_input()? {
+                let (name, line) = (&requests.name, request.line);
+                return Err(Failure::failed(format_args!("{name}: line {line}: not sent: {why}")));
+            }
             let unsent = |refusal| {
                 let (name, line) = (&requests.name, request.line);
                 Failure::failed(format_args!("{name}: line {line}: not sent: {refusal}"))
@@ -234,6 +249,26 @@ impl Sender {
             }
         }
         Err(Failure::new(EXIT_DONE, "stdout was closed; any further input was not sent"))
+    }
+
+    /// Why no line of the input may be sent, if that is so.
+    ///
+    /// Before the first new command of a resumed session, this removes the session's file. If this
+    /// run were killed, the next one would otherwise use the new commands' numbers again.
+    fn obstacle_to_input(&mut self) -> Result<Option<&'static str>, Failure> {
+        if let Some(file) = self.resumed_file.take() {
+            self.wait_for_replies();
+            if self.client.client.unanswered() > 0 {
+                return Ok(Some("the saved commands are still unanswered"));
+            }
+            if self.client.client.ticket().is_some() {
+                SavedSession::default()
+                    .write(&file)
+                    .map_err(|error| Failure::file(&file, error))?;
+            }
+        }
+        let differs = "the session has applied other commands than those in the session file";
+        Ok(self.client.client.mismatch().map(|_| differs))
     }
 
     /// Asks the leader, once, whether every member can drop stale orders.

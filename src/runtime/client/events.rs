@@ -82,7 +82,11 @@ impl Status {
     pub(super) fn of(client: &Client<impl Network>) -> Self {
         match (client.state(), client.session()) {
             (ClientState::Closed(CloseCause::SessionLost), Some(session)) => {
-                Self::Lost(ClientEvent::SessionExpired(session))
+                Self::Lost(if client.is_replaced() {
+                    ClientEvent::Replaced(session)
+                } else {
+                    ClientEvent::SessionExpired(session)
+                })
             }
             (state, session) => Self::new(state, session, client.channel()),
         }

@@ -17,6 +17,7 @@ use crate::client::{
 };
 use crate::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::runtime::config::{Settings, paths};
+use crate::runtime::environment::Host;
 use crate::runtime::idle::IdleKind;
 use crate::runtime::names::{Endpoint, LiveMembers, MemberAddresses};
 use crate::runtime::security::certificates::Trust;
@@ -63,7 +64,9 @@ pub struct ClientConfig {
     pub session_timeout: Duration,
     /// Continues an earlier client's session. First resend, in their order, all commands after the
     /// last one that had a reply or a rejection when the ticket was taken, except those that were
-    /// not sent. None is applied twice.
+    /// not sent. None is applied twice. A command that differs from the one that was applied under
+    /// its number fails. [`Client::take_over`](crate::Client::take_over) is simpler, and needs no
+    /// record of what was sent.
     pub resume: Option<SessionTicket>,
     /// Whether a [`Client`](crate::Client) stops when the cluster has expired its session. By default
     /// its next request opens a new session.
@@ -72,6 +75,8 @@ pub struct ClientConfig {
     /// lost with its session. The commands that reach the service are then always a prefix of the
     /// calls. A rejection does not stop the client. The default is `false`.
     pub strict_order: bool,
+    /// Set by the calls that take a session over. It overrides `resume`.
+    pub(super) take_over: Option<SessionTicket>,
     path: Option<PathBuf>,
     watch: MemberWatch,
     pub(super) group: GroupId,
@@ -154,6 +159,7 @@ impl ClientConfig {
             resume: None,
             stop_on_expiry: false,
             strict_order: false,
+            take_over: None,
             watch: MemberWatch::default(),
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
@@ -257,6 +263,7 @@ impl ClientConfig {
             resume: None,
             stop_on_expiry: false,
             strict_order: false,
+            take_over: None,
             watch: MemberWatch::default(),
             group: GroupId(group),
             members: addresses("members", &fields.members)?,
@@ -328,7 +335,7 @@ impl ClientConfig {
     ) -> Result<HostClient, ConnectError> {
         let (mut options, addresses) = self.resolve(self.live_addresses()?)?;
         adjust(&mut options);
-        let mut client = HostClient::new(options)?;
+        let mut client = HostClient::create(&Host, options, self.take_over)?;
         client.set_shared_memory(self.shared_memory);
         client.set_path(self.datagram_bytes, addresses);
         if let Some(credential) = self.credential()? {

@@ -11,7 +11,9 @@ use super::exit::{self, Unread};
 use super::file::ClientConfig;
 use super::session::{ConnectError, HostClient};
 use super::stop::StopCause;
-use crate::client::{Answer, ClientState, CloseCause, Outcome, Refusal, Request, SessionTicket};
+use crate::client::{
+    Answer, ClientState, CloseCause, Outcome, Refusal, Request, SessionTicket, Takeover,
+};
 use crate::types::{ClientSequence, Nanos, Sequence};
 
 /// The longest sleep of a waiting call between two polls.
@@ -152,6 +154,24 @@ impl PolledClient {
             created,
             timeout_ns: nanoseconds(config.timeout),
         })
+    }
+
+    /// Creates a client that takes over the session of `ticket`, as
+    /// [`Client::take_over`](crate::Client::take_over) does. Call
+    /// [`wait_until_open`](Self::wait_until_open), and then [`takeover`](Self::takeover).
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new).
+    pub fn take_over(config: &ClientConfig, ticket: SessionTicket) -> Result<Self, ConnectError> {
+        let mut config = config.clone();
+        config.take_over = Some(ticket);
+        Self::new(&config)
+    }
+
+    /// Returns what the earlier clients had achieved, once a takeover has succeeded.
+    #[must_use]
+    pub fn takeover(&self) -> Option<Takeover> {
+        self.session.lock().host.client.takeover().cloned()
     }
 
     /// Waits up to `timeout` for the session to open, and returns whether it has.
@@ -298,7 +318,7 @@ impl PolledClient {
             _ if session.state() == ClientState::Closed(CloseCause::TooLong) => {
                 Some(StopCause::CommandNotSent)
             }
-            _ => None,
+            _ => session.host.client.mismatch().map(|_| StopCause::NumberReused),
         }
     }
 
@@ -306,7 +326,7 @@ impl PolledClient {
     #[must_use]
     pub fn ticket(&self) -> Option<SessionTicket> {
         let ticket = self.session.lock().host.client.ticket()?;
-        Some(self.resume_at.map_or(ticket, |next| ticket.with_next(next)))
+        Some(self.resume_at.map_or(ticket, |next| ticket.with_next(next.min(ticket.next()))))
     }
 
     /// Ends the client but not its session, which a [`ticket`](Self::ticket) can then resume.

@@ -60,7 +60,7 @@ fn large(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
     from_outputs(config, deadline).or_else(|_| {
         let mut config = config.clone();
         config.timeout = Duration::from_nanos(deadline.since(HostClock.now()));
-        config.resume = None;
+        (config.resume, config.take_over) = (None, None);
         let client: Client = Client::unconnected(config).map_err(|error| error.to_string())?;
         client.query(Schema::QUERY).wait().map_err(|error| error.to_string())
     })

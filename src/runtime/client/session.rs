@@ -134,6 +134,9 @@ pub enum ConnectError {
     /// The credential is unreadable, belongs to another group, or was refused by the leader.
     #[error("{0}")]
     Credential(#[source] CredentialError),
+    /// Another client has taken the session over.
+    #[error("another client has taken over the session")]
+    Replaced,
 }
 
 /// Replies that cannot be authenticated mean that the nodes have another key than this client,
@@ -185,6 +188,15 @@ impl HostClient {
     pub fn new(options: ConnectOptions) -> Result<Self, ConnectError> {
         Self::new_in(&Host, options)
     }
+
+    /// Creates a client that takes over the session of `ticket`, as [`Client::take_over`] does. Call
+    /// [`connect`](Self::connect), and then read [`Client::takeover`].
+    ///
+    /// # Errors
+    /// As [`HostClient::new`].
+    pub fn take_over(options: ConnectOptions, ticket: SessionTicket) -> Result<Self, ConnectError> {
+        Self::create(&Host, options, Some(ticket))
+    }
 }
 
 impl<N: LiveNetwork> HostClient<N> {
@@ -195,6 +207,14 @@ impl<N: LiveNetwork> HostClient<N> {
     pub fn new_in(
         transport: &impl Transport<Network = N>,
         options: ConnectOptions,
+    ) -> Result<Self, ConnectError> {
+        Self::create(transport, options, None)
+    }
+
+    pub(super) fn create(
+        transport: &impl Transport<Network = N>,
+        options: ConnectOptions,
+        take_over: Option<SessionTicket>,
     ) -> Result<Self, ConnectError> {
         let (parker, waker) = parking().map_err(ConnectError::Host)?;
         let wake: Arc<dyn Wake> = Arc::new(waker);
@@ -210,7 +230,11 @@ impl<N: LiveNetwork> HostClient<N> {
             forward_after_ns: options.forward_after_ns,
             ..ClientSettings::new(options.group, members, seed)
         };
-        let client = Client::new(settings, network).map_err(ConnectError::Settings)?;
+        let client = match take_over {
+            Some(ticket) => Client::take_over(settings, ticket, network),
+            None => Client::new(settings, network),
+        };
+        let client = client.map_err(ConnectError::Settings)?;
         // A client's thread has nothing to say about its CPU: it shares it until told otherwise.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
         let (group, observer) = (options.group, Observer::default());
@@ -233,7 +257,7 @@ impl<N: LiveNetwork> HostClient<N> {
         Ok(())
     }
 
-    /// An error if the leader has refused the credential, which no retry will change.
+    /// An error if the leader has refused this client for a reason that no retry will change.
     pub(super) fn check_credential(&self) -> Result<(), ConnectError> {
         check_credential(&self.client)
     }
@@ -353,6 +377,10 @@ pub(super) fn check_credential(client: &Client<impl LiveNetwork>) -> Result<(), 
         Some(refusal @ Obstacle::BadCredential) => {
             Err(ConnectError::Credential(CredentialError(refusal.to_string())))
         }
+        Some(refusal @ Obstacle::NeedsUpgrade) => {
+            Err(ConnectError::Environment(refusal.to_string().into()))
+        }
+        _ if client.is_replaced() => Err(ConnectError::Replaced),
         _ => Ok(()),
     }
 }

@@ -18,6 +18,8 @@ const ROOM_BYTES: usize = 1 << 20;
 pub(super) struct Backlog {
     bytes: AtomicUsize,
     requests: AtomicUsize,
+    /// The client has queued a request.
+    is_used: AtomicBool,
     pub(super) is_strict: AtomicBool,
     pub(super) stop: Stop,
     /// The schema that each session compares with the leader's.
@@ -54,6 +56,13 @@ impl Backlog {
         }
         if let Some(cause) = self.stop.get().filter(|cause| operation.is_stopped_by(*cause)) {
             return Err(ClientError::Stopped(cause));
+        }
+        let is_first = !self.is_used.load(Relaxed) && !self.is_used.swap(true, Relaxed);
+        if matches!(operation, Operation::TakeOver(_)) {
+            if !is_first {
+                return Err(ClientError::NotSent("a takeover needs a new client".to_owned()));
+            }
+            self.is_strict.store(true, Relaxed);
         }
         let bytes = operation.bytes();
         let grow = |queued| Some(queued + bytes).filter(|sum| *sum <= QUEUE_BYTES_MAX);

@@ -1,6 +1,6 @@
 //! The channel under the sessions of a client thread.
 
-use crate::client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket};
+use crate::client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket, Takeover};
 use crate::io::udp::UdpNetwork;
 use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;
@@ -23,6 +23,7 @@ pub(super) enum Event<'a> {
 /// Why a session has ended.
 pub(super) enum End {
     Expired,
+    Replaced,
     Other(String),
 }
 
@@ -46,6 +47,7 @@ pub(super) trait Carrier: Send {
     fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal>;
     fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
     fn ticket(&self, line: LineId) -> Option<SessionTicket>;
+    fn takeover(&self, line: LineId) -> Option<&Takeover>;
     /// Starts to close the session.
     fn close(&mut self, line: LineId);
     /// Forgets the session without closing it.
@@ -102,6 +104,10 @@ impl Carrier for Direct {
         self.host.as_ref()?.client.ticket()
     }
 
+    fn takeover(&self, _: LineId) -> Option<&Takeover> {
+        self.host.as_ref()?.client.takeover()
+    }
+
     fn close(&mut self, _: LineId) {
         if let Some(host) = &mut self.host {
             host.client.close(host.now());
@@ -115,12 +121,14 @@ impl Carrier for Direct {
     fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
         let Some(host) = &mut self.host else { return 0 };
         let work = host.poll(|answer| handler(self.line, Event::Answer(answer)));
-        let end = if let ClientState::Closed(cause) = host.client.state() {
-            End::of(cause)
+        let end = if host.client.is_replaced() {
+            End::Replaced
         } else if host.client.counters().lanes == 0
             && let Err(refusal) = host.check_credential()
         {
             End::Other(refusal.to_string())
+        } else if let ClientState::Closed(cause) = host.client.state() {
+            End::of(cause)
         } else {
             return work;
         };

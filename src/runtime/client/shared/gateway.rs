@@ -10,6 +10,7 @@ use super::local_reads::LocalReads;
 use super::{Client, Pending};
 use crate::client::{
     ClientState, Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket,
+    Takeover,
 };
 use crate::io::udp::UdpNetwork;
 use crate::runtime::client::background::nanoseconds;
@@ -51,6 +52,15 @@ impl SharedGateway {
         self.unconnected(config).open()
     }
 
+    /// Takes over a session, as [`Client::take_over`] does.
+    pub fn take_over<M: 'static>(
+        &self,
+        config: ClientConfig,
+        ticket: SessionTicket,
+    ) -> Pending<(Client<M>, Takeover)> {
+        self.unconnected(config).claim(ticket)
+    }
+
     /// As [`connect`](Self::connect), but the client's first request opens the session.
     #[must_use]
     pub fn unconnected<M>(&self, config: ClientConfig) -> Client<M> {
@@ -87,7 +97,8 @@ impl Carrier for Multiplexed {
             absent => absent.insert(self.config.polled_client()?.into_gateway()),
         };
         let (timeout_ns, resume) = (nanoseconds(config.session_timeout), config.resume);
-        let options = SessionOptions { timeout_ns, resume, ..SessionOptions::named(&config.name) };
+        let (name, take_over) = (config.name.clone(), config.take_over);
+        let options = SessionOptions { name, timeout_ns, resume, take_over };
         let key = match config.credential()? {
             Some(credential) => host.open_as(options, &credential)?,
             None => host.gateway.open(options).map_err(ConnectError::Settings)?,
@@ -125,6 +136,10 @@ impl Carrier for Multiplexed {
         self.host.as_ref()?.gateway.ticket(*self.keys.get(&line)?)
     }
 
+    fn takeover(&self, line: LineId) -> Option<&Takeover> {
+        self.host.as_ref()?.gateway.takeover(*self.keys.get(&line)?)
+    }
+
     fn close(&mut self, line: LineId) {
         if let Ok((host, key)) = self.session(line) {
             host.gateway.close(key);
@@ -144,8 +159,8 @@ impl Carrier for Multiplexed {
             let Some(&line) = self.lines.get(&key) else { return };
             let end = match event {
                 SessionEvent::Opened(_) => return handler(line, Event::Opened),
-                SessionEvent::Replaced => return,
                 SessionEvent::Answer(answer) => return handler(line, Event::Answer(answer)),
+                SessionEvent::Replaced => End::Replaced,
                 SessionEvent::Refused(obstacle) => End::Other(obstacle.to_string()),
                 SessionEvent::Closed(cause) => End::of(cause),
             };

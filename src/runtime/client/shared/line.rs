@@ -40,7 +40,7 @@ struct Flight {
 
 enum Step {
     Sent(Request, Option<Decoder>),
-    Done(Vec<u8>),
+    Done(Response),
 }
 
 /// What is forgotten when a session ends.
@@ -117,6 +117,9 @@ impl Line {
 
     pub(super) fn push(&mut self, job: Job) {
         self.next_deadline = self.next_deadline.min(job.deadline);
+        if let Operation::TakeOver(ticket) = job.operation {
+            (self.config.take_over, self.config.stop_on_expiry) = (Some(ticket), true);
+        }
         if !matches!(job.operation, Operation::Room) {
             self.keep_unless_stopped(job);
         } else if self.waiters.len() < WAITERS_MAX {
@@ -171,12 +174,10 @@ impl Line {
                     let flight = Flight { request, deadline, decoder, responder };
                     self.session.flights(request).push_back(flight);
                 }
-                Ok(Step::Done(bytes)) => {
-                    responder.end(Ok(Response { bytes, ..Response::default() }));
-                }
+                Ok(Step::Done(response)) => responder.end(Ok(response)),
                 Err(error) => {
-                    if operation.is_command() && self.backlog.note_unsent() {
-                        self.stop(StopCause::CommandNotSent);
+                    if let Some(cause) = self.note_failure(&operation, carrier) {
+                        self.stop(cause);
                     }
                     responder.end(Err(error));
                 }
@@ -186,6 +187,21 @@ impl Line {
             self.waiters.drain(..).for_each(|job| job.responder.end(Ok(Response::default())));
         }
         waiting - self.queue.len()
+    }
+
+    /// Notes that an operation was not sent. Returns why the later ones must be refused, if they must.
+    fn note_failure(
+        &mut self,
+        operation: &Operation,
+        carrier: &mut dyn Carrier,
+    ) -> Option<StopCause> {
+        if matches!(operation, Operation::TakeOver(_)) {
+            // The session stays open, for another attempt.
+            carrier.abandon(self.id);
+            self.session = Session::default();
+            return Some(StopCause::TakeoverFailed);
+        }
+        (operation.is_command() && self.backlog.note_unsent()).then_some(StopCause::CommandNotSent)
     }
 
     fn start_first(
@@ -200,7 +216,7 @@ impl Line {
             }
             Some(Operation::Close) => {
                 self.queue[0].deadline = NEVER; // `CLOSE_NS` applies from here
-                return self.close(carrier, now).map(|()| Ok(Step::Done(Vec::new())));
+                return self.close(carrier, now).map(|()| Ok(Step::Done(Response::default())));
             }
             Some(Operation::Ticket) => return Poll::Ready(self.ticket(carrier)),
             Some(_) => ready!(self.open(carrier)),
@@ -211,7 +227,7 @@ impl Line {
             ready!(gate.compare((carrier, id), own))?;
         }
         let (mut encoded, mut decoder) = (None, None);
-        if job.is_json && job.operation != Operation::Open {
+        if job.is_json && !matches!(job.operation, Operation::Open | Operation::TakeOver(_)) {
             (encoded, decoder) = Some(ready!(gate.encode((carrier, id), &job.operation))?).unzip();
         }
         let sent = match encoded.as_ref().unwrap_or(&job.operation) {
@@ -221,7 +237,12 @@ impl Line {
                 carrier.send_batch(id, &commands).map(Request::Command)
             }
             Operation::Query(bytes) => carrier.query(id, bytes),
-            _ => return Poll::Ready(Ok(Step::Done(Vec::new()))),
+            Operation::TakeOver(_) => {
+                (self.config.take_over, self.session.is_resumable) = (None, true);
+                let takeover = carrier.takeover(id).cloned().map(Box::new);
+                return Poll::Ready(Ok(Step::Done(Response { takeover, ..Response::default() })));
+            }
+            _ => return Poll::Ready(Ok(Step::Done(Response::default()))),
         };
         match sent {
             Ok(request) => Poll::Ready(Ok(Step::Sent(request, decoder))),
@@ -256,7 +277,8 @@ impl Line {
             }
             Some(_) => {}
             None => {
-                self.session.id = self.config.resume.map(|ticket| ticket.session());
+                let ticket = self.config.take_over.or(self.config.resume);
+                self.session.id = ticket.map(|ticket| ticket.session());
                 if let Err(error) = carrier.open(self.id, &self.config) {
                     self.end_session(&End::Other(error.to_string()));
                 }
@@ -269,8 +291,9 @@ impl Line {
         let ticket = carrier.ticket(self.id);
         let ticket = ticket.ok_or_else(|| ClientError::NotSent("no session is open".to_owned()))?;
         self.session.is_resumable = true;
-        let ticket = self.session.resume_at.map_or(ticket, |next| ticket.with_next(next));
-        Ok(Step::Done(ticket.to_string().into_bytes()))
+        let ticket =
+            self.session.resume_at.map_or(ticket, |next| ticket.with_next(next.min(ticket.next())));
+        Ok(Step::Done(Response { bytes: ticket.to_string().into_bytes(), ..Response::default() }))
     }
 
     fn close(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> Poll<()> {
@@ -325,6 +348,10 @@ impl Line {
                 self.stop(StopCause::CommandNotSent);
             }
         }
+        let result = Response::of(answer.outcome, answer.sequence, answer.reply.to_vec());
+        if matches!(result, Err(ClientError::NumberReused)) {
+            self.stop(StopCause::NumberReused);
+        }
         let flights = self.session.flights(answer.request);
         let index = match flights.front() {
             Some(first) if first.request == answer.request => Ok(0),
@@ -336,7 +363,6 @@ impl Line {
         {
             self.session.resume_at = Some(ClientSequence(number.0 + 1));
         }
-        let result = Response::of(answer.outcome, answer.sequence, answer.reply.to_vec());
         flight.responder.end(match &flight.decoder {
             Some(decoder) => decoder.decode(result),
             None => result,
@@ -346,7 +372,8 @@ impl Line {
     /// Unless the client asked for the end, fails the queue too: its commands may depend on those
     /// whose outcome is now unknown.
     pub(super) fn end_session(&mut self, end: &End) {
-        if self.session.closed_by.is_some() {
+        let is_replaced = matches!(end, End::Replaced);
+        if self.session.closed_by.is_some() && !is_replaced {
             return;
         }
         let loses_commands =
@@ -358,6 +385,11 @@ impl Line {
                 let event = self.session.id.map(ClientEvent::SessionExpired);
                 (event, stops.then_some(StopCause::SessionExpired), SESSION_ENDED)
             }
+            End::Replaced => (
+                self.session.id.map(ClientEvent::Replaced),
+                Some(StopCause::Replaced),
+                SESSION_ENDED,
+            ),
             End::Other(reason) => (None, None, reason.as_str()),
         };
         // Whoever sees the event or a failed request must also see that the client has stopped.
@@ -367,11 +399,17 @@ impl Line {
         if let Some(event) = event {
             self.report(Status::Lost(event));
         }
-        self.session = Session::default();
+        let Session { commands, queries, .. } = std::mem::take(&mut self.session);
+        for flight in commands.into_iter().chain(queries) {
+            let error = if is_replaced { ClientError::Replaced } else { ClientError::Unknown };
+            flight.responder.end(Err(error));
+        }
         if let Some(cause) = cause {
             return self.stop(cause);
         }
-        if breaks_order {
+        if self.config.take_over.is_some() {
+            self.refuse_jobs(StopCause::TakeoverFailed);
+        } else if breaks_order {
             self.refuse_jobs(StopCause::CommandNotSent);
         }
         while !self.queue.is_empty() {
@@ -399,8 +437,8 @@ impl Line {
                 continue;
             }
             self.backlog.release(&job.operation);
-            if job.operation.is_command() && self.backlog.note_unsent() {
-                self.refuse_jobs(StopCause::CommandNotSent);
+            if let Some(cause) = self.note_failure(&job.operation, carrier) {
+                self.refuse_jobs(cause);
             }
             job.responder.not_sent(format_args!("timed out: {cause}"));
         }

@@ -31,7 +31,7 @@ use super::background::nanoseconds;
 use super::events::ClientEvents;
 use super::file::ClientConfig;
 use super::stop::StopCause;
-use crate::client::SessionTicket;
+use crate::client::{SessionTicket, Takeover};
 use crate::io::clock::HostClock;
 use crate::typed::Schema;
 use crate::typed::schema::registry;
@@ -192,11 +192,39 @@ impl<M: 'static> Client<M> {
         }
     }
 
+    /// Takes over the session of `ticket` from the client that has it now. Any ticket of the session
+    /// will do, however old. `config` must have the credential that opened the session.
+    ///
+    /// The cluster records the takeover in its log, and applies no command of an earlier client after
+    /// it. The result says how far those clients got. Nothing is resent: the next command gets the
+    /// number after [`Takeover::last_applied`]. The new client has [`ClientConfig::strict_order`] and
+    /// [`ClientConfig::stop_on_expiry`] set, and dropping it leaves the session open.
+    ///
+    /// It fails with [`StopCause::SessionExpired`] if the session has ended. After a timeout or
+    /// [`ClientError::Incompatible`], the earlier client may already be replaced. It is safe to try again.
+    pub fn take_over(config: ClientConfig, ticket: SessionTicket) -> Pending<(Self, Takeover)> {
+        match Self::unconnected(config) {
+            Ok(client) => client.claim(ticket),
+            Err(error) => Pending::failed(ClientError::NotSent(error.to_string())),
+        }
+    }
+
     fn open(self) -> Pending<Self> {
+        Pending::new(self.begin(Operation::Open), move |ended| ended.map(|_| self))
+    }
+
+    fn claim(self, ticket: SessionTicket) -> Pending<(Self, Takeover)> {
+        Pending::new(self.begin(Operation::TakeOver(ticket)), move |ended| {
+            Ok((self, *ended?.takeover.ok_or(ClientError::Unknown)?))
+        })
+    }
+
+    /// Starts the first request, which also compares the types of `M` with the cluster's.
+    fn begin(&self, operation: Operation) -> oneshot::Receiver<Completion> {
         if let Some(schema) = registry::find::<M>() {
             self.link.require(|| schema);
         }
-        Pending::new(self.start(Operation::Open), move |ended| ended.map(|_| self))
+        self.start(operation)
     }
 
     /// Waits for the requests queued so far, and closes the session. A clone that is used

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::pending::ClientError;
-use crate::client::{Demand, Lag, Outcome};
+use crate::client::{Demand, Lag, Outcome, SessionTicket, Takeover};
 use crate::runtime::client::exit::{self, Unread};
 use crate::runtime::client::stop::StopCause;
 use crate::service::Rejection;
@@ -33,6 +33,9 @@ pub enum Operation {
     /// See [`Client::schema`](super::Client::schema). The reply is a node's answer to
     /// [`Schema::QUERY`](crate::typed::Schema::QUERY), and is empty if the service has no schema.
     Schema,
+    /// See [`Client::take_over`](super::Client::take_over). It must be the first request of a client
+    /// that is not connected. The result is in [`Response::takeover`].
+    TakeOver(SessionTicket),
 }
 
 impl Operation {
@@ -52,7 +55,12 @@ impl Operation {
             Self::Batch(commands) => {
                 commands.iter().map(|bytes| size_of::<Vec<u8>>() + bytes.len()).sum()
             }
-            Self::Open | Self::Ticket | Self::Close | Self::Room | Self::Schema => 0,
+            Self::Open
+            | Self::Ticket
+            | Self::Close
+            | Self::Room
+            | Self::Schema
+            | Self::TakeOver(_) => 0,
         }
     }
 }
@@ -69,6 +77,8 @@ pub struct Response {
     pub lag: Option<Box<Lag>>,
     /// The command's number in its session.
     pub number: Option<ClientSequence>,
+    /// The result of [`Operation::TakeOver`].
+    pub takeover: Option<Box<Takeover>>,
 }
 
 pub(super) type Ended = Result<Response, ClientError>;
@@ -77,6 +87,17 @@ impl Response {
     pub(super) fn of(outcome: Outcome, sequence: Sequence, bytes: Vec<u8>) -> Ended {
         match outcome {
             Outcome::Applied => Ok(Self { bytes, sequence, ..Self::default() }),
+            // A service's rejection with one of these codes would have a log entry.
+            Outcome::Rejected { code }
+                if (code, sequence.0) == (Rejection::COMMAND_MISMATCH.0, 0) =>
+            {
+                Err(ClientError::NumberReused)
+            }
+            Outcome::Rejected { code }
+                if (code, sequence.0) == (Rejection::AFTER_MISMATCH.0, 0) =>
+            {
+                Err(ClientError::Stopped(StopCause::NumberReused))
+            }
             Outcome::Rejected { code } => Err(ClientError::Rejected(Rejection(code), bytes)),
             Outcome::TooLong => Err(ClientError::NotSent("it exceeds the size limit".to_owned())),
             Outcome::Forgotten | Outcome::Unknown => Err(ClientError::Unknown),
