@@ -5,6 +5,7 @@ pub mod admin {
     pub use crate::frame::controls::GroupControl;
     pub use crate::runtime::members::{LocatedMember, Member, Members};
     pub use crate::runtime::{AdminError, Endpoint, MemberChange, SnapshotInfo};
+    pub use crate::runtime::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 }
 
 /// A node's configuration.

@@ -33,8 +33,8 @@ pub use self::durability::{Durability, Rung};
 pub use self::members::{ListInForce, ListOrder, Weighed};
 pub use self::outlet::{Inlet, Outlet, ServiceEvent, outlet};
 pub use counters::{
-    Cell, Column, EventWords, FollowerWords, Layout, Shared, SharedPage, SharedWords, StageWords,
-    Table, ThreadOf, ThreadWords,
+    Cell, Column, EventWords, FollowerWords, Layout, OldClientWords, Shared, SharedPage,
+    SharedWords, StageWords, Table, ThreadOf, ThreadWords,
 };
 pub use repair::{RepairOrder, RepairReport};
 pub use stages::{EntryStages, STAGES_TABLE, Stage};

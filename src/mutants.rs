@@ -181,6 +181,10 @@ pub enum Mutant {
     SwitchUnasked,
     /// A member whose release is below the log's feature level is not excluded.
     AdmitOldRelease,
+    /// A leader finalizes an upgrade that no operator has asked it to finalize.
+    FinalizeUnasked,
+    /// A leader switches to level 5 before every member has stored its finalizing marker.
+    FinalizeUnmarked,
     /// A leader appends the whole of a resent run whose first commands are in the log.
     RepeatRunPrefix,
     /// Skipping one command of a run skips all of them.
@@ -310,6 +314,8 @@ impl Mutant {
         (Self::DemoteSiteEarly, "demote-site-early", &["site_switch"]),
         (Self::SwitchUnasked, "switch-unasked", &["feature_level"]),
         (Self::AdmitOldRelease, "admit-old-release", &["feature_level"]),
+        (Self::FinalizeUnasked, "finalize-unasked", &["feature_level"]),
+        (Self::FinalizeUnmarked, "finalize-unmarked", &["feature_level"]),
         (Self::RepeatRunPrefix, "repeat-run-prefix", &["logged_twice"]),
         (Self::SkipWholeRun, "skip-whole-run", &["skip"]),
         (Self::HashAfterRun, "hash-after-run", &["hash_interval"]),

@@ -23,7 +23,7 @@ use quorate::service::Service;
 use self::cluster::service_events::NewHandler;
 use self::cluster::{
     config, doctor, health, init, members, node, readdress, recover, set, site, skip, status, stop,
-    transfer,
+    transfer, upgrade,
 };
 use self::data::codec::Codec;
 use self::data::{backup, events, query, replay, restore, schema, send, snapshot, subscribe, tail};
@@ -36,7 +36,10 @@ const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
     ("Send and read data", &["send", "query", "subscribe", "tail", "replay", "schema"]),
     ("Monitor", &["status", "health", "members", "events", "doctor"]),
-    ("Operate", &["transfer", "step-down", "set", "member", "site", "readdress", "stop"]),
+    (
+        "Operate",
+        &["transfer", "step-down", "set", "member", "site", "readdress", "upgrade", "stop"],
+    ),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
     ("Secure", &["key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
@@ -82,6 +85,7 @@ enum Command {
     Member(members::ChangeArgs),
     Site(site::Args),
     Readdress(readdress::Args),
+    Upgrade(upgrade::Args),
     Location(location::Args),
     Edge(agent::Args),
     #[command(subcommand)]
@@ -169,6 +173,7 @@ fn run(
         Command::Member(args) => members::run_change(&args).exit_code(),
         Command::Site(args) => site::run(&args).exit_code(),
         Command::Readdress(args) => readdress::run(&args).exit_code(),
+        Command::Upgrade(args) => upgrade::run(&args).exit_code(),
         Command::Location(args) => location::run(&args).exit_code(),
         Command::Edge(args) => agent::run(&args).exit_code(),
         Command::Client(args) => client::run(&args).exit_code(),

@@ -40,6 +40,8 @@ pub(crate) struct Release {
     pub(crate) feature_level: u64,
     /// `None` below feature level 2.
     pub(crate) service_versions: Option<VersionRange>,
+    /// The node has stored the marker of a finalized upgrade to `feature_level`.
+    pub(crate) finalizing: bool,
 }
 
 impl Datagram {
@@ -51,8 +53,10 @@ impl Datagram {
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
             Self::Election(envelope, Sender { constants, skipped, release, notice }) => {
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
-                if let Some(Release { feature_level, service_versions: Some(versions) }) = release {
-                    wire = wire.with_release(feature_level, versions);
+                if let Some(release) = release
+                    && let Some(versions) = release.service_versions
+                {
+                    wire = wire.with_release(release.feature_level, versions, release.finalizing);
                 }
                 if let Some(notice) = notice {
                     notice.write(&envelope.message, &mut wire);
@@ -76,6 +80,7 @@ impl Datagram {
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
             service_versions: ControlDatagram::versions(bytes),
+            finalizing: ControlDatagram::is_finalizing(bytes),
         });
         let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
         Ok(Self::Election(envelope, Sender { constants, skipped, release, notice }))

@@ -181,6 +181,8 @@ pub struct Opinion {
 const FLAG_STATELESS: u16 = 1;
 const FLAG_PROVISIONAL: u16 = 2;
 const FLAG_HEARS: u16 = 4;
+/// Only in an announcement, where older releases ignore it.
+const FLAG_FINALIZING: u16 = 4;
 const FLAG_SEEN_LEADER: u16 = 8;
 const FLAG_GRANTED: u16 = 16;
 const FLAG_TRANSFER: u16 = 32;
@@ -216,7 +218,7 @@ pub struct ControlDatagram {
     pub kind: u8,
     /// The sender's node id.
     pub node: U16,
-    /// 1 stateless, 2 provisional, 4 hears a leader, 8 has seen one, 16 granted, 32 transfer; 64 and 128 the disk: 0 good,
+    /// 1 stateless, 2 provisional, 4 hears a leader (announce: is finalizing an upgrade), 8 has seen one, 16 granted, 32 transfer; 64 and 128 the disk: 0 good,
     /// 1 low, 2 full, 3 stalled; 256 lead: the sender continued alone as the designated primary.
     /// From 512 up: the number of skipped entries that the sender knows.
     pub flags: U16,
@@ -424,14 +426,26 @@ impl ControlDatagram {
 }
 
 impl ControlDatagram {
-    /// Adds the sender's feature level and the service versions that it can run, if this is an announcement.
-    pub(crate) fn with_release(mut self, feature_level: u64, build: VersionRange) -> Self {
+    /// Adds the sender's feature level, the service versions that it can run, and whether it is
+    /// finalizing an upgrade, if this is an announcement.
+    pub(crate) fn with_release(
+        mut self,
+        feature_level: u64,
+        build: VersionRange,
+        finalizing: bool,
+    ) -> Self {
         if matches!(self.message(), Some(Message::Announce(_))) {
+            self.flags.set(self.flags.get() | if finalizing { FLAG_FINALIZING } else { 0 });
             self.round.set(feature_level | u64::from(build.oldest) << 32);
             // A receiver drops the datagram if this field has its highest value.
             self.last_term.set(build.newest.min(u32::MAX - 1));
         }
         self
+    }
+
+    /// Whether the sender of an announcement has stored the marker of a finalized upgrade.
+    pub(crate) fn is_finalizing(bytes: &[u8]) -> bool {
+        Self::ref_from_bytes(bytes).is_ok_and(|wire| wire.flags.get() & FLAG_FINALIZING != 0)
     }
 
     /// The service versions in an announcement, unless its sender is below feature level 2.

@@ -44,6 +44,9 @@ pub(crate) enum Record {
     HardState(Promise),
     /// The log uses this feature level, so older releases must refuse the data directory.
     FeatureLevel(u64),
+    /// An operator has finalized the upgrade, so older releases must refuse the data directory
+    /// before the log gets the switch.
+    Finalizing,
     /// The pause that began with the log ending here is binding, because peers will rely on it.
     PauseConfirmed(Position),
     /// A committed skip or resume record.

@@ -183,6 +183,15 @@ impl Lineage {
         &self.forks
     }
 
+    /// The entry at which feature level 4 began. `None` before that, or if it is forgotten.
+    pub(crate) fn first_entry(&self) -> Option<Sequence> {
+        // Only a cluster that began at level 4 has a fork before its first entry.
+        if self.forks.first().is_some_and(|fork| fork.last_entry == Sequence(0)) {
+            return Some(Sequence(1));
+        }
+        self.terms.first().filter(|_| self.terms.len() < TERMS_KEPT).map(|term| term.first)
+    }
+
     /// The id of the newest term; 0 below feature level 4.
     #[inline]
     pub(crate) fn term_id(&self) -> u64 {

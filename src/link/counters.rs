@@ -147,6 +147,23 @@ row! {
     }
 }
 
+row! {
+    /// A connected client of an older release.
+    OldClientWords {
+        /// Its session; 0 in an empty row.
+        session,
+        /// The upper half of its IPv6 address. An IPv4 address is mapped to IPv6.
+        ip_high,
+        /// The lower half.
+        ip_low,
+        /// Its port.
+        port,
+    }
+}
+
+/// The older clients that are listed. Further ones are only counted.
+const OLD_CLIENT_ROWS: usize = 32;
+
 /// Threads of a node, in the order of their rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ThreadOf {
@@ -378,7 +395,7 @@ shared_words! {
     intake_limit,
     /// Times that the leader paused its intake for that limit (core).
     intake_pauses,
-    /// 3 once output streams are enabled, and 0 before (core).
+    /// The feature level that the applied entries have switched to: 0, or at least 3 (core).
     feature_level,
     /// When the core last began a duty cycle, on the clock of `clock`; updated every 5 ms (core).
     core_clock,
@@ -402,6 +419,12 @@ shared_words! {
     hook_failures,
     /// The rejection code of the last such call (core).
     failed_hook_code,
+    /// 1 if this node packs commands into runs while it leads (core).
+    packs_runs,
+    /// 1 once a run was found in the log before the snapshot from which the node started (maintenance).
+    run_found,
+    /// Connected clients of older releases (core).
+    old_client_count,
     ;
     /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,
@@ -411,6 +434,8 @@ shared_words! {
     events: EventWords * EVENT_KINDS_MAX,
     /// Stage timestamps of the newest sampled entries (core).
     stages: StageWords * STAGE_ROWS,
+    /// The first of the connected clients of older releases (core).
+    old_clients: OldClientWords * OLD_CLIENT_ROWS,
 }
 
 impl Default for SharedWords {
@@ -633,7 +658,7 @@ mod tests {
         let values = words.values();
         let at = layout.names().iter().position(|name| name == "applied").unwrap();
         assert_eq!(values[at], 7);
-        let [followers, threads, events, _] = layout.tables() else { panic!("{layout:?}") };
+        let [followers, threads, events, ..] = layout.tables() else { panic!("{layout:?}") };
         let rows: Vec<_> = followers.rows(&values).collect();
         assert_eq!(rows.len(), 1);
         assert_eq!(

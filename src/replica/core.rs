@@ -231,6 +231,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.retire_segments();
         self.publish_counters();
         self.publish_service_counters();
+        self.publish_old_clients();
         self.report_held_hash();
         self.report_idle_hash(now);
         self.record_checkpoint(now, false);

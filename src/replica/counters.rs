@@ -98,8 +98,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn share_applied(&self) {
         let words = self.shared.words();
         words.applied.store(self.applied.0.0, Relaxed);
-        words.applied_sequence.store(self.state.sequence().0, Release);
         words.feature_level.store(self.state.feature_level(), Relaxed);
+        words.applied_sequence.store(self.state.sequence().0, Release);
     }
 
     /// Copies the counters to the shared page.
@@ -108,6 +108,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let counters = &self.counters;
         words.hot_base.store(self.log.hot_base().0, Relaxed);
         words.sessions.store(self.state.sessions().count() as u64, Relaxed);
+        words.packs_runs.store(self.packs().into(), Relaxed);
         words.cluster_time.store(self.state.time().0, Relaxed);
         words.commands_applied.store(counters.commands_applied, Relaxed);
         words.back_pressure.store(counters.back_pressure, Relaxed);

@@ -24,6 +24,7 @@ pub mod terminal;
 pub use admin::channel::{ask_leader, with_the_leader};
 pub use admin::client::AdminError;
 pub use admin::socket::{ask, ask_value};
+pub use admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 #[doc(hidden)]
 pub use admin::{members, status};
 pub use client::file::{ClientConfig, ClientFileError};

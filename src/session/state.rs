@@ -203,6 +203,8 @@ pub struct State<S> {
     identities: Identities,
     /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_5`]. The state does not record levels 1 and 2.
     feature_level: u64,
+    /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
+    allows_runs: bool,
     sequence: Sequence,
     time: Timestamp,
     term_started: Timestamp,
@@ -242,6 +244,7 @@ impl<S: Service> State<S> {
             output: RefCell::default(),
             identities: Identities::default(),
             feature_level: 0,
+            allows_runs: false,
             sequence: Sequence(0),
             time: Timestamp(0),
             term_started: Timestamp(0),
@@ -306,6 +309,16 @@ impl<S: Service> State<S> {
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
+    }
+    /// Whether runs break no reader that the cluster may still have: the upgrade is finalized, the
+    /// cluster began at level 4, or this state has applied a run.
+    #[inline]
+    pub(crate) fn allows_runs(&self) -> bool {
+        self.allows_runs
+    }
+    fn update_allows_runs(&mut self) {
+        self.allows_runs |= self.feature_level >= LEVEL_5
+            || self.output.get_mut().lineage().first_entry() == Some(Sequence(1));
     }
     /// Client credentials, grants and authenticated sessions.
     pub(crate) fn identities(&self) -> &Identities {
@@ -693,6 +706,7 @@ impl<S: Service> State<S> {
         } else {
             self.identities = Identities::default();
         }
+        self.update_allows_runs();
         Ok(())
     }
 
@@ -785,6 +799,7 @@ impl<S: Service> State<S> {
         if before < LEVEL_5 && self.feature_level >= LEVEL_5 {
             self.sessions.start_digests();
         }
+        self.update_allows_runs();
     }
     #[cold]
     fn raise_version(&mut self, version: u32) {

@@ -110,6 +110,7 @@ impl World {
     fn operate(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         self.upgrade_service(node)?;
         self.replace_old_release(node);
+        self.finalize_upgrade(node);
         self.agree_on_designated_primary(node, local);
         self.count_member_change(node);
         self.switch_sites(node, local);
@@ -433,6 +434,7 @@ impl World {
         match record {
             Record::HardState(_) => unreachable!("its write takes time"),
             Record::FeatureLevel(level) => files.0.mark_level(level),
+            Record::Finalizing => self.store_finalizing_marker(node)?,
             Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),
             Record::Resolution { resolution, is_new_skip, ends_pause } => {
                 if resolution.skip {

@@ -10,6 +10,7 @@ use crossbeam_channel::Sender;
 
 use super::catch_up::CatchUpMessage;
 use super::clock::Clock;
+use super::finalize::Finalizing;
 use super::identities::link_identities;
 use super::keyed::{Witness, guard};
 use super::ledger::Ledger;
@@ -290,6 +291,7 @@ pub(super) struct Machine {
     pub(super) wants_overwrite: bool,
     /// The node has an older release than the log needs, until about this time.
     pub(super) old_release_until: Option<Nanos>,
+    pub(super) finalizing: Finalizing,
     /// Shared by all machines.
     pub(super) poison: Arc<Poison>,
     /// Its build does not panic on the poisoned command.
@@ -327,6 +329,7 @@ impl Machine {
             modes: None,
             wants_overwrite: false,
             old_release_until: None,
+            finalizing: Finalizing::default(),
             poison: Arc::clone(poison),
             is_fixed: false,
             panicked: None,
@@ -659,6 +662,9 @@ impl Machine {
         let release = (election.node, self.feature_level(plan));
         let mut levels =
             FeatureLevels::new(release, |level| self.files.0.has_level(level), plan.mutants());
+        if self.files.0.is_finalizing() {
+            levels.finalizing_marker_stored();
+        }
         if state.has_upgraded() {
             levels.mark_used(SERVICE_LEVEL);
         }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use crate::replica::maintenance::skip_files::TextFiles;
 
 const OVERWRITE_USED: &str = "overwrite-used";
+const FINALIZING: &str = "finalizing";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Markers(Rc<RefCell<BTreeMap<String, String>>>);
@@ -20,6 +21,14 @@ impl Markers {
 
     pub(super) fn has_level(&self, level: u64) -> bool {
         self.0.borrow().contains_key(&level.to_string())
+    }
+
+    pub(super) fn mark_finalizing(&self) {
+        self.0.borrow_mut().insert(FINALIZING.to_owned(), String::new());
+    }
+
+    pub(super) fn is_finalizing(&self) -> bool {
+        self.0.borrow().contains_key(FINALIZING)
     }
 
     pub(super) fn mark_overwrite(&self) {

@@ -33,6 +33,7 @@ mod coverage;
 mod designated_primary;
 mod edges;
 mod faults;
+mod finalize;
 mod forced;
 mod foreign_disks;
 pub(crate) mod guest;

@@ -1,4 +1,4 @@
-//! Mixed releases. A node with an older release runs this code, but reports feature level 2 or 3.
+//! Mixed releases. A node with an older release runs this code, but reports feature level 2, 3 or 4.
 //!
 //! Runs with an upgrade (`upgrade.rs`) begin with older releases everywhere. In half of the other
 //! runs, a node whose disk is replaced comes back with one for a while.
@@ -16,6 +16,7 @@ use super::upgrade::NEW_VERSION;
 use super::world::World;
 use crate::control::cluster::feature_level::SERVICE_LEVEL;
 use crate::control::message::FEATURE_LEVEL;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::mutants::Mutant;
 use crate::types::Nanos;
@@ -28,8 +29,10 @@ impl Machine {
     pub(super) fn feature_level(&self, plan: &Plan) -> u64 {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
         match (plan.seed % 3, self.node) {
+            _ if self.finalizing.is_rolled_back() => LEVEL_4,
             _ if !is_old || plan.guest.is_some() => FEATURE_LEVEL,
-            // A third of the runs mix both older releases, and may switch twice.
+            _ if plan.seed % 5 == 2 => LEVEL_4,
+            // Some runs mix two older releases, and may switch twice.
             (1, _) | (2, 0) => OUTPUT_LEVEL,
             _ => SERVICE_LEVEL,
         }
@@ -66,6 +69,9 @@ impl World {
     /// Checks a leader's request to switch to `level`.
     pub(super) fn check_switch(&mut self, leader: usize, level: u64) -> Result<(), Violation> {
         self.coverage.hit("level-switch-requested", 1);
+        if level >= LEVEL_5 {
+            self.check_finalized(leader)?;
+        }
         let list = *self.process(leader).controller.members().list();
         let mut members = list.members().map(|member| &self.machines[usize::from(member.node().0)]);
         // A node can be given an older release only after the switch, which a new leader may repeat.

@@ -1,7 +1,7 @@
 //! A service upgrade amid the faults: each node restarts with a build that runs versions 1 and 2,
 //! and leaders ask for version 2 until it is in force. Nodes also record replay hashes, which must
-//! never raise a false alarm. The old build reports feature level 2 or 3, so these runs also
-//! switch levels in the middle of the log.
+//! never raise a false alarm. The old build reports feature level 2, 3 or 4, so these runs also
+//! switch levels in the middle of the log, and finalize the upgrade (`finalize.rs`).
 //!
 //! The restart times come from a separate random generator.
 
@@ -27,6 +27,9 @@ pub const UPGRADE_STATES: &[&str] = &[
     "version-refused",
     "version-raised",
     "level-switch-requested",
+    "upgrade-finalized",
+    "finalizing-leader-stopped",
+    "release-rolled-back",
     "started-after-upgrade",
     "hashes-recorded",
 ];
@@ -48,7 +51,13 @@ impl Plan {
     pub fn needs_upgrade(&self) -> bool {
         matches!(
             self.mutant,
-            Some(Mutant::UpgradeUnasked | Mutant::NewestRules | Mutant::SwitchUnasked)
+            Some(
+                Mutant::UpgradeUnasked
+                    | Mutant::NewestRules
+                    | Mutant::SwitchUnasked
+                    | Mutant::FinalizeUnasked
+                    | Mutant::FinalizeUnmarked
+            )
         )
     }
 
@@ -74,6 +83,8 @@ impl World {
             self.machines[node].build = NEW_VERSION;
             self.coverage.hit("build-replaced", 1);
         }
+        let is_rolled_back = self.machines[node].finalizing.is_rolled_back();
+        self.coverage.hit("release-rolled-back", is_rolled_back.into());
     }
 
     /// Records replay hashes, and performs the operator's next upgrade step on `node`.
@@ -167,7 +178,12 @@ mod tests {
 
     #[test]
     fn planted_upgrade_bugs_are_noticed() {
-        for mutant in [Mutant::UpgradeUnasked, Mutant::NewestRules] {
+        for mutant in [
+            Mutant::UpgradeUnasked,
+            Mutant::NewestRules,
+            Mutant::FinalizeUnasked,
+            Mutant::FinalizeUnmarked,
+        ] {
             let noticed = (0..40).find_map(|seed| {
                 let mut plan = Plan::draw_short(seed, Some(3)).with_upgrade();
                 plan.mutant = Some(mutant);

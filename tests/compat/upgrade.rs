@@ -1,7 +1,7 @@
 //! A group of each release is upgraded to this build node by node, while a client of that release sends commands.
 //!
 //! Run it with `cargo test-upgrade`. It builds each release from Git, unless a variable names a folder with that release's
-//! `quorate`: `QUORATE_PROGRAMS_64D6FC3B`, and `QUORATE_PROGRAMS_F03A5C2` or `QUORATE_OLD_PROGRAMS`.
+//! `quorate`: `QUORATE_PROGRAMS_D5A20AE4`, `QUORATE_PROGRAMS_64D6FC3B`, and `QUORATE_PROGRAMS_F03A5C2` or `QUORATE_OLD_PROGRAMS`.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 #[path = "../support/group.rs"]
@@ -12,20 +12,23 @@ mod location;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate::runtime::ask_value;
 use quorate::runtime::config::Layers;
 use serde_json::Value;
 
-use group::{Group, PATIENCE, SMALL, err, quorate, quorate_at};
+use group::{Group, PATIENCE, SMALL, err, out, quorate, quorate_at};
 use location::Location;
 
-/// The feature level that a group of this build reaches.
-const FEATURE_LEVEL: u64 = 4;
+/// The feature level of this build, which a cluster reaches when its upgrade is finalized.
+const FEATURE_LEVEL: u64 = 5;
+/// The feature level to which an upgraded cluster switches by itself.
+const UNFINALIZED_LEVEL: u64 = 4;
 /// Longer than one datagram.
 const COMMAND_BYTES: usize = 2000;
 /// Commands sent while a node is down: more than the leader keeps in memory, so that the node needs the TCP catch-up.
@@ -37,6 +40,7 @@ const SLOW_PACE: Duration = Duration::from_millis(50);
 
 static RELEASE_0_1_0: Release = Release {
     commit: "f03a5c2",
+    version: "0.1.0",
     variables: &["QUORATE_PROGRAMS_F03A5C2", "QUORATE_OLD_PROGRAMS"],
     feature_level: 0,
     program: OnceLock::new(),
@@ -44,13 +48,23 @@ static RELEASE_0_1_0: Release = Release {
 
 static RELEASE_0_1_1: Release = Release {
     commit: "64d6fc3b",
+    version: "0.1.1",
     variables: &["QUORATE_PROGRAMS_64D6FC3B"],
     feature_level: 3,
     program: OnceLock::new(),
 };
 
+static RELEASE_0_1_2: Release = Release {
+    commit: "d5a20ae4",
+    version: "0.1.2",
+    variables: &["QUORATE_PROGRAMS_D5A20AE4"],
+    feature_level: 4,
+    program: OnceLock::new(),
+};
+
 struct Release {
     commit: &'static str,
+    version: &'static str,
     /// The first of these that is set names a folder with an existing build.
     variables: &'static [&'static str],
     /// The feature level of a group while it has a member of this release.
@@ -326,8 +340,64 @@ fn assert_directory_is_refused(release: &Release, group: &Group) {
     }
     node.kill().unwrap();
     let output = node.wait_with_output().unwrap();
-    let named = err(&output).contains("needs-newer-quorate-feature-level-");
+    let named = err(&output).contains("needs-newer-quorate-");
     assert!(named && output.status.code().is_some_and(|code| code != 0), "{output:?}");
+}
+
+fn wait_for_level(group: &mut Group, level: u64) {
+    group.wait_until(&format!("all nodes are at feature level {level}"), |statuses| {
+        statuses.iter().all(|status| status["words"]["feature_level"] == level)
+    });
+}
+
+fn succeeded(output: &Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    out(output)
+}
+
+fn upgrade_status(group: &Group, node: usize) -> Value {
+    serde_json::from_str(&succeeded(&group.run(node, "upgrade status", &["--json"]))).unwrap()
+}
+
+fn assert_finalizing_is_refused(group: &Group, node: usize, reason: &str) {
+    let output = group.run(node, "upgrade finalize", &[]);
+    assert!(output.status.code() == Some(1) && err(&output).contains(reason), "{output:?}");
+}
+
+/// Replaces each node by the previous release, and then by this build again. Each starts from a
+/// snapshot, a node state and output files that the other has written.
+fn go_back_and_forward(
+    group: &mut Group,
+    load: &Load,
+    wait_for_subscriber: impl Fn(&mut Group, u64),
+) {
+    for is_back in [true, false] {
+        for node in 0..3 {
+            let mut snapshot = RELEASE_0_1_2.quorate();
+            snapshot.args(["snapshot", "--wait", "40", "--config"]).arg(&group.nodes[node].file);
+            succeeded(&snapshot.output().unwrap());
+            let taken = group.status(node).unwrap()["snapshot"]["newest"].clone();
+            // One node leaves no clean-shutdown mark.
+            if node == 1 {
+                group.kill(node)
+            } else {
+                group.stop(node)
+            }
+            load.advance(group, 50);
+            let program = if is_back { RELEASE_0_1_2.quorate() } else { quorate() };
+            group.start_node_as(node, program, &[]);
+            wait_until_current(group);
+            let status = group.status(node).unwrap();
+            assert_eq!(status["snapshot"]["newest"], taken, "{}", group.told(node));
+            assert_eq!(status["upgrade"].is_null(), is_back);
+            lead_from(&RELEASE_0_1_2, group, node, load);
+            wait_for_subscriber(group, load.answered());
+        }
+        wait_for_level(group, UNFINALIZED_LEVEL);
+        for node in 0..3 {
+            assert_eq!(group.status(node).unwrap()["output_history"]["state"], "complete");
+        }
+    }
 }
 
 fn upgrade(release: &Release, init_flags: &[&str]) {
@@ -341,7 +411,7 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     }
     wait_until_current(&mut group);
     let table = group.run(0, "status", &["--group"]);
-    assert_eq!(group::out(&table).matches("node-").count(), 3, "{table:?}");
+    assert_eq!(out(&table).matches("node-").count(), 3, "{table:?}");
     let config = &group.nodes[0].file;
     let load = Load::start(release, config);
     // Every node stops once, so the subscribers of both builds have to change nodes.
@@ -368,10 +438,31 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
         wait_until_current(&mut group);
         lead_from(release, &mut group, node, &load);
         assert_group_table(release, &group, node);
+        if node < 2 {
+            let reason = format!("node 2 runs release {}", release.version);
+            assert_finalizing_is_refused(&group, node, &reason);
+        }
     }
-    group.wait_until("the cluster has the feature level of this build", |statuses| {
-        statuses.iter().all(|status| status["words"]["feature_level"] == FEATURE_LEVEL)
+    wait_for_level(&mut group, UNFINALIZED_LEVEL);
+    if release.feature_level == UNFINALIZED_LEVEL {
+        go_back_and_forward(&mut group, &load, wait_for_subscriber);
+    }
+    let status = upgrade_status(&group, 0);
+    assert_eq!(status["state"], "not_finalized", "{status}");
+    assert_eq!(status["packs_runs"], release.feature_level == UNFINALIZED_LEVEL, "{status}");
+    let new_client = group.client("new");
+    let new_session = new_client.session().0;
+    load.advance(&mut group, 20);
+    location::eventually("the release's client to be listed", || {
+        let status = upgrade_status(&group, 0);
+        let clients = status["old_clients"].as_array().unwrap();
+        assert!(clients.iter().all(|client| client["session"] != new_session), "{status}");
+        let address = status["old_clients"][0]["address"].as_str().unwrap_or_default();
+        address.starts_with("127.0.0.1:").then_some(()).ok_or_else(|| status.to_string())
     });
+    succeeded(&group.run(0, "upgrade finalize", &[]));
+    wait_for_level(&mut group, FEATURE_LEVEL);
+    load.advance(&mut group, 20);
     // Positions from before the switch must resume after it.
     for node in (0..3).filter(|_| release.has_streams()) {
         group.stop(node);
@@ -409,6 +500,123 @@ fn group_of_64d6fc3b_with_the_default_transport_upgrades_under_load() {
 #[test]
 fn group_of_64d6fc3b_with_encrypted_unicast_upgrades_under_load() {
     upgrade(&RELEASE_0_1_1, &["--transport", "unicast", "--encrypt"]);
+}
+
+#[test]
+fn cluster_of_d5a20ae4_upgrades_goes_back_and_finalizes_under_load() {
+    upgrade(&RELEASE_0_1_2, &[]);
+}
+
+/// Sends lines that a leader packs if it may.
+fn send_lines(group: &Group, mut program: Command, count: usize) {
+    let file = group.path().join("lines");
+    fs::write(&file, format!("{}\n", "x".repeat(200)).repeat(count)).unwrap();
+    program.args(["send", "--timeout", "40", "--input"]).arg(&file);
+    succeeded(&program.arg("--config").arg(&group.nodes[0].file).output().unwrap());
+}
+
+#[test]
+fn cluster_that_d5a20ae4_has_packed_keeps_packing() {
+    let mut group = RELEASE_0_1_1.found(1, "echo", &[]);
+    group.start_node_as(0, RELEASE_0_1_1.quorate(), &[]);
+    wait_for_level(&mut group, 3);
+    group.stop(0);
+    group.start_node_as(0, RELEASE_0_1_2.quorate(), &[]);
+    wait_for_level(&mut group, UNFINALIZED_LEVEL);
+    send_lines(&group, RELEASE_0_1_2.quorate(), 100);
+    // Several segments without a run, and then a snapshot, so that the next start replays no run.
+    send_lines(&group, RELEASE_0_1_1.quorate(), 2000);
+    succeeded(&group.run(0, "snapshot", &[]));
+    group.stop(0);
+    group.start_node(0);
+    group.wait_until("the node packs", |statuses| statuses[0]["words"]["packs_runs"] == 1);
+    assert_eq!(
+        (group.word(0, "run_found"), group.word(0, "feature_level")),
+        (1, UNFINALIZED_LEVEL)
+    );
+}
+
+#[test]
+fn d5a20ae4_reads_the_backups_and_generated_files_of_an_unfinalized_cluster() {
+    let release = &RELEASE_0_1_2;
+    let mut group = release.found(1, "sequencer", &[]);
+    group.start_node_as(0, release.quorate(), &[]);
+    wait_for_level(&mut group, UNFINALIZED_LEVEL);
+    group.stop(0);
+    group.start_node(0);
+    send_lines(&group, quorate(), 1000);
+    succeeded(&group.run(0, "snapshot", &[]));
+    send_lines(&group, quorate(), 10);
+    group.settle();
+    let backup = group.path().join("backup");
+    succeeded(&group.run(0, "backup", &["--to", backup.to_str().unwrap()]));
+    let (config, shown) = (group.nodes[0].file.clone(), group.path().join("group/shown.toml"));
+    // `member add` writes a new member's file from this text.
+    let exported = ask_value(&group.nodes[0].settings.node.admin_socket, "export configuration");
+    fs::write(&shown, exported.unwrap()["text"].as_str().unwrap()).unwrap();
+    succeeded(
+        &release.quorate().args(["config", "check", "--config"]).arg(&shown).output().unwrap(),
+    );
+    group.stop(0);
+
+    fs::remove_dir_all(group.data(0)).unwrap();
+    fs::remove_dir_all(group.hot(0)).unwrap();
+    let mut restore = release.quorate();
+    restore.args(["restore", "--config"]).arg(&config).arg("--from").arg(&backup);
+    succeeded(&restore.output().unwrap());
+    group.start_node_as(0, release.quorate(), &[]);
+    send_lines(&group, release.quorate(), 1);
+    group.stop(0);
+    assert_eq!(group.replay(0).commands.len(), 1011);
+}
+
+#[test]
+fn older_edge_is_listed_reported_and_blocks_finalizing() {
+    let mut site = Location::of(RELEASE_0_1_2.found(1, "echo", &[]));
+    site.start_node(0, RELEASE_0_1_2.quorate());
+    site.wait_for_leader();
+    site.create_london();
+    site.group.stop(0);
+    site.start_edge(RELEASE_0_1_1.quorate());
+    site.start_node(0, quorate());
+    site.wait_for_leader();
+    // The edge has not found the new process yet, and the command waits for it.
+    assert_finalizing_is_refused(&site.group, 0, "the edge of london runs release 0.1.1 or 0.1.2");
+    assert_eq!(upgrade_status(&site.group, 0)["edges"][0]["older"], true);
+    assert_eq!(site.group.events_with(0, "Q-1381"), 1);
+
+    site.start_edge(quorate());
+    location::eventually("the new edge", || {
+        let edge = &upgrade_status(&site.group, 0)["edges"][0];
+        (edge["older"] == false && edge["release"].is_string())
+            .then_some(())
+            .ok_or(edge.to_string())
+    });
+    succeeded(&site.group.run(0, "upgrade finalize", &[]));
+    assert_eq!(site.group.events_with(0, "Q-1381"), 1);
+}
+
+#[test]
+fn older_edge_is_reported_only_by_a_leader_that_packs() {
+    let release = &RELEASE_0_1_1;
+    let mut site = Location::of(release.found(1, "echo", &[]));
+    site.start_node(0, release.quorate());
+    site.wait_for_leader();
+    site.create_london();
+    site.group.stop(0);
+    site.start_node(0, quorate());
+    site.start_edge(release.quorate());
+    site.wait_for_leader();
+    assert_finalizing_is_refused(&site.group, 0, "the edge of london");
+    assert_eq!(site.group.events_with(0, "Q-1381"), 0, "the leader does not pack");
+
+    site.kill_edge();
+    location::eventually("finalizing", || {
+        let output = site.group.run(0, "upgrade finalize", &[]);
+        output.status.success().then_some(()).ok_or_else(|| err(&output))
+    });
+    site.start_edge(release.quorate());
+    site.group.wait_for_event(0, "Q-1381");
 }
 
 #[test]

@@ -86,15 +86,24 @@ fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
     writeln!(out, "group {}, seen from node {}: {state}", escape::text(name), table.node)?;
     let mut rows = vec![HEADINGS.map(str::to_owned)];
     rows.extend(table.members.iter().map(cells));
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<_> = (0..HEADINGS.len()).map(|column| width(column).unwrap_or(0)).collect();
-    for row in &rows {
-        let padded = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
-        writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())?;
-    }
+    print_table(out, &rows)?;
     super::site::print(out, &table.sites)?;
     if !table.members_asked && table.members.len() > 1 {
         writeln!(out, "For more details, ask an upgraded node that has keys.certificate.")?;
+    }
+    Ok(())
+}
+
+/// Prints rows with their columns aligned.
+pub(super) fn print_table<const N: usize>(
+    out: &mut dyn Write,
+    rows: &[[String; N]],
+) -> io::Result<()> {
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let widths: Vec<_> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
+    for row in rows {
+        let padded = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
+        writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())?;
     }
     Ok(())
 }

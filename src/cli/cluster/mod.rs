@@ -26,3 +26,4 @@ pub(crate) mod status;
 pub(crate) mod stop;
 mod systemd;
 pub(crate) mod transfer;
+pub(crate) mod upgrade;

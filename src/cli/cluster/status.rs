@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::UpgradeState;
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::ask_value;
 use quorate::runtime::counters::{Trouble, show};
@@ -219,6 +220,11 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     let (in_force, oldest, newest) = (version.in_force, version.oldest, version.newest);
     if newest > 1 {
         line(out, "service_version", &format!("{in_force} (this build: {oldest} to {newest})"))?;
+    }
+    if let Some(upgrade) = &status.upgrade
+        && matches!(upgrade.state, UpgradeState::NotFinalized | UpgradeState::Finalizing)
+    {
+        line(out, "upgrade", &format!("{} (see `quorate upgrade status`)", upgrade.state))?;
     }
     if let Some(taking) = &status.catch_up.taking {
         let (position, goal, from) = (taking.position, taking.goal, taking.from);

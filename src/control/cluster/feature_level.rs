@@ -12,6 +12,11 @@
 //! # Invariants
 //!
 //! * The leader switches only while every member responds, to the highest level that all report.
+//! * Level 5 waits for an operator. Release 0.1.2 would take the switch to it for a switch to level
+//!   4, and diverge. So finalizing has two steps. First every member stores a marker that keeps
+//!   older releases out, and says so in its announcements. Only then the leader appends the switch.
+//! * A member that hears such an announcement stores its own marker. So the operator's request
+//!   survives any change of leader once one member has stored it, and it cannot be withdrawn.
 //! * Each used level gets a marker in the data directory, which makes older releases refuse it.
 //! * A marker cannot stop an older release in an empty directory. So no message is accepted from
 //!   a member that reports a lower level than the log uses. It is sent only announcements, and
@@ -19,6 +24,7 @@
 //! * A report may be from an earlier process, whose release was another. So a node is readmitted as
 //!   a voter only if the process that follows this leader has reported.
 
+use crate::control::datagram::Release;
 use crate::control::election::Election;
 use crate::control::message::{Announce, FEATURE_LEVEL, Message, Standing};
 use crate::control::output::{Output, Outputs, Record, Report};
@@ -43,9 +49,12 @@ const MARKER_RETRY_NS: u64 = 10 * Nanos::SECOND;
 const SILENT_NS: u64 = 2 * Nanos::SECOND;
 
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 struct Peer {
     /// From its latest announcement.
     level: Option<u64>,
+    /// It has stored the marker of a finalized upgrade to that level.
+    finalizing: bool,
     excluded: bool,
     /// The process instance of that announcement.
     announced: u64,
@@ -65,15 +74,38 @@ struct Level {
     mark_at: Nanos,
 }
 
+impl Level {
+    /// Whether to store the marker now. If that fails, it is due again after a pause.
+    fn take_marker_due(&mut self, now: Nanos) -> bool {
+        let due = self.used && !self.marked && now >= self.mark_at;
+        if due {
+            self.mark_at = now.plus(MARKER_RETRY_NS);
+        }
+        due
+    }
+}
+
+/// Why the upgrade cannot be finalized yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    /// The member's release supports only this level.
+    TooOld(NodeId, u64),
+    /// The member does not respond, and may return with an older release.
+    Absent(NodeId),
+}
+
 /// One node's knowledge of feature levels.
 #[derive(Clone, Debug)]
 pub(crate) struct FeatureLevels {
+    own: NodeId,
     /// The level of this node's release.
     supported: u64,
     /// By node id, including this node.
     peers: [Peer; NODES_MAX],
     /// By level.
     levels: [Level; FEATURE_LEVEL as usize + 1],
+    /// `used` once this node knows that an operator has finalized the upgrade to `supported`.
+    finalizing: Level,
     in_force: u64,
     switch_at: Nanos,
     mutants: Mutants,
@@ -91,8 +123,10 @@ impl FeatureLevels {
             Level { used: marked, marked, mark_at: Nanos(0) }
         };
         let (peers, levels) = ([Peer::default(); NODES_MAX], core::array::from_fn(level));
-        let mut new = Self { supported, peers, levels, in_force: 0, switch_at: Nanos(0), mutants };
-        new.record(own, supported);
+        let (finalizing, switch_at) = (Level::default(), Nanos(0));
+        let mut new =
+            Self { own, supported, peers, levels, finalizing, in_force: 0, switch_at, mutants };
+        new.record(own, supported, false);
         new
     }
 
@@ -128,9 +162,51 @@ impl FeatureLevels {
         self.levels[level as usize].used = true;
     }
 
-    pub(in crate::control) fn record(&mut self, node: NodeId, level: u64) {
+    pub(in crate::control) fn record(&mut self, node: NodeId, level: u64, finalizing: bool) {
         if let Some(peer) = self.peers.get_mut(usize::from(node.0)) {
-            peer.level = Some(level);
+            (peer.level, peer.finalizing) = (Some(level), finalizing);
+        }
+    }
+
+    /// Whether this node knows that an operator has finalized the upgrade. The switch may not be in
+    /// the log yet.
+    pub(crate) const fn is_finalizing(&self) -> bool {
+        self.finalizing.used
+    }
+
+    /// Whether `node` has reported that it can no longer go back to an older release.
+    pub(crate) fn has_finalizing_marker(&self, node: NodeId) -> bool {
+        self.peers.get(usize::from(node.0)).is_some_and(|peer| peer.finalizing)
+    }
+
+    /// The data directory has the marker of a finalized upgrade.
+    pub(crate) fn finalizing_marker_stored(&mut self) {
+        (self.finalizing.used, self.finalizing.marked) = (true, true);
+        self.record(self.own, self.supported, true);
+    }
+
+    /// The members that keep an operator from finalizing the upgrade.
+    pub(in crate::control) fn obstacles(
+        &self,
+        members: &MemberList,
+        responds: impl Fn(NodeId) -> bool,
+    ) -> Vec<Obstacle> {
+        let obstacle = |node| match self.of(node).filter(|_| responds(node)) {
+            None => Some(Obstacle::Absent(node)),
+            Some(level) => (level < self.supported).then_some(Obstacle::TooOld(node, level)),
+        };
+        members.members().map(ListedMember::node).filter_map(obstacle).collect()
+    }
+
+    /// Begins to finalize the upgrade. The next tick stores this node's marker.
+    pub(in crate::control) fn finalize(&mut self) {
+        self.finalizing.used |= self.supported > AUTOMATIC_LEVEL;
+    }
+
+    /// Joins the finalizing that a member of this node's generation announces.
+    pub(in crate::control) fn follow_finalizing(&mut self, release: Release) {
+        if release.finalizing && release.feature_level == self.supported {
+            self.finalize();
         }
     }
 
@@ -199,10 +275,12 @@ impl FeatureLevels {
 
     pub(in crate::control) fn store_markers(&mut self, now: Nanos, outputs: &mut Outputs) {
         for (number, level) in (0..).zip(&mut self.levels) {
-            if level.used && !level.marked && now >= level.mark_at {
-                level.mark_at = now.plus(MARKER_RETRY_NS);
+            if level.take_marker_due(now) {
                 outputs.push(Output::Store(Record::FeatureLevel(number)));
             }
+        }
+        if self.finalizing.take_marker_due(now) {
+            outputs.push(Output::Store(Record::Finalizing));
         }
     }
 
@@ -227,10 +305,12 @@ impl FeatureLevels {
         members: &MemberList,
         outputs: &mut Outputs,
     ) {
-        let wanted = self.supported.min(AUTOMATIC_LEVEL);
-        if self.in_force < wanted && election.leads() && now >= self.switch_at {
+        if self.in_force < self.supported && election.leads() && now >= self.switch_at {
             self.switch_at = now.plus(SWITCH_RETRY_NS);
-            let level = self.common_level(members, |node| election.is_present(node)).min(wanted);
+            if self.mutants.has(Mutant::FinalizeUnasked) {
+                self.finalize();
+            }
+            let level = self.common_level(members, |node| election.is_present(node));
             if level > self.in_force {
                 outputs.push(Output::ToCore(ControlToCore::RaiseLevel(level)));
             }
@@ -242,7 +322,12 @@ impl FeatureLevels {
     /// The report of a member that is down does not count: it may return with an older release.
     fn common_level(&self, members: &MemberList, responds: impl Fn(NodeId) -> bool) -> u64 {
         let unasked = self.mutants.has(Mutant::SwitchUnasked);
-        let level = |node| if unasked { Some(self.supported) } else { self.of(node) };
+        let unmarked = self.mutants.has(Mutant::FinalizeUnmarked) && self.finalizing.marked;
+        let level = |node| {
+            let reported = if unasked { self.supported } else { self.of(node)? };
+            let is_bound = self.has_finalizing_marker(node) || unmarked;
+            Some(if is_bound { reported } else { reported.min(AUTOMATIC_LEVEL) })
+        };
         let nodes = members.members().map(ListedMember::node);
         let levels = nodes.map(|node| level(node).filter(|_| responds(node)).unwrap_or(0));
         switched_level(levels.fold(self.supported, u64::min))
@@ -270,11 +355,35 @@ mod tests {
             (levels.bootstrap_level(&members), common)
         };
         assert_eq!(decide(&levels, true), (5, 0));
-        for (reported, common) in [(2, 0), (3, 3), (4, 4), (5, 5), (6, 5)] {
-            levels.record(other, reported);
-            assert_eq!(decide(&levels, true), (common, common));
-            assert_eq!(decide(&levels, false), (common, 0));
+        for (reported, new, common) in [(2, 0, 0), (3, 3, 3), (4, 4, 4), (5, 5, 4), (6, 5, 4)] {
+            levels.record(other, reported, false);
+            assert_eq!(decide(&levels, true), (new, common));
+            assert_eq!(decide(&levels, false), (new, 0));
         }
+    }
+
+    #[test]
+    fn level_5_waits_until_every_member_has_stored_the_finalizing_marker() {
+        let (mut levels, other, mut outputs) = (levels(), NodeId(1), Outputs::default());
+        let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
+        let members = MemberList::of([0, 1].map(member)).unwrap();
+        assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::Absent(other)]);
+        levels.record(other, 4, false);
+        assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::TooOld(other, 4)]);
+        levels.record(other, 5, false);
+        assert_eq!(levels.obstacles(&members, |node| node != other), [Obstacle::Absent(other)]);
+        assert_eq!(levels.obstacles(&members, |_| true), []);
+
+        levels.record(other, 5, true);
+        let release = Release { feature_level: 5, service_versions: None, finalizing: true };
+        levels.follow_finalizing(release);
+        levels.store_markers(Nanos(0), &mut outputs);
+        assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
+        assert_eq!(levels.common_level(&members, |_| true), 4, "its own marker is not durable");
+        levels.finalizing_marker_stored();
+        assert_eq!(levels.common_level(&members, |_| true), 5);
+        levels.record(other, 5, false);
+        assert_eq!(levels.common_level(&members, |_| true), 4, "the other member was emptied");
     }
 
     #[test]
@@ -313,7 +422,7 @@ mod tests {
     fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
         for in_use in 1..=FEATURE_LEVEL {
             let (mut levels, node, mut outputs) = (levels(), NodeId(2), Outputs::default());
-            levels.record(node, in_use - 1);
+            levels.record(node, in_use - 1, false);
             assert!(levels.admit(node, &mut outputs), "the level is not in use yet");
             levels.mark_used(in_use);
             assert!(!levels.admit(node, &mut outputs) && !levels.admit(node, &mut outputs));
@@ -327,7 +436,7 @@ mod tests {
             let withheld =
                 [SILENT_NS - 1, SILENT_NS].map(|at| levels.withholds(Nanos(at), node, &announce));
             assert_eq!(withheld, [true, false], "a silent member is probed");
-            levels.record(node, in_use);
+            levels.record(node, in_use, false);
             assert!(
                 levels.admit(node, &mut outputs)
                     && !levels.withholds(Nanos(0), node, &Message::Stand)

@@ -439,6 +439,7 @@ impl Controller {
             // The others are stored again later, or their action is dropped.
             _ if !durable => {}
             Record::FeatureLevel(level) => self.levels.marker_stored(level),
+            Record::Finalizing => self.levels.finalizing_marker_stored(),
             Record::PauseConfirmed(_) => self.skips.pause_stored(),
             Record::Resolution { resolution, .. } => {
                 self.skips.resolution_stored(resolution, &mut self.outputs);

@@ -129,7 +129,7 @@ impl Controller {
             self.compare_histories(now, &envelope, sender);
         }
         if let Some(release) = sender.release.filter(|_| is_genuine) {
-            self.levels.record(node, release.feature_level);
+            self.levels.record(node, release.feature_level, release.finalizing);
             self.version_reports.hear(node, release.service_versions);
         }
         if let Err(refused) = self.validator.admit(&envelope, &sender.constants, is_genuine) {
@@ -148,6 +148,12 @@ impl Controller {
         }
         if !self.skips.admit(now, node, sender.skipped) {
             return Admission::Consumed;
+        }
+        // A survivor of another history must not finalize a cluster that was restored from a backup.
+        if let Some(release) = sender.release
+            && envelope.leadership.generation == self.election.promised().generation
+        {
+            self.levels.follow_finalizing(release);
         }
         self.recovery.receive(&envelope);
         if let Some(notice) = sender.notice {
@@ -247,6 +253,7 @@ impl Controller {
         let release = Release {
             feature_level: self.levels.supported(),
             service_versions: Some(self.service_versions),
+            finalizing: self.levels.has_finalizing_marker(self.own),
         };
         let sender = Sender {
             constants: *self.validator.constants(),

@@ -2,6 +2,7 @@
 //! accepted takes effect through later outputs.
 
 use super::Controller;
+use crate::control::cluster::feature_level::Obstacle;
 use crate::control::cluster::service_version::VersionRefusal;
 use crate::control::cluster::skip::SkipRefusal;
 use crate::control::election::{Glance, NotLeading, TransferRefusal};
@@ -108,6 +109,21 @@ impl Controller {
         self.version_reports.allow(self.service_version, version, members)?;
         self.outputs.push(Output::ToCore(ControlToCore::RaiseVersion { version, by }));
         Ok(())
+    }
+
+    /// The members that keep an operator from finalizing the upgrade.
+    pub(crate) fn upgrade_obstacles(&self) -> Vec<Obstacle> {
+        self.levels.obstacles(self.members.list(), |node| self.election.is_present(node))
+    }
+
+    /// On the leader: finalizes the upgrade, if every member responds and runs this release.
+    /// Returns whether the request is accepted.
+    pub(crate) fn finalize_upgrade(&mut self) -> bool {
+        let is_accepted = self.election.leads() && self.upgrade_obstacles().is_empty();
+        if is_accepted {
+            self.levels.finalize();
+        }
+        is_accepted
     }
 
     /// On the leader: ends the pause before an entry, by skipping it or applying it.

@@ -394,6 +394,9 @@ catalogue! {
     1315 FEATURE_LEVEL_RAISED Info
         "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
         "",
+    1316 UPGRADE_FINALIZING Info
+        "The upgrade is being finalized, and older releases refuse this node's data directory. Q-1315 follows once every member has reported the same."
+        "If Q-1315 does not follow, run `quorate upgrade status`.",
     1320 OUTPUT_FAILED Error
         "An output file cannot be written, synced or deleted. The node tries again every second, and keeps the log that would rebuild the file."
         "Free disk space, or check the disk.",
@@ -451,6 +454,9 @@ catalogue! {
         "Correct the cause that the text names, then run `quorate recover`.",
     1380 EDGE_IGNORES_SETTINGS Warning
         "A location has modules with settings, but its edge runs an older release and starts them without."
+        "Upgrade the edge.",
+    1381 EDGE_MAY_NOT_READ_RUNS Warning
+        "The leader packs commands into runs, and a connected edge runs an older release. The oldest releases stop copying the log at the first run."
         "Upgrade the edge.",
     1420 SPLIT_BRAIN Error
         "Two generations each have a leader and accept commands. The node is not ready. Repeated every minute."

@@ -1,8 +1,11 @@
-//! The leader's part in raising the cluster feature level.
+//! The leader's part in raising the cluster feature level, and when it may pack runs.
+
+use core::sync::atomic::Ordering::Relaxed;
 
 use zerocopy::IntoBytes;
 
 use crate::frame::Kind;
+use crate::frame::levels::LEVEL_4;
 use crate::frame::output::LevelRecord;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, Now, Work};
@@ -19,6 +22,19 @@ pub(in crate::replica) struct Levels {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Whether this node, as leader, packs commands into runs.
+    ///
+    /// Readers and edges from before level 4 cannot read runs. So a cluster that began below that
+    /// level waits until its upgrade is finalized, unless its log has a run already.
+    #[inline]
+    pub(in crate::replica) fn packs(&self) -> bool {
+        let has_stored_run = || {
+            self.state.feature_level() >= LEVEL_4
+                && self.shared.words().run_found.load(Relaxed) != 0
+        };
+        self.clients.pack_runs && (self.state.allows_runs() || has_stored_run())
+    }
+
     /// Appends the entry that raises the level. Without room or a quorum nothing happens, and control
     /// asks again.
     pub(in crate::replica) fn raise_level(&mut self, level: u64, now: Now) {

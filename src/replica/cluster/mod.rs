@@ -5,12 +5,14 @@ pub mod designated_primary;
 mod feature_level;
 mod locations;
 pub mod members;
+mod old_clients;
 mod schema;
 pub mod settings;
 
 use self::feature_level::Levels;
 use self::locations::Placed;
 use self::members::Listed;
+use self::old_clients::OldClients;
 use self::schema::SchemaProgress;
 use self::settings::{Values, in_force};
 use super::settings::CoreSettings;
@@ -30,6 +32,7 @@ pub(super) struct ClusterConfig {
     placed: Placed,
     schema: SchemaProgress,
     pub(super) levels: Levels,
+    old_clients: OldClients,
 }
 
 impl ClusterConfig {
@@ -46,6 +49,7 @@ impl ClusterConfig {
             placed,
             schema: SchemaProgress::default(),
             levels: Levels::default(),
+            old_clients: OldClients::default(),
         }
     }
 }

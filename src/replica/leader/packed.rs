@@ -9,7 +9,6 @@ use zerocopy::IntoBytes;
 
 use super::requests::NotAppended;
 use crate::frame::Kind;
-use crate::frame::levels::LEVEL_4;
 use crate::frame::payload::CommandPrefix;
 use crate::frame::run::{Items, LENGTH_BYTES};
 use crate::journal::SegmentMemory;
@@ -60,10 +59,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if self.planted(Mutant::RepeatRunPrefix) {
                 start = first;
             }
-            // A new leader may not have applied the switch to level 4 yet.
-            let packs = self.clients.pack_runs && self.state.feature_level() >= LEVEL_4;
             let room = room.min(self.event_room());
-            if packs {
+            if self.packs() {
                 self.append_packed(now, lane, (request, bytes), start, room)
             } else {
                 self.append_singly(now, lane, (request, bytes), start, room)

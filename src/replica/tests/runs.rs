@@ -3,7 +3,7 @@
 use super::clients::network;
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address, settings};
 use crate::client::{Client, ClientSettings, ClientState, Outcome, Refusal, Request};
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::frame::{FrameHeader, Kind};
 use crate::limits::PIPELINE_MAX;
 use crate::link::ControlToCore;
@@ -117,7 +117,7 @@ fn without_packing_resent_commands_of_a_run_are_trimmed() {
 }
 
 #[test]
-fn connected_client_packs_and_deepens_after_the_switch_to_level_4() {
+fn connected_client_packs_and_deepens_after_the_switch_to_level_5() {
     let mut world = World::of(
         (0..3).map(|node| CoreSettings { in_flight_max: 256, ..settings(node, 3) }).collect(),
         Faults::default(),
@@ -125,12 +125,30 @@ fn connected_client_packs_and_deepens_after_the_switch_to_level_4() {
     );
     world.lead(1);
     let mut client = connect(&mut world, client_settings());
-    world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_4));
+    world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_5));
     for round in [1..=1, 2..=301] {
         round.clone().for_each(|number| _ = client.send(&command(number)).unwrap());
         collect(&mut world, &mut client, *round.start());
     }
     assert_eq!((runs_in_log(&world), client.counters().lanes), (vec![256, 44], 1));
+}
+
+#[test]
+fn cluster_that_began_below_level_4_packs_only_if_its_log_has_a_run() {
+    for (run_found, runs) in [(0, vec![]), (1, vec![40])] {
+        let mut world = world(3, Faults::default());
+        let mut client = connect(&mut world, client_settings());
+        world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_4));
+        // The reply to this command tells the client of the switch.
+        client.send(&command(1)).unwrap();
+        collect(&mut world, &mut client, 1);
+        let words = world.nodes[0].core.shared.words();
+        words.run_found.store(run_found, core::sync::atomic::Ordering::Relaxed);
+        (2..=41).for_each(|number| _ = client.send(&command(number)).unwrap());
+        collect(&mut world, &mut client, 2);
+        assert_eq!(world.nodes[0].core.state.feature_level(), LEVEL_4);
+        assert_eq!(runs_in_log(&world), runs);
+    }
 }
 
 #[test]

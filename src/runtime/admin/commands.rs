@@ -73,6 +73,8 @@ pub(crate) enum Command {
     Identity,
     /// Derives a new credential. The answer is secret.
     Credential,
+    Upgrade,
+    FinalizeUpgrade,
 }
 
 const COMMANDS: &[(&str, Command, Role)] = &[
@@ -105,6 +107,8 @@ const COMMANDS: &[(&str, Command, Role)] = &[
     ("identities", Command::Identities, Role::View),
     ("identity", Command::Identity, Role::Operate),
     ("credential", Command::Credential, Role::Operate),
+    ("upgrade", Command::Upgrade, Role::View),
+    ("upgrade-finalize", Command::FinalizeUpgrade, Role::Operate),
 ];
 
 /// The error of a command that only the leader runs. Released tools look for these words.

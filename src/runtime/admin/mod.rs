@@ -23,4 +23,5 @@ pub(crate) mod sites;
 pub(crate) mod socket;
 #[doc(hidden)]
 pub mod status;
+pub(crate) mod upgrade;
 pub(crate) mod vitals;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 pub use super::sites::Site;
+use super::upgrade::UpgradeState;
 
 /// Counts by reason, in a fixed order.
 pub type Counts = Map<String, Value>;
@@ -79,6 +80,8 @@ pub struct Status {
     pub latency: Latency,
     /// `None` from an older node.
     pub health: Option<Health>,
+    /// `None` from an older node.
+    pub upgrade: Option<Upgrade>,
 }
 
 // Not derived: the derived visitor holds all fields at once and drops them on each of its error
@@ -128,6 +131,13 @@ objects! {
         transport: String,
         process: u32,
         version: String,
+    }
+
+    /// Whether the cluster uses everything that this node's release supports.
+    struct Upgrade {
+        state: UpgradeState,
+        feature_level: u64,
+        newest_level: u64,
     }
 
     /// The service version in force, and the range that this node's build can run.
@@ -430,7 +440,7 @@ impl Status {
             present control_dropped leader quorum since since_ms last_transfer diverged histories
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop scrub keys subscribers output_history
-            member_transports send_error elections latency health
+            member_transports send_error elections latency health upgrade
         }
         let rest = Rest::deserialize(Value::Object(object)).map_err(|error| error.to_string())?;
         (status.identity, status.counters) = (rest.identity, rest.counters);

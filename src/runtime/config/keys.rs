@@ -284,7 +284,13 @@ pub const KEYS: &[Key] = &[
         "node.pack_runs",
         Takes::Flag,
         Default::Flag(true),
-        "Log queued commands as runs while leading. Turn this off on every node while log readers or edges older than 0.1.2 remain.",
+        "Log queued commands as runs while leading. An upgraded cluster may pack only once the upgrade is finalized.",
+    ),
+    key(
+        "node.auto_finalize",
+        Takes::Flag,
+        Default::Flag(false),
+        "While leading, finalize an upgrade as soon as every member and every connected edge runs the new release. The nodes then cannot go back to the previous release.",
     ),
     key(
         "node.stages_every",

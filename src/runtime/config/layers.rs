@@ -142,6 +142,7 @@ impl Layers {
         self.values.retain(|name, _| {
             name == "node.stages_every"
                 || name == "node.pack_runs"
+                || name == "node.auto_finalize"
                 || !own.iter().any(|prefix| name.starts_with(prefix))
         });
         self.members.clear();

@@ -147,6 +147,8 @@ pub struct NodeSettings {
     pub stages_every: u64,
     /// Whether this node, as leader, may log several commands in one frame.
     pub(crate) pack_runs: bool,
+    /// Whether this node, as leader, finalizes an upgrade as soon as it can.
+    pub(crate) auto_finalize: bool,
 }
 
 /// The `[keys]` section.

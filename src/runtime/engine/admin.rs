@@ -9,6 +9,7 @@ use crate::frame::controls::GroupControl;
 use crate::frame::versions::SERVICE_VERSION_NAME;
 use crate::runtime::admin::client::{AdminClient, AdminError, decode};
 use crate::runtime::admin::members::{ChangeRequest, Members};
+use crate::runtime::admin::upgrade::UpgradeStatus;
 use crate::runtime::environment::Environment;
 use crate::runtime::names::Endpoint;
 use crate::text::escape;
@@ -178,6 +179,26 @@ impl<E: Environment> Engine<E> {
     pub fn set_service_version(&self, version: u32) -> Result<(), AdminError> {
         let done = |status: &Value| status["service_version"]["in_force"] == version;
         self.admin().set(SERVICE_VERSION_NAME, &version.to_string(), SET_TIMEOUT, done).map(drop)
+    }
+
+    /// Returns the releases of the members and edges, and whether the upgrade is finalized. If the
+    /// leader cannot be asked, the result is this node's own view, which has no edges or clients.
+    ///
+    /// # Errors
+    /// [`AdminError::Unreachable`] if the node is not running.
+    pub fn upgrade_status(&self) -> Result<UpgradeStatus, AdminError> {
+        self.admin().upgrade_status()
+    }
+
+    /// Finalizes an upgrade, and waits until this node uses the newest feature level. After that no
+    /// node can go back to an older release. In a new or finalized cluster the call changes nothing.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if a member or a connected edge runs an older release, or if a
+    /// member has not responded within `timeout`. After [`AdminError::TimedOut`] the cluster may
+    /// still finalize the upgrade.
+    pub fn finalize_upgrade(&self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
+        self.admin().finalize_upgrade(timeout)
     }
 
     /// Reloads this node's key and certificate files.

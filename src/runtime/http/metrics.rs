@@ -9,6 +9,7 @@ use super::bridge::Sample;
 use super::exposition::{Page, seconds};
 use crate::runtime::admin::sites::Site;
 use crate::runtime::admin::status::{Identity, Role, Standing, Status};
+use crate::runtime::admin::upgrade::UpgradeState;
 use crate::runtime::edge::api::views::ownership;
 
 /// The label of each reason for refusing a client, and its counter.
@@ -95,6 +96,11 @@ fn node(page: &mut Page, status: &Status) {
         .optional(health.core_cycle_age_ms.map(seconds_of_ms));
     page.metric("apply_lag_seconds", "Time since the applied state was last known to be current.")
         .optional(health.apply_lag_ms.map(seconds_of_ms));
+    let upgrade = status.upgrade.clone().unwrap_or_default();
+    page.metric("feature_level", "The feature level that the log uses.")
+        .value(upgrade.feature_level);
+    page.metric("upgrade_pending", "1 while an upgrade is not finalized.")
+        .flag(matches!(upgrade.state, UpgradeState::NotFinalized | UpgradeState::Finalizing));
     let events = rows(status, "events").iter();
     page.metric("events_total", "Events by code.")
         .by("code", events.filter_map(|row| Some((row["code"].as_str()?, number(&row["count"])))));

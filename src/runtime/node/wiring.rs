@@ -35,6 +35,7 @@ use super::control::subscribers::SubscriberHandler;
 use super::control::{ControlThread, Ended, Sources};
 use super::maintenance::recording::recording;
 use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, retention};
+use super::maintenance::run_search::RunSearch;
 use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
 use super::open::{Front, MODULES_FOLDER, Opened};
@@ -166,6 +167,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (retention_work, retention) =
         retention_parts::<E>(settings, &disk, &shared, output.store.floor(), time.clone());
     let restart = Restart::new(disk.clone(), core_settings.segment_bytes);
+    let snapshot_at = newest.as_ref().map(|stamp| stamp.before.position);
+    let runs = RunSearch::new(settings, (disk.clone(), Arc::clone(&shared)), &state, snapshot_at);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
         tiers.machines(settings, recovered, &core_settings, applied);
@@ -204,7 +207,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
     let (keeper_thread, from_keeper) =
         SegmentAllocatorThread::new(keeper, bells.keeper.0, lane.coming(), &common);
-    let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work));
+    let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work, runs));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
     let subscription = settings.subscription();

@@ -16,7 +16,7 @@ use crate::text::escape;
 /// How often is looked again, where that is wanted.
 const WATCH: Duration = Duration::from_secs(1);
 /// Words that do not grow by what the node does: they have no rate.
-const STATES: [&str; 26] = [
+const STATES: [&str; 30] = [
     "cut_epoch",
     "generation",
     "term",
@@ -43,6 +43,10 @@ const STATES: [&str; 26] = [
     "stages_every",
     "cluster_time",
     "shared_memory_clients",
+    "feature_level",
+    "packs_runs",
+    "run_found",
+    "old_client_count",
 ];
 /// What an operator looks at first: positions and what they were called in.
 const POSITIONS: [&str; 6] =

@@ -1,5 +1,6 @@
 //! The files that each release wrote (see `write-fixtures.sh`) open with the state that it reported.
 
+mod finalize;
 mod release_0_1_0;
 mod release_0_1_1;
 mod release_0_1_2;

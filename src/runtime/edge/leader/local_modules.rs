@@ -189,7 +189,7 @@ impl LocationHandler {
             return;
         }
         let mut readable = records.clone();
-        if self.old_edges.contains(&link) {
+        if self.ignores_settings(link) {
             let any_settings =
                 |all: &Vec<Record>| all.iter().any(|one| one.module_settings().is_some());
             if any_settings(&records) && !before.is_some_and(any_settings) {
@@ -206,7 +206,7 @@ impl LocationHandler {
 
     /// Whether the connected edge of a location runs a release without module settings.
     pub(super) fn has_old_edge(&self, id: &RecordId) -> bool {
-        self.masters.linked().any(|(link, of)| of == *id && self.old_edges.contains(&link))
+        self.masters.linked().any(|(link, of)| of == *id && self.ignores_settings(link))
     }
 
     /// A warning for the operator if `record` has settings that its edge would ignore.

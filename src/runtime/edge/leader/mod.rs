@@ -10,11 +10,12 @@ pub(crate) mod local_modules;
 pub(crate) mod log_server;
 pub(crate) mod module_changes;
 pub(crate) mod ownership;
+mod releases;
 mod state;
 pub(crate) mod tasks;
 mod unassigned;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
@@ -105,7 +106,7 @@ impl LocationHandler {
         Self {
             has_unassigned: unassigned::exist(&known),
             unassigned_token: None,
-            old_edges: BTreeSet::new(),
+            old_edges: BTreeMap::new(),
             known,
             masters: Masters::default(),
             door: None,

@@ -101,16 +101,14 @@ impl LocationHandler {
                         self.masters.incarnation().map_or(ListenerCommand::Turn(link), judge),
                     );
                 }
-                ListenerEvent::Connected(link, id, life, reads_settings) => {
+                ListenerEvent::Connected(link, id, life, level) => {
                     let leadership = self.masters.incarnation();
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
                     {
                         // Nobody has looked while the edge was away, and its greeting comes next.
                         self.look_at_window(now, &id);
-                        if !reads_settings {
-                            self.old_edges.insert(link);
-                        }
+                        self.record_release(link, level);
                         self.tell_edge(link, &id, events);
                         self.tasks.connected(link, id, life, leadership);
                     } else {

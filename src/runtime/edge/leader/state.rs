@@ -1,6 +1,6 @@
 //! The state that the leader's location handlers share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde_json::Value;
@@ -31,8 +31,8 @@ pub(crate) struct LocationHandler {
     pub(crate) has_unassigned: bool,
     /// The token with which this node was last told to run those modules.
     pub(crate) unassigned_token: Option<Token>,
-    /// Connected edges of a release without module settings.
-    pub(crate) old_edges: BTreeSet<LinkId>,
+    /// The connected edges that run an older release.
+    pub(crate) old_edges: BTreeMap<LinkId, OldEdge>,
     /// What modules are to do.
     pub(crate) tasks: Tasks,
     /// When each side was in charge by itself.
@@ -73,6 +73,15 @@ impl CorePort<'_> {
         let _ = self.link.to_locations.try_send(*record);
         self.waker.wake();
     }
+}
+
+/// A connected edge that runs an older release.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OldEdge {
+    /// The feature level that its handshake has shown.
+    pub(crate) level: u64,
+    /// An event has said that it may not read runs.
+    pub(crate) is_reported: bool,
 }
 
 /// A change that is under way.

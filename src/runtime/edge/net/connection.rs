@@ -5,7 +5,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
 use crate::edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
+use crate::frame::levels::LEVEL_5;
 use crate::frame::locations::RecordId;
+use crate::frame::output::OUTPUT_LEVEL;
 use crate::limits::LOCATION_RECORDS_MAX;
 use crate::runtime::environment::tls::TlsStream;
 
@@ -16,7 +18,14 @@ const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 
 /// The ALPN name that an edge offers if it can read module records with settings. Older nodes
 /// ignore the offer, and older edges make none.
-pub(crate) const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
+const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
+/// The ALPN name that an edge offers if its release supports feature level 5.
+const LEVEL_5_PROTOCOL: &[u8] = b"quorate-edge/level-5";
+
+/// The ALPN names that edges offer and nodes accept, the preferred one first.
+pub(crate) fn protocols() -> Vec<Vec<u8>> {
+    vec![LEVEL_5_PROTOCOL.to_vec(), SETTINGS_PROTOCOL.to_vec()]
+}
 
 pub(crate) struct EdgeConnection {
     stream: TlsStream,
@@ -33,9 +42,14 @@ impl EdgeConnection {
         self.stream.as_fd().as_raw_fd()
     }
 
-    /// Whether the TLS handshake agreed on [`SETTINGS_PROTOCOL`].
-    pub(crate) fn carries_settings(&self) -> bool {
-        self.stream.protocol() == Some(SETTINGS_PROTOCOL)
+    /// The feature level that the TLS handshake has shown the peer to support. An edge of level 4
+    /// cannot be told from one of level 3.
+    pub(crate) fn feature_level(&self) -> u64 {
+        match self.stream.protocol() {
+            Some(LEVEL_5_PROTOCOL) => LEVEL_5,
+            Some(SETTINGS_PROTOCOL) => OUTPUT_LEVEL,
+            _ => 0,
+        }
     }
 
     /// What an edge signs to be let in: another connection, location or life has another one. None: the connection is not up yet.

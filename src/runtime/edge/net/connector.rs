@@ -8,7 +8,7 @@ use mio::unix::SourceFd;
 use mio::{Interest, Poll, Token};
 use rustls::ClientConnection;
 
-use super::connection::{EdgeConnection, SETTINGS_PROTOCOL};
+use super::connection::{EdgeConnection, protocols};
 use crate::edge::{EdgeFrame, Life, Turned};
 use crate::runtime::environment::lane::dial;
 use crate::runtime::environment::tls::{TlsFault, TlsStream};
@@ -58,8 +58,8 @@ impl Attempt {
         trust: &Trust,
         at: (NodeId, SocketAddr),
     ) -> io::Result<Self> {
-        let (config, protocols) = (Arc::clone(&trust.client), vec![SETTINGS_PROTOCOL.to_vec()]);
-        let tls = ClientConnection::new_with_alpn(config, trust.name(at.0), protocols);
+        let config = Arc::clone(&trust.client);
+        let tls = ClientConnection::new_with_alpn(config, trust.name(at.0), protocols());
         Self::begin(poll, at, tls.map_err(io::Error::other)?)
     }
 

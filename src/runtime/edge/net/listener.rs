@@ -17,7 +17,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use rustls::{ServerConfig, ServerConnection};
 
-use super::connection::{EdgeConnection, SETTINGS_PROTOCOL};
+use super::connection::{EdgeConnection, protocols};
 use super::secret::SignaturePurpose;
 use crate::edge::CallId;
 use crate::edge::{
@@ -58,8 +58,8 @@ pub(crate) const REJECTION_REASON: &str =
 pub(crate) enum ListenerEvent {
     /// Somebody says to be the edge of this location, or its client of that name.
     Knocks(LinkId, RecordId, Option<RecordId>),
-    /// It is, in this life. The flag is set if it can read module settings.
-    Connected(LinkId, RecordId, u64, bool),
+    /// The edge is authenticated. The numbers are its process instance and its feature level.
+    Connected(LinkId, RecordId, u64, u64),
     /// Somebody says to be the edge of a location, or a client, and proves nothing.
     Refused(IpAddr, RecordId, &'static str),
     /// It says something.
@@ -525,7 +525,7 @@ impl EdgeListener {
         let proven = key.is_some();
         let (state, news) = match visitor {
             PeerHello::Edge(knock) if proven => {
-                let settings = caller.line.carries_settings();
+                let settings = caller.line.feature_level();
                 let connected = ListenerEvent::Connected(link, location, knock.life, settings);
                 (State::Edge(Nanos(0)), Some(connected))
             }
@@ -566,7 +566,7 @@ impl EdgeListener {
 }
 
 fn with_protocols(mut server: Arc<ServerConfig>) -> Arc<ServerConfig> {
-    Arc::make_mut(&mut server).alpn_protocols = vec![SETTINGS_PROTOCOL.to_vec()];
+    Arc::make_mut(&mut server).alpn_protocols = protocols();
     server
 }
 

@@ -30,6 +30,7 @@ const STATUS_KEYS: &[&str] = &[
     "sequence",
     "sites",
     "durability",
+    "upgrade",
 ];
 const LOCATION_KEYS: &[&str] =
     &["id", "name", "description", "failover", "held", "profile", "timeout_ms", "in_charge"];

@@ -31,6 +31,8 @@ pub(super) const LEVEL_MARKERS: [&str; 5] = [
     "needs-newer-quorate-feature-level-4",
     "needs-newer-quorate-feature-level-5",
 ];
+/// Written when an operator finalizes the upgrade, before the log gets the switch to level 5.
+pub(super) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-5";
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     crate::journal::output::OUTPUT_FOLDER,
@@ -42,6 +44,7 @@ pub const MARKER_NAMES: &[&str] = &[
     LEVEL_MARKERS[2],
     LEVEL_MARKERS[3],
     LEVEL_MARKERS[4],
+    FINALIZING_MARKER,
     UNAPPLIED_NAME,
     PAUSE_NAME,
     SKIPPED_NAME,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::cluster_settings::ClusterSettings;
 use super::thread::ControlThread;
-use super::{membership, service_version, sites, skip};
+use super::{membership, service_version, sites, skip, upgrade};
 use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
 use crate::frame::levels::LEVEL_4;
@@ -216,8 +216,22 @@ impl<E: Storage> ControlThread<E> {
             Command::Relayed => {
                 self.survey.result(argument).unwrap_or_else(|| self.forwarded.answer(now, argument))
             }
+            Command::Upgrade => answer(&self.upgrade(now).status()),
+            Command::FinalizeUpgrade => match self.upgrade(now).may_finalize() {
+                Ok(is_needed) => upgrade::finalize(&mut self.controller, is_needed),
+                Err(refusal) => refusal,
+            },
             Command::Frame => self.request_frame(argument, now),
             Command::Stages => self.request_stages(who, argument, now),
+        }
+    }
+
+    pub(super) fn upgrade(&self, now: Nanos) -> upgrade::View<'_> {
+        upgrade::View {
+            now,
+            controller: &self.controller,
+            locations: &self.locations,
+            words: self.shared.words(),
         }
     }
 

@@ -12,7 +12,7 @@ use super::ended::Ended;
 use super::network_monitor::NetworkMonitor;
 use super::sources::Sources;
 use super::thread::ControlThread;
-use super::{membership, service_version};
+use super::{membership, service_version, upgrade};
 use crate::control::controller::{Admission, Input};
 use crate::control::datagram::Datagram;
 use crate::control::election::Glance;
@@ -129,6 +129,7 @@ impl<E: Storage> ControlThread<E> {
             self.crash_watch
                 .poll(now, &mut self.controller, members, |stream| sources.watch(stream));
         }
+        self.follow_upgrade(now);
         self.controller.handle(now, Input::Tick);
         let (election, levels) = (self.controller.election(), self.controller.levels());
         self.crash_watch.report(election, &mut self.events);
@@ -152,6 +153,17 @@ impl<E: Storage> ControlThread<E> {
         }
         self.keys.certificates.look(now, &self.catch_up, &self.locations, &mut self.events);
         self.end(now, stop.max(self.group_stop.due(now)))
+    }
+
+    /// Warns of edges that may not read runs, and finalizes an upgrade if the node is set to.
+    fn follow_upgrade(&mut self, now: Nanos) {
+        if self.shared.words().packs_runs.load(Ordering::Relaxed) != 0 {
+            self.locations.report_old_edges(&mut self.events);
+        }
+        if self.levels.finalizes_automatically && self.upgrade(now).is_ready() {
+            let answer = upgrade::finalize(&mut self.controller, true);
+            self.events.order("node.auto_finalize", "upgrade-finalize", &answer);
+        }
     }
 
     /// Ends the node if the controller or an operator asks for it.

@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::address_book::{LEVEL_MARKERS, write_marker};
+use serde_json::json;
+
+use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
 use crate::control::cluster::feature_level::{FeatureLevels, SERVICE_LEVEL};
 use crate::control::controller::{Controller, Input};
 use crate::control::election::Mutants;
 use crate::control::message::FEATURE_LEVEL;
 use crate::runtime::config::Settings;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::service::feature_gate::FeatureGate;
 use crate::session::State;
@@ -22,6 +24,8 @@ const _: () = assert!(LEVEL_MARKERS.len() as u64 == FEATURE_LEVEL);
 pub(crate) struct LevelHandler {
     data_dir: PathBuf,
     gate: Option<Arc<FeatureGate>>,
+    /// The setting `node.auto_finalize`.
+    pub(super) finalizes_automatically: bool,
 }
 
 impl LevelHandler {
@@ -31,10 +35,14 @@ impl LevelHandler {
         let has_marker = |level| data_dir.join(marker(level)).exists();
         let mut levels =
             FeatureLevels::new((settings.node.id, FEATURE_LEVEL), has_marker, Mutants::NONE);
+        if data_dir.join(FINALIZING_MARKER).exists() {
+            levels.finalizing_marker_stored();
+        }
         if state.has_upgraded() {
             levels.mark_used(SERVICE_LEVEL);
         }
-        (Self { data_dir, gate: state.service().feature_gate() }, levels)
+        let gate = state.service().feature_gate();
+        (Self { data_dir, gate, finalizes_automatically: settings.node.auto_finalize }, levels)
     }
 
     /// Opens the gate once every member supports its level, and tells the controller of its use.
@@ -49,7 +57,21 @@ impl LevelHandler {
 
     /// Returns whether the marker is durable.
     pub(super) fn store_marker(&self, level: u64, events: &mut EventSink) -> bool {
-        let name = marker(level);
+        self.store(marker(level), events)
+    }
+
+    /// Returns whether the marker is durable.
+    pub(super) fn store_finalizing_marker(&self, events: &mut EventSink) -> bool {
+        let is_durable = self.store(FINALIZING_MARKER, events);
+        if is_durable {
+            let text =
+                "the upgrade is being finalized: this node cannot go back to an older release";
+            events.emit(EventCode::UPGRADE_FINALIZING, text, json!({"level": FEATURE_LEVEL}));
+        }
+        is_durable
+    }
+
+    fn store(&self, name: &str, events: &mut EventSink) -> bool {
         let written = write_marker(&self.data_dir, name);
         written
             .map_err(|error| events.host_refused(format!("cannot create {name}: {error}")))

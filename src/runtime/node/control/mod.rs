@@ -43,6 +43,7 @@ mod sources;
 mod status;
 pub(crate) mod subscribers;
 mod thread;
+mod upgrade;
 
 pub use self::ended::Ended;
 pub(crate) use self::sources::{Bell, Sources};

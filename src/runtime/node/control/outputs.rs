@@ -77,6 +77,7 @@ impl<E: Storage> ControlThread<E> {
                 stored.map_err(|error| self.report_state_failure("the node state", &error)).is_ok()
             }
             Record::FeatureLevel(level) => self.levels.store_marker(level, &mut self.events),
+            Record::Finalizing => self.levels.store_finalizing_marker(&mut self.events),
             Record::PauseConfirmed(since) => self.skips.confirm_pause(since, &mut self.events),
             Record::Resolution { resolution, is_new_skip, ends_pause } => {
                 self.skips.resolve(resolution, (is_new_skip, ends_pause), &mut self.events)

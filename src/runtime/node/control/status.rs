@@ -94,6 +94,7 @@ impl<E: Storage> ControlThread<E> {
             elections: self.view.elections(),
             latency: self.latency.status(),
             health: Some(self.health.describe(now, words, self.currency(now))),
+            upgrade: Some(self.upgrade(now).summary()),
         }
     }
 

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::backlog::{BacklogHandler, BacklogMeter, backlog};
 use super::recording::Recording;
 use super::retention::RetentionWork;
+use super::run_search::RunSearch;
 use super::scrub::ScrubWorker;
 use crate::control::monitor::backlog::BacklogPolicy;
 use crate::io::background;
@@ -43,7 +44,7 @@ const EVENTS_MAX: usize = 16;
 /// Number of the newest request.
 type Asked = Arc<AtomicU64>;
 /// What the thread does besides snapshots.
-type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>);
+type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>, RunSearch<D>);
 
 /// The worker's thread.
 pub(crate) struct SnapshotThread<E: Storage, S> {
@@ -51,6 +52,7 @@ pub(crate) struct SnapshotThread<E: Storage, S> {
     retention: RetentionWork<E::Disk>,
     scrub: ScrubWorker<E::Disk>,
     recording: Recording<E::Disk>,
+    run_search: RunSearch<E::Disk>,
     ended: Arc<AtomicBool>,
     shared: Shared,
     bytes_per_second: u64,
@@ -75,7 +77,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
     /// The thread of a worker, not started yet, and control's side of it. The state of the node began with `newest`.
     pub(crate) fn new(
         machine: Snapshotter<E::Disk, S>,
-        (retention, scrub, recording): OtherWork<E::Disk>,
+        (retention, scrub, recording, run_search): OtherWork<E::Disk>,
         newest: Option<Stamp>,
         common: &Common,
         settings: &SnapshotSettings,
@@ -100,6 +102,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             retention,
             scrub,
             recording,
+            run_search,
             ended,
             shared,
             bytes_per_second: settings.bytes_per_second,
@@ -204,6 +207,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             }
             return Ok(());
         }
+        let done = done + self.run_search.step();
         if done == 0 {
             let mail = || {
                 self.asked.load(Ordering::Acquire) != asked || self.ended.load(Ordering::Acquire)

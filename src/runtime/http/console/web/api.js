@@ -22,6 +22,7 @@
  * @property {string} since
  * @property {number} sequence
  * @property {{leader: string, follower: string}} durability
+ * @property {{state: string, feature_level: number, newest_level: number}} upgrade
  * @property {Site[]} sites
  */
 

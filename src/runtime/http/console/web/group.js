@@ -32,6 +32,16 @@ export function health({ status, members, locations }) {
 }
 
 /**
+ * The summary's entry for an upgrade that is not finalized, if there is one.
+ * @param {State} state
+ * @returns {string[][]}
+ */
+function upgradeTile({ status: { upgrade } }) {
+  if (upgrade.state === "not_finalized") return [["Upgrade", "not finalized", "run quorate upgrade finalize"]];
+  return upgrade.state === "finalizing" ? [["Upgrade", "finalizing", "see quorate upgrade status"]] : [];
+}
+
+/**
  * @param {State} state
  * @returns {HTMLElement[]}
  */
@@ -47,6 +57,7 @@ export function summaryView(state) {
     ["Applied entry", count(sequence), `on ${state.status.name}`],
     ["Durability", `${durability.leader}/${durability.follower}`, "leader/followers"],
     ["Service", service, `group ${state.status.group_name}`],
+    ...upgradeTile(state),
   ].map(([label, value, note]) =>
     html("div", {}, html("dt", {}, label), html("dd", {}, value, html("small", {}, note))),
   );

@@ -1,0 +1,209 @@
+//! The state of an upgrade, and the admin operations that show and finalize it.
+
+use core::fmt;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::client::{AdminClient, AdminError, decode};
+use super::commands::NOT_LEADER;
+use super::group::GroupStatus;
+use crate::frame::levels::LEVEL_5;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A leader may fail before it has stored a request, so the request is repeated. Each is audited.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How far an upgrade has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum UpgradeState {
+    /// The nodes can still go back to the previous release.
+    NotFinalized,
+    /// An operator has asked to finalize the upgrade, which goes on by itself.
+    Finalizing,
+    /// The cluster uses the newest feature level, as a new cluster does.
+    Finalized,
+    /// The node has not applied an entry yet.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for UpgradeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::NotFinalized => "not finalized",
+            Self::Finalizing => "finalizing",
+            Self::Finalized => "finalized",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+/// The releases in a cluster, and whether its upgrade is finalized.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UpgradeStatus {
+    /// The node whose view this is: the leader, if it could be asked.
+    pub node: u16,
+    /// Whether the nodes can still go back to the previous release.
+    pub state: UpgradeState,
+    /// The feature level that the log uses.
+    pub feature_level: u64,
+    /// The feature level of a finalized upgrade.
+    pub newest_level: u64,
+    /// Whether that node packs commands into runs while it leads.
+    pub packs_runs: bool,
+    /// The voters and the observers.
+    pub members: Vec<MemberRelease>,
+    /// One for each location. `None` if the leader could not be asked.
+    pub edges: Option<Vec<EdgeRelease>>,
+    /// The number of sessions whose connected client runs an older release. Such clients keep
+    /// working after finalizing. `None` if the leader could not be asked.
+    pub old_client_count: Option<u64>,
+    /// Up to 32 of those sessions.
+    pub old_clients: Vec<OldClient>,
+    /// What finalizing will enable, as text for people.
+    pub enables: Vec<String>,
+    /// What keeps the upgrade from being finalized, as text for people.
+    pub blockers: Vec<String>,
+}
+
+/// The release of a member, as it last reported it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemberRelease {
+    /// The member's id.
+    pub node: u16,
+    /// Its name in the member list.
+    pub name: String,
+    /// Text for people, such as `0.1.2`. `None` if the member has not been heard.
+    pub release: Option<String>,
+    /// The highest feature level that its release supports.
+    pub feature_level: Option<u64>,
+    /// A member that does not respond may return with another release.
+    pub reachable: bool,
+}
+
+/// The release of a location's edge.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EdgeRelease {
+    /// The location's id.
+    pub location: String,
+    /// Text for people, such as `0.1.1 or 0.1.2`. `None` if the edge is not connected.
+    pub release: Option<String>,
+    /// The edge is connected and too old for the newest feature level.
+    pub older: bool,
+}
+
+/// A session whose client runs an older release.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OldClient {
+    /// The session's id, which is the number of the entry that opened it.
+    pub session: u64,
+    /// The address from which the leader hears it: the client's, or that of a gateway or follower.
+    pub address: String,
+}
+
+impl AdminClient<'_> {
+    /// The leader's view of the upgrade, or this node's if the leader cannot give one.
+    pub(crate) fn upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
+        let own = self.own_upgrade_status()?;
+        let mut status = decode(&self.ask_leader("upgrade")?).unwrap_or(own);
+        // A feature level does not tell the newest releases apart, but their own statuses do.
+        let answer = self.0.ask_and_wait("group").unwrap_or_default();
+        for row in decode::<GroupStatus>(&answer).unwrap_or_default().members {
+            let member = status.members.iter_mut().find(|member| member.node == row.node);
+            if let Some(member) = member.filter(|member| member.feature_level >= Some(LEVEL_5)) {
+                member.release = row.version.or_else(|| member.release.take());
+            }
+        }
+        Ok(status)
+    }
+
+    fn own_upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
+        let answer = self.ask("upgrade")?;
+        if is_unknown_command(&answer) {
+            let text = "this node runs a release before 0.1.3; upgrade it, or ask an upgraded node";
+            return Err(AdminError::Refused(text.to_owned()));
+        }
+        decode(&answer)
+    }
+
+    /// Finalizes the upgrade, and waits until this node has applied the switch. It also waits for a
+    /// leader and for members that do not respond.
+    pub(crate) fn finalize_upgrade(self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
+        let begin = Instant::now();
+        let (mut send_at, mut refusal) = (begin, None);
+        let mut own = self.own_upgrade_status()?;
+        while own.state != UpgradeState::Finalized {
+            if own.state == UpgradeState::Finalizing {
+                refusal = None;
+            } else if Instant::now() >= send_at {
+                send_at = Instant::now() + RETRY_INTERVAL;
+                refusal = self.request_finalizing()?;
+            }
+            sleep(POLL_INTERVAL);
+            own = self.own_upgrade_status()?;
+            if own.state != UpgradeState::Finalized && begin.elapsed() >= timeout {
+                return Err(refusal.unwrap_or_else(|| unfinished(&own, timeout)));
+            }
+        }
+        // Only the answer matters here, so a leader that has just failed is no error.
+        Ok(self.upgrade_status().ok().filter(|all| all.state == own.state).unwrap_or(own))
+    }
+
+    /// Asks the leader once. Returns the refusal if a later request may succeed.
+    fn request_finalizing(self) -> Result<Option<AdminError>, AdminError> {
+        let answer = self.ask_leader("upgrade-finalize")?;
+        let Some(why) = answer["error"].as_str() else { return Ok(None) };
+        if is_unknown_command(&answer) {
+            let text = "cannot finalize the upgrade: the leader runs a release before 0.1.3";
+            return Err(AdminError::Refused(text.to_owned()));
+        }
+        if why.contains("did not answer") {
+            return Ok(Some(AdminError::TimedOut(format!(
+                "{why}; check `quorate upgrade status`"
+            ))));
+        }
+        let is_temporary = if why.contains(NOT_LEADER) {
+            // Without a certificate, a follower never forwards the request.
+            let status = self.status()?;
+            status.leader.is_none_or(|leader| leader == status.identity.node)
+                || status.keys.certificate_until.is_some()
+        } else {
+            answer["temporary"] == true
+        };
+        let refusal = AdminError::Refused(self.0.with_the_leader(why));
+        if is_temporary { Ok(Some(refusal)) } else { Err(refusal) }
+    }
+}
+
+fn is_unknown_command(answer: &Value) -> bool {
+    // The oldest releases word it differently, and none marks it as a refusal.
+    let names_it = |why: &str| why.contains("upgrade") && !why.contains("did not answer");
+    answer["refused"] != true && answer["error"].as_str().is_some_and(names_it)
+}
+
+fn unfinished(status: &UpgradeStatus, timeout: Duration) -> AdminError {
+    let why = if status.blockers.is_empty() {
+        "this node lags, or the leader has no quorum or no log space".to_owned()
+    } else {
+        status.blockers.join("; ")
+    };
+    AdminError::TimedOut(format!(
+        "the upgrade is not finalized after {} s: {why}. The request stays in effect; check \
+         `quorate upgrade status`",
+        timeout.as_secs()
+    ))
+}

@@ -1,0 +1,57 @@
+//! The releases of the connected edges, which matter for an upgrade. Only the leader knows them.
+
+use serde_json::json;
+
+use super::state::{LocationHandler, OldEdge};
+use crate::edge::{LinkId, TIMEOUT_MIN_NS};
+use crate::frame::levels::LEVEL_5;
+use crate::frame::locations::{RecordId, RecordKind};
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::Nanos;
+
+impl LocationHandler {
+    /// An edge that supports the feature level `level` has connected.
+    pub(super) fn record_release(&mut self, link: LinkId, level: u64) {
+        if level < LEVEL_5 {
+            self.old_edges.insert(link, OldEdge { level, is_reported: false });
+        }
+    }
+
+    /// Whether the edge runs a release without module settings.
+    pub(super) fn ignores_settings(&self, link: LinkId) -> bool {
+        self.old_edges.get(&link).is_some_and(|edge| edge.level < OUTPUT_LEVEL)
+    }
+
+    /// Each location, with the feature level of its edge if that is connected.
+    pub(crate) fn edge_levels(&self) -> impl Iterator<Item = (RecordId, Option<u64>)> {
+        let records = self.known.all().map(|kept| &kept.record);
+        records.filter(|record| record.kind() == Some(RecordKind::Location)).map(|record| {
+            let id = record.head().id;
+            let link = self.masters.linked().find(|(_, of)| *of == id);
+            (id, link.map(|(link, _)| self.old_edges.get(&link).map_or(LEVEL_5, |edge| edge.level)))
+        })
+    }
+
+    /// Whether this leader is so new that a running edge may not have found it yet.
+    pub(crate) fn awaits_edges(&self, now: Nanos) -> bool {
+        let is_new = !self.masters.leads() || now.since(self.led_at) < TIMEOUT_MIN_NS;
+        is_new && self.door.is_some() && self.edge_levels().any(|(_, level)| level.is_none())
+    }
+
+    /// Reports each connection of an older edge once. Call it while this node packs runs.
+    pub(crate) fn report_old_edges(&mut self, events: &mut EventSink) {
+        for (link, edge) in self.old_edges.iter_mut().filter(|(_, edge)| !edge.is_reported) {
+            let Some((_, id)) = self.masters.linked().find(|(linked, _)| linked == link) else {
+                continue;
+            };
+            edge.is_reported = true;
+            let text = format!(
+                "the edge of location {id:?} runs a release before 0.1.3, and this leader packs \
+                 commands into runs. An edge before 0.1.2 stops copying the log at the first run; \
+                 upgrade the edge"
+            );
+            events.emit(EventCode::EDGE_MAY_NOT_READ_RUNS, text, json!({"location": id.as_str()}));
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! The admin commands `upgrade` and `upgrade-finalize`, and the upgrade's part of the status.
+
+use std::net::{Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::control::cluster::feature_level::Obstacle;
+use crate::control::controller::Controller;
+use crate::control::message::FEATURE_LEVEL;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::link::{OldClientWords, SharedWords};
+use crate::runtime::admin::commands::{NOT_LEADER, refused};
+use crate::runtime::admin::members::Member;
+use crate::runtime::admin::status::Upgrade;
+use crate::runtime::admin::upgrade::{
+    EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus,
+};
+use crate::runtime::edge::leader::LocationHandler;
+use crate::types::{Nanos, NodeId};
+
+/// What level 5 enables in every cluster.
+const ENABLES: &[&str] = &["session takeover that is fenced in the log"];
+const ENABLES_RUNS: &str =
+    "packing of commands into runs, which log readers before 0.1.2 cannot read";
+
+/// What this node knows of the upgrade.
+#[derive(Clone, Copy)]
+pub(super) struct View<'a> {
+    pub(super) now: Nanos,
+    pub(super) controller: &'a Controller,
+    pub(super) locations: &'a LocationHandler,
+    pub(super) words: &'a SharedWords,
+}
+
+/// A reason why the upgrade cannot be finalized.
+struct Blocker {
+    text: String,
+    /// It may go away without an operator.
+    is_temporary: bool,
+}
+
+impl View<'_> {
+    pub(super) fn summary(self) -> Upgrade {
+        // The core stores the level before the sequence.
+        let has_applied = self.words.applied_sequence.load(Ordering::Acquire) > 0;
+        let applied_level = self.words.feature_level.load(Ordering::Relaxed);
+        let levels = self.controller.levels();
+        let feature_level = applied_level.max(levels.in_use());
+        let state = if feature_level >= FEATURE_LEVEL {
+            UpgradeState::Finalized
+        } else if levels.is_finalizing() {
+            UpgradeState::Finalizing
+        } else if has_applied {
+            UpgradeState::NotFinalized
+        } else {
+            UpgradeState::Unknown
+        };
+        Upgrade { state, feature_level, newest_level: FEATURE_LEVEL }
+    }
+
+    /// The admin command `upgrade`.
+    pub(super) fn status(self) -> UpgradeStatus {
+        let Upgrade { state, feature_level, newest_level } = self.summary();
+        let (leads, is_open) = (self.leads(), state != UpgradeState::Finalized);
+        let packs_runs = self.words.packs_runs.load(Ordering::Relaxed) != 0;
+        let enables = ENABLES.iter().chain((!packs_runs).then_some(&ENABLES_RUNS));
+        let blockers = if is_open { self.blockers(state) } else { Vec::new() };
+        UpgradeStatus {
+            node: self.controller.members().own().0,
+            state,
+            feature_level,
+            newest_level,
+            packs_runs,
+            members: self.members(),
+            edges: leads.then(|| self.edges()),
+            old_client_count: leads.then(|| self.words.old_client_count.load(Ordering::Relaxed)),
+            old_clients: self.words.old_clients.iter().filter_map(old_client).collect(),
+            enables: enables.filter(|_| is_open).map(|text| (*text).to_owned()).collect(),
+            blockers: blockers.into_iter().map(|blocker| blocker.text).collect(),
+        }
+    }
+
+    /// Whether this node leads an upgraded cluster that nothing keeps from being finalized.
+    pub(super) fn is_ready(self) -> bool {
+        let state = self.summary().state;
+        self.leads() && state == UpgradeState::NotFinalized && self.blockers(state).is_empty()
+    }
+
+    /// Whether an operator's request to finalize has anything to do; or else the refusal.
+    pub(super) fn may_finalize(self) -> Result<bool, Value> {
+        let state = self.summary().state;
+        if !self.leads() {
+            return Err(refused(NOT_LEADER));
+        } else if matches!(state, UpgradeState::Finalized | UpgradeState::Finalizing) {
+            return Ok(false);
+        }
+        let blockers = self.blockers(state);
+        if blockers.is_empty() {
+            return Ok(true);
+        }
+        let texts: Vec<_> = blockers.iter().map(|blocker| blocker.text.as_str()).collect();
+        let mut refusal = refused(format!("cannot finalize the upgrade: {}", texts.join("; ")));
+        refusal["temporary"] = blockers.iter().all(|blocker| blocker.is_temporary).into();
+        Err(refusal)
+    }
+
+    fn leads(self) -> bool {
+        self.controller.election().leads()
+    }
+
+    fn members(self) -> Vec<MemberRelease> {
+        let listed = Member::all(self.controller.members().list());
+        let describe = |member: Member| {
+            let node = NodeId(member.node);
+            let feature_level = self.controller.levels().of(node);
+            MemberRelease {
+                node: member.node,
+                name: member.name,
+                release: feature_level.map(|level| release_of(level).to_owned()),
+                feature_level,
+                reachable: self.controller.election().is_present(node),
+            }
+        };
+        listed.filter(|member| !member.is_removed()).map(describe).collect()
+    }
+
+    fn edges(self) -> Vec<EdgeRelease> {
+        let edges = self.locations.edge_levels().map(|(location, level)| EdgeRelease {
+            location: location.as_str().to_owned(),
+            release: level.map(|level| edge_release_of(level).to_owned()),
+            older: level.is_some_and(|level| level < LEVEL_5),
+        });
+        edges.collect()
+    }
+
+    fn blockers(self, state: UpgradeState) -> Vec<Blocker> {
+        let temporary = |text: String| Blocker { text, is_temporary: true };
+        let lasting = |text: String| Blocker { text, is_temporary: false };
+        let obstacles = self.controller.upgrade_obstacles().into_iter();
+        let mut blockers: Vec<_> = obstacles
+            .map(|obstacle| match obstacle {
+                Obstacle::TooOld(node, level) => lasting(format!(
+                    "node {node} runs release {}, so upgrade it",
+                    release_of(level)
+                )),
+                Obstacle::Absent(node) => {
+                    temporary(format!("node {node} does not respond, so start or remove it"))
+                }
+            })
+            .collect();
+        if state == UpgradeState::Finalizing {
+            let levels = self.controller.levels();
+            let is_late = |member: &MemberRelease| {
+                member.reachable
+                    && member.feature_level >= Some(FEATURE_LEVEL)
+                    && !levels.has_finalizing_marker(NodeId(member.node))
+            };
+            blockers.extend(self.members().into_iter().filter(is_late).map(|late| {
+                temporary(format!(
+                    "node {} has not stored its marker, so check its events",
+                    late.node
+                ))
+            }));
+        } else if state == UpgradeState::Unknown {
+            blockers.push(temporary("this node has not applied an entry yet".to_owned()));
+        } else if self.leads() {
+            blockers.extend(self.edges().into_iter().filter(|edge| edge.older).map(|edge| {
+                let (location, release) = (edge.location, edge.release.unwrap_or_default());
+                lasting(format!("the edge of {location} runs release {release}, so upgrade it"))
+            }));
+            if self.locations.awaits_edges(self.now) {
+                let text = "the leader is new, and edges have up to 10 s to connect to it";
+                blockers.push(temporary(text.to_owned()));
+            }
+        }
+        blockers
+    }
+}
+
+/// Carries out a request that [`View::may_finalize`] has allowed. The status shows when it is done.
+pub(super) fn finalize(controller: &mut Controller, is_needed: bool) -> Value {
+    if is_needed && !controller.finalize_upgrade() {
+        return refused(NOT_LEADER);
+    }
+    json!({"feature_level": FEATURE_LEVEL})
+}
+
+fn old_client(row: &OldClientWords) -> Option<OldClient> {
+    let load = |word: &AtomicU64| word.load(Ordering::Relaxed);
+    let session = Some(load(&row.session)).filter(|session| *session != 0)?;
+    let ip =
+        Ipv6Addr::from_bits(u128::from(load(&row.ip_high)) << 64 | u128::from(load(&row.ip_low)));
+    let address = SocketAddr::new(ip.to_canonical(), load(&row.port) as u16);
+    Some(OldClient { session, address: address.to_string() })
+}
+
+/// The release of a node that reports this feature level.
+const fn release_of(level: u64) -> &'static str {
+    match level {
+        ..OUTPUT_LEVEL => "0.1.0",
+        OUTPUT_LEVEL => "0.1.1",
+        LEVEL_4 => "0.1.2",
+        LEVEL_5.. => "0.1.3 or later",
+    }
+}
+
+const fn edge_release_of(level: u64) -> &'static str {
+    if level == OUTPUT_LEVEL { "0.1.1 or 0.1.2" } else { release_of(level) }
+}

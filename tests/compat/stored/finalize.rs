@@ -1,0 +1,117 @@
+//! A cluster that an earlier release has written waits for its operator to finalize the upgrade.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use quorate::Engine;
+use quorate::admin::UpgradeState;
+use quorate::config::Layers;
+use quorate::service::BuiltIn;
+use serde_json::{Value, json};
+
+use super::{Fixture, last_json, succeeded};
+use crate::group::{Group, PATIENCE, err};
+
+const RELEASE: &str = "64d6fc3b";
+
+fn wait_for_state(group: &mut Group, state: &str, packs_runs: u64) {
+    group.wait_until(&format!("the upgrade is {state}"), |statuses| {
+        let has = |status: &Value| {
+            status["upgrade"]["state"] == state && status["words"]["packs_runs"] == packs_runs
+        };
+        statuses.iter().all(has)
+    });
+}
+
+fn restored() -> Fixture {
+    let fixture = Fixture::unpack(RELEASE, "backup", &["node-0.toml"]);
+    fixture.restore_as_new_group();
+    fixture
+}
+
+fn get(address: &str, path: &str) -> String {
+    let (mut stream, mut page) = (TcpStream::connect(address).unwrap(), String::new());
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
+    stream.read_to_string(&mut page).unwrap();
+    page
+}
+
+#[test]
+fn cluster_waits_for_the_operator_and_for_every_member() {
+    let files = ["node-0.toml", "node-1.toml", "node-2.toml"];
+    let mut fixture = Fixture::unpack(RELEASE, "cluster", &files).start();
+    let group = &mut fixture.group;
+    wait_for_state(group, "not_finalized", 0);
+    assert!(succeeded(&group.run(1, "status", &[])).contains("\nupgrade      not finalized"));
+    let text = succeeded(&group.run(1, "upgrade status", &[]));
+    assert!(text.starts_with("upgrade not finalized: feature level 4 of 5\n"), "{text}");
+    assert!(
+        text.contains("packing of commands") && text.contains("Run `quorate upgrade"),
+        "{text}"
+    );
+
+    // An emptied node that then leads must not take the cluster for a new one.
+    group.lead(1);
+    group.stop(0);
+    fs::remove_dir_all(group.data(0)).unwrap();
+    group.wait_until("node 0 is missed", |statuses| statuses[0]["present"] == json!([1, 2]));
+    let refused = group.run(1, "upgrade finalize", &["--wait", "1"]);
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(err(&refused).contains("node 0 does not respond"), "{refused:?}");
+    group.start_node(0);
+    group.wait_until("all vote", |statuses| statuses.iter().all(|it| it["standing"] == "voter"));
+    group.lead(0);
+    wait_for_state(group, "not_finalized", 0);
+
+    let status = last_json(&succeeded(&group.run(2, "upgrade finalize", &["--json"])));
+    assert_eq!((&status["state"], &status["feature_level"]), (&json!("finalized"), &json!(5)));
+    wait_for_state(group, "finalized", 1);
+    assert!(group.events(0).contains(r#""order":"upgrade-finalize""#), "the command is audited");
+    for node in 0..3 {
+        let events = group.events(node);
+        assert!(events.find("Q-1316").unwrap() < events.rfind("Q-1315").unwrap(), "{events}");
+        assert!(group.data(node).join("needs-newer-quorate-finalizing-level-5").exists());
+    }
+    succeeded(&group.run(1, "upgrade finalize", &[]));
+}
+
+#[test]
+fn restored_backup_is_not_finalized_unless_the_setting_says_so() {
+    let mut fixture = restored();
+    let group = &mut fixture.group;
+    let address = group.free_address();
+    let listen = format!("http.listen={address}");
+    for (setting, state, pending) in [("false", "not_finalized", 1), ("true", "finalized", 0)] {
+        group.start_node_with(0, &[&listen, &format!("node.auto_finalize={setting}")]);
+        group.wait_until("it leads", |statuses| statuses[0]["role"] == "leader");
+        group.settle();
+        wait_for_state(group, state, 1 - pending);
+        let page = get(&address, "/metrics");
+        assert!(page.contains(&format!("\nquorate_upgrade_pending {pending}\n")), "{page}");
+        group.stop(0);
+    }
+}
+
+#[test]
+fn engine_finalizes_an_upgrade() {
+    let fixture = restored();
+    let node = &fixture.group.nodes[0];
+    let service = BuiltIn::new(node.settings.group.service, node.settings.group.book);
+    let engine = Engine::node_of(Layers::new().file(&node.file)).open(service).unwrap();
+    let before = engine.upgrade_status().unwrap();
+    assert!(before.state != UpgradeState::Finalized && !before.enables.is_empty(), "{before:?}");
+    assert_eq!(before.members[0].release.as_deref(), Some(env!("CARGO_PKG_VERSION")));
+    let after = engine.finalize_upgrade(PATIENCE).unwrap();
+    assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 5));
+    assert_eq!(after.enables, [""; 0]);
+}
+
+#[test]
+fn new_cluster_has_nothing_to_finalize() {
+    let mut group = Group::start(1, "echo", &[]);
+    wait_for_state(&mut group, "finalized", 1);
+    let printed = succeeded(&group.run(0, "upgrade finalize", &[]));
+    assert_eq!(printed, "upgrade finalized: feature level 5 of 5\n");
+    assert_eq!(group.events_with(0, "Q-1316"), 0);
+}
