@@ -327,7 +327,7 @@ impl Mutant {
         (Self::ServeStale, "serve-stale", &["stream_current"]),
         (Self::ServeUnsettledRights, "serve-unsettled-rights", &["stream_access"]),
         (Self::OverlookOutputHole, "overlook-output-hole", &["output"]),
-        (Self::WelcomeReplaced, "welcome-replaced", &["fenced"]),
+        (Self::WelcomeReplaced, "welcome-replaced", &["fenced", "liveness"]),
         (Self::KeepReplacedChannel, "keep-replaced-channel", &["fenced"]),
         (Self::OverlookTakeover, "overlook-takeover", &["fenced"]),
         (Self::ReplyUncompared, "reply-uncompared", &["same_bytes"]),

@@ -118,7 +118,7 @@ impl Session {
         // Later lanes count up from here, so that a hello that was long under way never replaces a newer lane.
         let (nonce, epoch) = (random.next_u64().max(1), random.next_u64() >> 1);
         let fresh = SessionTicket { session: SessionId(0), nonce, epoch, next: ClientSequence(1) };
-        let ticket = settings.resume.map_or(fresh, SessionTicket::next_life);
+        let ticket = settings.resume.map_or(fresh, |ticket| ticket.next_life(&mut random));
         let hold = Hold::new(nonce, settings.resume);
         let SessionTicket { session: id, nonce, epoch, next: next_command } = ticket;
         let records_max = settings.in_flight_max + RECORDS_SPARE;
@@ -163,8 +163,6 @@ impl Session {
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(super) fn set_prover(&mut self, prover: Prover) {
         self.prover = Some(prover);
-        self.epoch = SessionTicket::scattered(self.epoch, &mut self.random);
-        self.search(Nanos(0), None);
     }
     pub(super) fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
         self.settings.members.clear();

@@ -44,16 +44,16 @@ impl SessionTicket {
         Self { next, ..self }
     }
     /// As the next client has it: its lanes are newer than all those of the one before.
-    pub(super) fn next_life(self) -> Self {
-        Self { epoch: Self::later(self.epoch), ..self }
+    pub(super) fn next_life(self, random: &mut Prng) -> Self {
+        Self { epoch: Self::scattered(Self::later(self.epoch), random), ..self }
     }
     /// For a takeover, which learns the session's progress from the cluster.
     pub(super) fn without_progress(self) -> Self {
         Self { next: ClientSequence(1), ..self }
     }
-    /// A random epoch a little above `epoch`. The epoch is the client's share of a channel's key. It
-    /// must differ between two clients of one ticket, or the second would accept replies recorded
-    /// from the first.
+    /// A random epoch a little above `epoch`. The epoch names a channel, and is the client's share of
+    /// its key. It must differ between two clients of one ticket, or the second would accept the
+    /// welcome and the replies that are meant for the first.
     pub(super) fn scattered(epoch: u64, random: &mut Prng) -> u64 {
         epoch.saturating_add(random.next_u64() >> 33)
     }
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn the_lanes_of_the_next_life_are_newer() {
         let ticket: SessionTicket = "1-1-5-1".parse().expect("one");
-        assert!(ticket.next_life().epoch > ticket.epoch + 1_000_000);
+        assert!(ticket.next_life(&mut Prng::new(1)).epoch > ticket.epoch + 1_000_000);
         assert_eq!(SessionTicket::later(u64::MAX), u64::MAX);
     }
 }

@@ -92,8 +92,7 @@ impl Carried {
         if options.take_over.is_some() {
             hold.take_over();
         }
-        let mut ticket = given.map_or(fresh, SessionTicket::next_life);
-        ticket.epoch = SessionTicket::scattered(ticket.epoch, random);
+        let ticket = given.map_or(fresh, |ticket| ticket.next_life(random));
         Self {
             key,
             options,

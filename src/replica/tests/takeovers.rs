@@ -319,6 +319,22 @@ fn delayed_copy_of_a_claim_does_not_take_the_session_back() {
 }
 
 #[test]
+fn standby_ignores_the_welcome_of_another_with_the_same_ticket() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let primary = rig.connect(Route::Own, Start::Open);
+    let start = Start::Resume(rig.users[primary].ticket());
+    let [first, second] = [(); 2].map(|()| rig.add(Route::Own, start));
+    rig.world.wire.borrow_mut().cut_off.push(address(1002));
+    while rig.users[first].state() != ClientState::Open {
+        rig.step();
+        let flying = &mut rig.world.wire.borrow_mut().flying;
+        let copies: Vec<_> = flying.iter().filter(|it| it.3 == address(1001)).cloned().collect();
+        flying.extend(copies.into_iter().map(|it| (it.0, it.1, it.2, address(1002), it.4)));
+    }
+    assert_eq!(rig.users[second].state(), ClientState::Connecting);
+}
+
+#[test]
 fn new_leader_with_an_unapplied_takeover_gives_the_old_client_no_channel() {
     let mut rig = Rig::new(LEVEL_5, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
