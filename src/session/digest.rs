@@ -24,6 +24,8 @@ pub(crate) fn command_digest(kind: Kind, bytes: &[u8]) -> u32 {
     if kind == Kind::CommandBatch { !digest } else { digest }
 }
 
+/// Marked as cold only so that the inlined case needs no jump.
+#[cold]
 #[inline(never)]
 fn of_any_length(bytes: &[u8]) -> u32 {
     if bytes.len() < LONG_BYTES {

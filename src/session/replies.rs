@@ -171,6 +171,8 @@ pub(super) struct Arena {
     untouched: u32,
     /// Chunks that no reply is charged for. Whoever keeps a reply deducts them.
     pub(super) free: usize,
+    /// Counts the replies that were stored in chunks. It wraps.
+    pub(super) long_replies: u32,
     /// Whether replies get the cheaper digests of feature level 4.
     pub(super) level_4: bool,
 }
@@ -185,6 +187,7 @@ impl Arena {
             released: NONE,
             untouched: 0,
             free: count,
+            long_replies: 0,
             level_4: false,
         }
     }
@@ -192,17 +195,20 @@ impl Arena {
     pub(super) fn clear(&mut self) {
         (self.released, self.untouched, self.free) = (NONE, 0, self.links.len());
     }
-    /// Stores the first `kept.length` bytes of `buffer` as the reply to `command`, and sets its digest.
+    /// Stores the first `kept.length` bytes of `buffer` as the reply to `command`, and sets and returns
+    /// its digest.
     #[inline(always)]
-    pub(super) fn keep(&mut self, kept: &mut Kept, command: u64, buffer: &[u8]) {
+    pub(super) fn keep(&mut self, kept: &mut Kept, command: u64, buffer: &[u8]) -> u64 {
         if self.level_4
             && kept.is_short()
             && let Some(front) = buffer.first_chunk()
         {
-            kept.digest = kept.short_digest(command, front);
-            kept.short = *front;
+            let digest = kept.short_digest(command, front);
+            (kept.digest, kept.short) = (digest, *front);
+            digest
         } else {
             self.keep_any(kept, command, &buffer[..kept.length as usize]);
+            kept.digest
         }
     }
     #[inline(never)]
@@ -225,6 +231,7 @@ impl Arena {
     }
     #[inline(never)]
     fn keep_long(&mut self, kept: &mut Kept, bytes: &[u8]) {
+        self.long_replies = self.long_replies.wrapping_add(1);
         kept.set_last(NONE);
         // Apart from the rest, whole chunks are copied without a call.
         let (whole, rest) = bytes.as_chunks::<REPLY_CHUNK_BYTES>();

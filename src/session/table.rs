@@ -116,6 +116,8 @@ struct Slot {
     holder: Option<Holder>,
     /// The digests of the commands through this one are unknown.
     digests_after: u64,
+    /// No reply after this command is stored in chunks: local, not replicated.
+    long_through: u64,
     /// Its index among the slots.
     index: u32,
     /// Chunks that its replies take.
@@ -437,6 +439,7 @@ impl Slot {
         },
         holder: None,
         digests_after: 0,
+        long_through: 0,
         index: 0,
         chunks: 0,
         replies_sum: 0,

@@ -261,7 +261,7 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
     }
     if let Some(record) = HolderRecord::read(payload) {
         return Some(vec![
-            ("key", json!("takeover")),
+            ("key", json!("session-takeover")),
             ("session", json!(record.session().0)),
             ("client", json!(format!("{:x}", record.client()))),
         ]);

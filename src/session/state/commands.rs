@@ -197,11 +197,12 @@ impl<S: Service> State<S> {
                             answer
                         }
                     };
-                    self.effects.get_mut().keep();
                     let (output, next) =
                         (self.output.get_mut(), Sequence(sequence.0.wrapping_add(1)));
                     let stops = sequence >= through || output.entry_bytes() > 0;
                     let Some(command) = (if stops { None } else { fetch(next) }) else {
+                        // For the commands before the last, the next `begin` has done this.
+                        self.effects.get_mut().keep();
                         self.reply_bytes = reply.parts().1;
                         return Break(Some((session, client_sequence, answer)));
                     };

@@ -155,8 +155,7 @@ impl Recorder<'_> {
         (kept.sequence, kept.answer, kept.length) = (sequence.0, answer.to_u32(), length as u32);
         kept.command = command_digest;
         self.spare_chunks -= chunks_of(length);
-        self.arena.keep(kept, command.0, buffer);
-        self.digests = self.digests.wrapping_add(kept.digest);
+        self.digests = self.digests.wrapping_add(self.arena.keep(kept, command.0, buffer));
     }
 }
 
@@ -180,13 +179,22 @@ impl OpenSession<'_> {
     pub(in crate::session) fn forget_through(&mut self, command: ClientSequence) {
         let Self { slot, table, store } = self;
         let through = command.min(slot.info.last).0;
+        // If all replies go and none has chunks to free, the session's totals say all that is needed.
+        let at_once =
+            through == slot.info.last.0 && slot.long_through <= slot.info.forgotten_through.0;
+        if at_once {
+            store.arena.free = store.arena.free.wrapping_add(slot.chunks);
+            (slot.chunks, slot.replies_sum) = (0, 0);
+        }
         while slot.info.forgotten_through.0 < through {
             let before = slot.info.forgotten_through.0;
             let page = store.pages.starting_at(table, before + 1);
             let count = page.len().min((through - before) as usize);
-            let (chunks, digests) = store.arena.release(&page[..count]);
-            slot.chunks = slot.chunks.wrapping_sub(chunks);
-            slot.replies_sum = slot.replies_sum.wrapping_sub(digests);
+            if !at_once {
+                let (chunks, digests) = store.arena.release(&page[..count]);
+                slot.chunks = slot.chunks.wrapping_sub(chunks);
+                slot.replies_sum = slot.replies_sum.wrapping_sub(digests);
+            }
             slot.info.forgotten_through.0 = before.wrapping_add(count as u64);
             store.count = store.count.wrapping_sub(count as u64);
             if count == page.len() {
@@ -223,7 +231,7 @@ impl OpenSession<'_> {
         fill: impl FnOnce(&mut Recorder<'_>) -> T,
     ) -> T {
         let Self { slot, table, store } = self;
-        let spare_chunks = store.spare_chunks(slot);
+        let (spare_chunks, long_replies) = (store.spare_chunks(slot), store.arena.long_replies);
         let page = store.pages.starting_at_mut(table, slot.info.last.0.wrapping_add(1));
         let (in_page, most) = (page.len(), page.len().min(most as usize));
         let mut recorder = Recorder {
@@ -239,6 +247,9 @@ impl OpenSession<'_> {
         store.all_digests = store.all_digests.wrapping_add(digests);
         store.count = store.count.wrapping_add(count as u64);
         slot.info.last.0 = slot.info.last.0.wrapping_add(count as u64);
+        if store.arena.long_replies != long_replies {
+            slot.long_through = slot.info.last.0;
+        }
         slot.info.active = time;
         slot.chunks = slot.chunks.wrapping_add(chunks);
         slot.replies_sum = slot.replies_sum.wrapping_add(digests);
