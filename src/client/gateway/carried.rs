@@ -64,7 +64,7 @@ pub(super) struct Carried {
     /// How often the current hello was repeated.
     repeats: u32,
     /// Since when an answer or the close has been awaited, as of the last check.
-    waits_since: Option<Nanos>,
+    pub(super) waits_since: Option<Nanos>,
     opened: bool,
     pub(super) closing: bool,
     keep_alive_due: bool,
@@ -184,11 +184,14 @@ impl Carried {
         matches!(self.link, Link::Greeting(_)) && self.repeats < HELLO_DOUBLINGS_MAX
     }
 
-    pub(super) fn check_timers(&mut self, now: Nanos, channel: &Session) {
+    /// `allowance_ns` extends the timeouts while the leader is busy.
+    pub(super) fn check_timers(&mut self, now: Nanos, channel: &Session, allowance_ns: u64) {
         let interval = channel.settings.end.keep_alive_ns.min(self.options.timeout_ns / 4);
         self.keep_alive_due = now.since(self.sent_at) >= interval;
-        if self.closing || self.queue.unanswered() > 0 || self.hold.recalls() {
+        // A request that still waits for its turn in the gateway cannot have been lost.
+        if self.wants_close() || self.queue.has_sent() || self.hold.recalls() && !self.recall_due {
             let waited = now.since(*self.waits_since.get_or_insert(now));
+            let waited = waited.saturating_sub(allowance_ns);
             // A session whose close stays unconfirmed expires.
             let is_late = waited >= channel.close_timeout_ns();
             if self.wants_close() && (self.ticket.session.0 == 0 || is_late) {

@@ -1,6 +1,7 @@
 //! A polled client that carries many sessions on one channel.
 
 mod carried;
+mod pace;
 mod queue;
 mod table;
 

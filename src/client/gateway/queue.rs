@@ -38,6 +38,11 @@ impl Queue {
         self.unanswered
     }
 
+    /// Whether a request was sent since the last welcome, and is unanswered.
+    pub(super) fn has_sent(&self) -> bool {
+        self.sent > 0
+    }
+
     pub(super) fn has_unsent(&self) -> bool {
         self.sent < self.requests.len()
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::carried::{Carried, HELLO_NS, Link};
+use super::pace::Pace;
 use super::{SessionEvent, SessionKey};
 use crate::client::Obstacle;
 use crate::client::session::Session;
@@ -29,6 +30,7 @@ pub(super) struct Table {
     /// The number of the channel to which the sessions are attached.
     channel: u64,
     envelope: Option<AnswerHeader>,
+    pace: Pace,
     check_at: Nanos,
     /// The slot after the last hello. Checks start here, so that every session gets its turn.
     cursor: usize,
@@ -135,12 +137,18 @@ impl Table {
             let slot = header.code.get().into();
             match (self.envelope.take(), header.outcome) {
                 (Some(envelope), _) => {
+                    let mut waits_since = None;
                     self.update(envelope.code.get().into(), handler, |session, handler| {
                         let key = session.key;
+                        waits_since =
+                            session.waits_since.filter(|_| session.link == Link::Attached);
                         session.on_answer(now, &envelope, (header, payload), &mut |answer| {
                             handler(key, SessionEvent::Answer(answer));
                         });
                     });
+                    if let Some(since) = waits_since {
+                        self.pace.note(now, now.since(since));
+                    }
                 }
                 (None, ANSWER_ENVELOPE) => self.envelope = Some(*header),
                 (None, ANSWER_HANDSHAKE) => self.update(slot, handler, |session, _| {
@@ -170,10 +178,11 @@ impl Table {
         }
         let mut hellos = self.slots.iter().flatten().filter(|it| it.is_greeting()).count();
         let hellos_max = HELLOS_MAX * (channel.at_distance(HELLO_NS, 1) / HELLO_NS) as usize;
+        let allowance_ns = self.pace.allowance_ns(now);
         let (mut next, mut cursor) = (now.plus(CHECK_NS), self.cursor);
         for slot in (cursor..self.slots.len()).chain(0..cursor) {
             self.update(slot, handler, |session, _| {
-                session.check_timers(now, channel);
+                session.check_timers(now, channel, allowance_ns);
                 let (Link::Detached(due) | Link::Greeting(due)) = session.link else { return };
                 let is_counted = session.is_greeting();
                 if now < due {
