@@ -19,15 +19,20 @@ from cluster import Cluster
 PACKAGE = Path(__file__).resolve().parent.parent
 
 
+def build_c(name: str, profile: str, directory: Path) -> Path:
+    """Installs the library into `directory`, and links one of this folder's C programs with it."""
+    subprocess.run([PACKAGE / "install", "--prefix", directory, "--profile", profile], check=True)
+    link = [f"-I{directory}/include", f"-L{directory}/lib", f"-Wl,-rpath,{directory}/lib", "-lquorate"]
+    subprocess.run(["cc", "-O2", PACKAGE / f"bench/{name}.c", "-o", directory / name, *link], check=True)
+    return directory / name
+
+
 def build(profile: str, directory: Path) -> dict[str, Path]:
     target = Path(os.environ.get("CARGO_TARGET_DIR", PACKAGE / "target")).absolute()
-    subprocess.run([PACKAGE / "install", "--prefix", directory, "--profile", profile], check=True)
     cargo = ["cargo", "build", "--locked", "--example=closed_loop", f"--profile={profile}", f"--target-dir={target}"]
     subprocess.run([*cargo, f"--manifest-path={PACKAGE}/Cargo.toml"], check=True)
-    link = [f"-I{directory}/include", f"-L{directory}/lib", f"-Wl,-rpath,{directory}/lib", "-lquorate"]
-    subprocess.run(["cc", "-O2", PACKAGE / "bench/closed_loop.c", "-o", directory / "closed_loop", *link], check=True)
     folder = "debug" if profile == "dev" else profile
-    return {"rust": target / folder / "examples/closed_loop", "c": directory / "closed_loop"}
+    return {"rust": target / folder / "examples/closed_loop", "c": build_c("closed_loop", profile, directory)}
 
 
 def p50_us(program: Path, client_file: Path, commands: int) -> float:

@@ -102,3 +102,18 @@ class Cluster:
     def kill(self, node: int) -> None:
         self.processes[node].kill()
         self.processes[node].wait()
+
+    def restart(self, node: int) -> None:
+        with open(self.directory / f"node-{node}.log", "ab") as log:
+            self.processes[node] = subprocess.Popen(self.processes[node].args, stdout=log, stderr=log)
+
+    def wait_until_synced(self, node: int) -> None:
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                self.run("health", "--synced", node=node)
+                return
+            except RuntimeError:
+                if time.monotonic() > deadline:
+                    raise
+            time.sleep(0.1)

@@ -17,9 +17,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from closed_loop import positive
-
 import quorate
+from closed_loop import positive
 from cluster import Cluster
 
 WINDOW = [bytes(32)] * 1024

@@ -8,7 +8,7 @@
  *   caller or ends the process. Running out of memory does abort the process.
  *
  * Ownership
- *   - A function whose last parameter is `T **` creates a handle, or stores NULL if it fails.
+ *   - A function whose last parameters are `T **` creates handles, or stores NULL if it fails.
  *     The caller frees each handle once, with its _free function, which accepts NULL. Handles
  *     do not depend on each other and can be freed in any order.
  *   - The library copies what it needs from its arguments, and keeps no pointer to them.
@@ -18,8 +18,8 @@
  *     QUORATE_INVALID, unless the function allows it. A pointer that is not NULL must be valid.
  *
  * Threads
- *   - Any number of threads may use a quorate_shared, _gateway, _pending, _queue, _notifier or
- *     _schema at once, or pass the same const quorate_config.
+ *   - Any number of threads may use a quorate_shared, _gateway, _pending, _queue, _notifier,
+ *     _events, _takeover or _schema at once, or pass the same const quorate_config.
  *   - Other handles may move between threads, but serve one call at a time, even where the
  *     parameter is const. A call that overlaps another gives QUORATE_INVALID.
  *   - Never free a handle, or change a quorate_config, while another thread uses it.
@@ -41,6 +41,24 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+// An event's kind: the session is open, for the first time, again, or in place of an expired one.
+#define QUORATE_EVENT_CONNECTED 1
+
+// Another node has become the leader. QUORATE_EVENT_CONNECTED follows.
+#define QUORATE_EVENT_LEADER_CHANGED 2
+
+// The client has lost its leader and is looking for one. The session usually survives this.
+#define QUORATE_EVENT_DISCONNECTED 3
+
+// The cluster has closed the session, so the service may have cancelled its orders.
+#define QUORATE_EVENT_SESSION_EXPIRED 4
+
+// Another client has taken the session over, and this client has stopped.
+#define QUORATE_EVENT_REPLACED 5
+
+// Older events were dropped, because a client keeps only 256 unread ones.
+#define QUORATE_EVENT_OVERFLOWED 6
 
 // The size of the longest ticket, with its NUL.
 #define QUORATE_TICKET_BYTES 72
@@ -72,8 +90,19 @@
 // As quorate_shared_close.
 #define QUORATE_CLOSE 8
 
+// Ends when the send queue has room, as quorate_shared_wait_room does, or with QUORATE_NOT_SENT.
+#define QUORATE_ROOM 9
+
+// quorate_shared_take_over without blocking. It must be the first request of a new client, and
+// `data` is the ticket, without a NUL. Read the result with quorate_pending_takeover.
+#define QUORATE_TAKE_OVER 10
+
 // The rejection code whose payload is a typed service's error.
 #define QUORATE_SERVICE_ERROR 1
+
+// The rejection code of a message that a typed service cannot decode, or that needs a later
+// service version.
+#define QUORATE_UNKNOWN_MESSAGE 2
 
 // Starts a subscription at the next message that is published.
 #define QUORATE_START_NEW 0
@@ -100,7 +129,7 @@ typedef enum quorate_status {
   QUORATE_UNAVAILABLE = 5,
   // The credential is unusable, was refused, or does not allow reading the stream.
   QUORATE_DENIED = 6,
-  // The request was not applied. It is safe to send it again.
+  // The request was not applied. It may be sent again, unless it is too long or denied.
   QUORATE_NOT_SENT = 7,
   // The request exceeds the group's size limit and was not applied.
   QUORATE_TOO_LONG = 8,
@@ -124,6 +153,16 @@ typedef enum quorate_status {
   QUORATE_UNTYPED = 17,
   // The bytes do not match the schema. A request with this status was applied.
   QUORATE_UNDECODABLE = 18,
+  // Another client has taken the session over, and this one has stopped. A command that was in
+  // flight may have been applied before the takeover, but never after it.
+  QUORATE_REPLACED = 19,
+  // A resumed client has sent other bytes under a number that the session had already used. The
+  // command was not applied, and neither is any later one. Take the session over instead.
+  QUORATE_NUMBER_REUSED = 20,
+  // The session has expired, and the client does not open another. The request was not sent.
+  QUORATE_EXPIRED = 21,
+  // The command was not sent, because an earlier one was not: see quorate_config_set_strict_order.
+  QUORATE_STOPPED = 22,
 } quorate_status;
 
 // A session for the lowest latency: quorate_client_poll does the work on the caller's thread. When
@@ -133,7 +172,11 @@ typedef struct quorate_client quorate_client;
 // A group's addresses and keys, and a client's settings.
 typedef struct quorate_config quorate_config;
 
-// Carries many sessions on one socket and one thread. It needs feature level 4, and takes one of
+// The events of one client, from its creation on. If a client has several of these handles, each
+// event goes to only one of them.
+typedef struct quorate_events quorate_events;
+
+// Carries many sessions on one socket and one thread. It takes one of
 // `group.sessions_max` for itself. One quorate_queue can collect the results of all sessions.
 typedef struct quorate_gateway quorate_gateway;
 
@@ -155,13 +198,26 @@ typedef struct quorate_queue quorate_queue;
 typedef struct quorate_schema quorate_schema;
 
 // A session that threads can share. Its own thread keeps it alive, queues up to 64 MiB of
-// requests, and opens a new session if the group has closed the old one.
+// requests, and by default opens a new session if the cluster has expired the old one.
 typedef struct quorate_shared quorate_shared;
 
 // Reads one stream in order, without gaps or repeats, and moves to another node when its node
 // fails. quorate_subscriber_next does the work on the caller's thread. When it has not been called
 // for 100 ms, the library's thread keeps the connection up.
 typedef struct quorate_subscriber quorate_subscriber;
+
+// How far the replaced client had got.
+typedef struct quorate_takeover quorate_takeover;
+
+// One change of a client's session.
+typedef struct quorate_event {
+  // The session's id; 0 for QUORATE_EVENT_OVERFLOWED.
+  uint64_t session;
+  // For QUORATE_EVENT_OVERFLOWED, how many events were dropped; otherwise 0.
+  uint64_t dropped;
+  // QUORATE_EVENT_CONNECTED, or one of the kinds after it. Later versions may add kinds.
+  uint32_t kind;
+} quorate_event;
 
 // A range of bytes that belongs to someone else. It does not end in NUL.
 typedef struct quorate_bytes {
@@ -214,7 +270,8 @@ typedef struct quorate_answer {
   uint64_t sequence;
   // The service's reply, or the payload of a rejection.
   struct quorate_bytes reply;
-  // QUORATE_OK, QUORATE_REJECTED, QUORATE_TOO_LONG or QUORATE_UNKNOWN.
+  // QUORATE_OK, QUORATE_REJECTED, QUORATE_TOO_LONG, QUORATE_UNKNOWN, QUORATE_REPLACED or
+  // QUORATE_NUMBER_REUSED.
   enum quorate_status status;
   // With QUORATE_REJECTED, the service's code. Codes from 0xFF00 are the engine's.
   uint16_t rejection;
@@ -299,6 +356,20 @@ typedef struct quorate_message_info {
   char position[QUORATE_POSITION_BYTES];
 } quorate_message_info;
 
+// The result of a command of the replaced client.
+typedef struct quorate_stored_reply {
+  // The command's number in the session, from 1.
+  uint64_t number;
+  // The sequence number of the command's log entry.
+  uint64_t sequence;
+  // The service's reply, or the payload of a rejection. It is never converted to JSON.
+  struct quorate_bytes reply;
+  // QUORATE_OK or QUORATE_REJECTED.
+  enum quorate_status status;
+  // With QUORATE_REJECTED, the service's code.
+  uint16_t rejection;
+} quorate_stored_reply;
+
 #ifdef __cplusplus
 extern "C" {
 #endif // __cplusplus
@@ -328,21 +399,53 @@ enum quorate_status quorate_config_set_session_timeout(struct quorate_config *co
 
 // Makes a client resume the ticket's session; NULL opens a new session again. First resend, in their
 // order, all commands after the last one that had a reply or a rejection when the ticket was taken,
-// except those that were not sent. None is applied twice.
+// except those that were not sent. None is applied twice, and one that differs from the original
+// ends with QUORATE_NUMBER_REUSED. A program that cannot know which commands were sent must use
+// quorate_shared_take_over instead.
 enum quorate_status quorate_config_set_ticket(struct quorate_config *config, const char *ticket);
+
+// Makes a quorate_shared stop when the cluster has expired its session: later requests then end
+// with QUORATE_EXPIRED. By default the client opens a new session.
+enum quorate_status quorate_config_set_stop_on_expiry(struct quorate_config *config, bool enabled);
+
+// Makes a quorate_shared send no further command once one was not sent, so that the applied commands
+// have no gap. Later commands then end with QUORATE_STOPPED. By default each command fails alone.
+enum quorate_status quorate_config_set_strict_order(struct quorate_config *config, bool enabled);
 
 // Frees the configuration. Clients and subscribers that were created from it keep working.
 void quorate_config_free(struct quorate_config *config);
+
+// Waits up to `timeout_ns` for the next event; 0 never blocks. Returns QUORATE_AGAIN if none
+// arrives, and QUORATE_CLOSED once the client was freed and all its events have been returned.
+enum quorate_status quorate_events_next(const struct quorate_events *events,
+                                        uint64_t timeout_ns,
+                                        struct quorate_event *event);
+
+// Queues `token` in `notifier` once, when quorate_events_next would not return QUORATE_AGAIN.
+enum quorate_status quorate_events_notify(const struct quorate_events *events,
+                                          const struct quorate_notifier *notifier,
+                                          uint64_t token);
+
+// Frees the handle. The client keeps working.
+void quorate_events_free(struct quorate_events *events);
 
 // Creates a gateway, which connects when its first session does. Never blocks.
 enum quorate_status quorate_gateway_new(const struct quorate_config *config,
                                         struct quorate_gateway **gateway);
 
-// Like quorate_shared_new, for a session of the gateway. It has the name, credential, timeouts and
-// ticket of `config`.
+// Like quorate_shared_new, for a session of the gateway. It has the name, credential, timeouts,
+// modes and ticket of `config`.
 enum quorate_status quorate_gateway_session(const struct quorate_gateway *gateway,
                                             const struct quorate_config *config,
                                             struct quorate_shared **shared);
+
+// Like quorate_shared_take_over, for a session of the gateway. The replaced client need not have
+// used a gateway. To take over many sessions at once, use QUORATE_TAKE_OVER requests.
+enum quorate_status quorate_gateway_take_over(const struct quorate_gateway *gateway,
+                                              const struct quorate_config *config,
+                                              const char *ticket,
+                                              struct quorate_shared **shared,
+                                              struct quorate_takeover **takeover);
 
 // Frees the gateway. Its sessions keep working, and the channel closes after the last one is freed.
 void quorate_gateway_free(struct quorate_gateway *gateway);
@@ -384,9 +487,9 @@ void quorate_notifier_free(struct quorate_notifier *notifier);
 // result. The reply is valid until `pending` is freed.
 //
 // QUORATE_AGAIN: the request is still running. Otherwise it has ended with QUORATE_OK,
-// QUORATE_REJECTED, QUORATE_NOT_SENT or QUORATE_UNKNOWN. A local read can also end with
-// QUORATE_UNAVAILABLE. A JSON request can also end with QUORATE_UNTYPED, QUORATE_UNDECODABLE, or
-// QUORATE_INVALID, where the reply is the path of the wrong field.
+// QUORATE_REJECTED, QUORATE_NOT_SENT, QUORATE_UNKNOWN, or a status of quorate_shared_stopped. A
+// local read can also end with QUORATE_UNAVAILABLE. A JSON request can also end with QUORATE_UNTYPED,
+// QUORATE_UNDECODABLE, or QUORATE_INVALID, where the reply is the path of the wrong field.
 enum quorate_status quorate_pending_wait(const struct quorate_pending *pending,
                                          uint64_t timeout_ns,
                                          struct quorate_reply *reply);
@@ -410,11 +513,18 @@ void quorate_pending_free(struct quorate_pending *pending);
 enum quorate_status quorate_client_connect(const struct quorate_config *config,
                                            struct quorate_client **client);
 
+// Like quorate_shared_take_over, for a polled client. The id of its first command follows the number
+// of the last applied one. quorate_client_free closes the session, as it always does.
+enum quorate_status quorate_client_take_over(const struct quorate_config *config,
+                                             const char *ticket,
+                                             struct quorate_client **client,
+                                             struct quorate_takeover **takeover);
+
 // Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next
 // quorate_client_poll or quorate_client_flush transmits it.
 //
 // After QUORATE_OK the client resends the command through failovers, and the group applies it
-// once. Commands are numbered from 1, and are applied and answered in that order.
+// once. Commands are numbered from 1 in each session, and are applied and answered in that order.
 //
 // After any other status nothing was queued. QUORATE_AGAIN means that too many requests are in flight,
 // the send buffer is full, or the group has no leader or no space: poll, then send again.
@@ -444,6 +554,7 @@ enum quorate_status quorate_client_query(const struct quorate_client *client,
 //
 // QUORATE_AGAIN: the time is up, or the client has just reconnected and accepts requests again.
 // QUORATE_CLOSED: the session has ended, and all answers have been returned.
+// quorate_client_stopped then has the cause.
 enum quorate_status quorate_client_poll(const struct quorate_client *client,
                                         uint64_t timeout_ns,
                                         struct quorate_answer *answer);
@@ -453,6 +564,13 @@ enum quorate_status quorate_client_flush(const struct quorate_client *client);
 
 // Stores the session's ticket, or returns QUORATE_CLOSED if the session has ended.
 enum quorate_status quorate_client_ticket(const struct quorate_client *client, struct quorate_ticket *ticket);
+
+// As quorate_shared_stopped. A polled client always stops when its session expires.
+enum quorate_status quorate_client_stopped(const struct quorate_client *client);
+
+// Creates a handle to the client's session events, which any thread may read.
+enum quorate_status quorate_client_events(const struct quorate_client *client,
+                                          struct quorate_events **events);
 
 // Ends the client but not its session, which its ticket can then resume. Unanswered requests end
 // with QUORATE_UNKNOWN. The client must still be freed.
@@ -516,8 +634,14 @@ enum quorate_status quorate_queue_descriptor(const struct quorate_queue *queue, 
 // Frees the queue. Its requests continue. Remove its descriptor from the event loop first.
 void quorate_queue_free(struct quorate_queue *queue);
 
-// Parses the reply to QUORATE_SCHEMA. A service without a schema rejects that request, or gives
-// QUORATE_UNTYPED here.
+// Asks any node for its schema, which needs neither a session nor a quorum. Without a client key,
+// it logs in at the output ports with the credential. Never blocks: wait for `pending`, and pass
+// the reply to quorate_schema_new.
+enum quorate_status quorate_schema_request(const struct quorate_config *config,
+                                           struct quorate_pending **pending);
+
+// Parses the reply to quorate_schema_request or QUORATE_SCHEMA. A service without a schema rejects
+// the latter, or gives QUORATE_UNTYPED here.
 enum quorate_status quorate_schema_new(struct quorate_bytes reply, struct quorate_schema **schema);
 
 // Converts JSON to a message. `part` is "command", "reply", "error", "query", "answer" or
@@ -549,6 +673,20 @@ enum quorate_status quorate_shared_new(const struct quorate_config *config, stru
 enum quorate_status quorate_shared_connect(const struct quorate_config *config,
                                            struct quorate_shared **shared);
 
+// Takes over the session of another client, which may still be running. Any ticket of the session
+// will do, however old. Blocks for at most the configured timeout.
+//
+// After QUORATE_OK no further command of the other client is applied, and `takeover` says which
+// of its commands were. Nothing is resent. The new client has strict order and stops on expiry,
+// so its commands have consecutive numbers. Freeing it leaves the session open.
+//
+// QUORATE_EXPIRED: the session no longer exists. QUORATE_UNAVAILABLE: no leader completed the
+// takeover; the other client may have been replaced all the same, and the call can be repeated.
+enum quorate_status quorate_shared_take_over(const struct quorate_config *config,
+                                             const char *ticket,
+                                             struct quorate_shared **shared,
+                                             struct quorate_takeover **takeover);
+
 // Queues a command. Never blocks. Commands are applied exactly once, in the order of the calls,
 // through failovers. The request ends after `timeout_ns` at the latest; 0 selects the configured
 // timeout.
@@ -572,6 +710,26 @@ enum quorate_status quorate_shared_request(const struct quorate_shared *shared,
 
 // Stores the memory of the requests that wait to be sent. Each counts 256 bytes more than its length.
 enum quorate_status quorate_shared_queued_bytes(const struct quorate_shared *shared, size_t *bytes);
+
+// Stores how many requests wait to be sent. Requests in flight do not count.
+enum quorate_status quorate_shared_queued_requests(const struct quorate_shared *shared, size_t *requests);
+
+// Waits up to `timeout_ns` until less than 1 MiB waits to be sent, or the client has stopped; 0 never
+// blocks. Returns QUORATE_AGAIN if the time is up. A loop that calls it before each command never
+// overflows the queue.
+enum quorate_status quorate_shared_wait_room(const struct quorate_shared *shared, uint64_t timeout_ns);
+
+// Reports that the program has dropped a command before sending it, for example after QUORATE_AGAIN.
+// A client with strict order then stops. For any other client it does nothing.
+enum quorate_status quorate_shared_report_unsent(const struct quorate_shared *shared);
+
+// Returns QUORATE_OK while the client sends commands. Otherwise it has stopped for good, and the status
+// is the cause: QUORATE_REPLACED, QUORATE_NUMBER_REUSED, QUORATE_EXPIRED or QUORATE_STOPPED.
+enum quorate_status quorate_shared_stopped(const struct quorate_shared *shared);
+
+// Creates a handle to the client's session events.
+enum quorate_status quorate_shared_events(const struct quorate_shared *shared,
+                                          struct quorate_events **events);
 
 // Closes the session after the requests that are already queued. Never blocks: wait for
 // `pending`, whose reply is empty. A later request opens a new session.
@@ -646,6 +804,25 @@ enum quorate_status quorate_subscriber_is_caught_up(const struct quorate_subscri
 
 // Disconnects and frees the subscriber.
 void quorate_subscriber_free(struct quorate_subscriber *subscriber);
+
+// Creates a handle to the result of a QUORATE_TAKE_OVER request that has succeeded. Otherwise it
+// returns the status of quorate_pending_wait. Never blocks.
+enum quorate_status quorate_pending_takeover(const struct quorate_pending *pending,
+                                             struct quorate_takeover **takeover);
+
+// Stores the number of the session's last applied command, or 0 if there is none. A command that
+// the service rejected also counts. The new client's first command has the next number.
+enum quorate_status quorate_takeover_last_applied(const struct quorate_takeover *takeover, uint64_t *number);
+
+// Stores one of the replies that the cluster still had, or returns QUORATE_AGAIN if `index` is past
+// the last. Index 0 is the oldest, and the last belongs to the last applied command. The reply is
+// valid until `takeover` is freed.
+enum quorate_status quorate_takeover_reply(const struct quorate_takeover *takeover,
+                                           size_t index,
+                                           struct quorate_stored_reply *reply);
+
+// Frees the handle. The client keeps working.
+void quorate_takeover_free(struct quorate_takeover *takeover);
 
 #ifdef __cplusplus
 } // extern "C"

@@ -6,32 +6,44 @@ import io.quorate.CutException;
 import io.quorate.DeniedException;
 import io.quorate.Message;
 import io.quorate.NotSentException;
+import io.quorate.NumberReusedException;
+import io.quorate.ReplacedException;
 import io.quorate.Reply;
+import io.quorate.SessionEvent;
 import io.quorate.Start;
 import io.quorate.Subscriber;
+import io.quorate.Takeover;
 import io.quorate.UnknownOutcomeException;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.Map;
 import java.util.Queue;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.locks.LockSupport;
+import java.util.stream.Collectors;
 
 /** The Java client, as a program that drivers.py controls. */
 final class Driver {
   private static final Duration PATIENCE = Duration.ofSeconds(60);
 
   private final Config config;
-  private final Client client;
+  private final Map<Client, BlockingQueue<SessionEvent>> events = new HashMap<>();
   private final Queue<CompletableFuture<Reply>> pending = new ArrayDeque<>();
+  private Client client;
+  private Client spare;
   private Subscriber subscriber;
 
   private Driver(Path file) throws InterruptedException {
     config = Config.of(file).withTimeout(PATIENCE);
-    client = Client.connect(config);
+    client = watched(Client.connect(config));
     subscriber = Subscriber.open(config, "commands", Start.NEW);
   }
 
@@ -47,7 +59,7 @@ final class Driver {
       }
     }
     driver.subscriber.close();
-    driver.client.close();
+    driver.events.keySet().forEach(Client::close);
   }
 
   private String answer(String[] words) throws InterruptedException, ExecutionException {
@@ -63,6 +75,20 @@ final class Driver {
         subscriber.close();
         subscriber = Subscriber.open(config, "commands", Start.after(words[1]));
         return "ok";
+      case "ticket":
+        return "ticket " + client.ticket().get();
+      case "take-over":
+        return takeOver(words[1]);
+      case "rejoin":
+        spare = watched(Client.connect(config.withTicket(words[1])));
+        return "ok";
+      case "swap":
+        Client other = spare;
+        spare = client;
+        client = other;
+        return "ok";
+      case "event":
+        return events.get(client).take().kind().name().toLowerCase(Locale.ROOT).replace('_', '-');
       case "interrupt":
         Thread main = Thread.currentThread();
         new Thread(() -> interruptWhileAlive(main)).start();
@@ -72,12 +98,32 @@ final class Driver {
     }
   }
 
+  private Client watched(Client opened) {
+    events.put(opened, new LinkedBlockingQueue<>());
+    opened.onEvent(events.get(opened)::add);
+    return opened;
+  }
+
+  private String takeOver(String ticket) throws InterruptedException {
+    Takeover<Client> takeover = Client.takeOver(config, ticket);
+    spare = watched(takeover.client());
+    return takeover.replies().stream()
+        .map(stored -> stored.number() + ":" + stored.sequence())
+        .collect(Collectors.joining(" ", "took " + takeover.lastApplied() + " ", ""));
+  }
+
   private String result() throws InterruptedException, ExecutionException {
     try {
       pending.element().get();
       return "applied " + pending.remove().join().buffer().getLong();
     } catch (ExecutionException failure) {
       pending.remove();
+      if (failure.getCause() instanceof ReplacedException) {
+        return "replaced";
+      }
+      if (failure.getCause() instanceof NumberReusedException) {
+        return "number-reused";
+      }
       if (failure.getCause() instanceof UnknownOutcomeException) {
         return "unknown";
       }

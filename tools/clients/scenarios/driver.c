@@ -13,7 +13,7 @@
 #define COMMANDS_MAX 100000
 
 static quorate_config *config;
-static quorate_shared *client;
+static quorate_shared *client, *spare;
 static quorate_subscriber *subscriber;
 static quorate_pending *pending[COMMANDS_MAX];
 static size_t sent, ended;
@@ -32,6 +32,8 @@ static void print_status(quorate_status status) {
     case QUORATE_UNKNOWN: puts("unknown"); break;
     case QUORATE_NOT_SENT: puts("not-sent"); break;
     case QUORATE_DENIED: puts("denied"); break;
+    case QUORATE_REPLACED: puts("replaced"); break;
+    case QUORATE_NUMBER_REUSED: puts("number-reused"); break;
     default: check(status); puts("ok");
     }
 }
@@ -61,6 +63,42 @@ static void print_message(void) {
     } else {
         print_status(status);
     }
+}
+
+static void print_ticket(void) {
+    quorate_pending *asked;
+    quorate_reply reply;
+    check(quorate_shared_request(client, &(quorate_request){.kind = QUORATE_TICKET}, &asked));
+    check(quorate_pending_wait(asked, PATIENCE_NS, &reply));
+    printf("ticket %.*s\n", (int)reply.bytes.length, (const char *)reply.bytes.data);
+    quorate_pending_free(asked);
+}
+
+static void take_over(const char *ticket) {
+    quorate_takeover *takeover;
+    quorate_stored_reply stored;
+    uint64_t last_applied;
+    check(quorate_shared_take_over(config, ticket, &spare, &takeover));
+    check(quorate_takeover_last_applied(takeover, &last_applied));
+    printf("took %" PRIu64, last_applied);
+    for (size_t index = 0; quorate_takeover_reply(takeover, index, &stored) == QUORATE_OK; index++)
+        printf(" %" PRIu64 ":%" PRIu64, stored.number, stored.sequence);
+    puts("");
+    quorate_takeover_free(takeover);
+}
+
+static void print_event(void) {
+    static const char *const names[] = {
+        [QUORATE_EVENT_CONNECTED] = "connected",       [QUORATE_EVENT_LEADER_CHANGED] = "leader-changed",
+        [QUORATE_EVENT_DISCONNECTED] = "disconnected", [QUORATE_EVENT_SESSION_EXPIRED] = "session-expired",
+        [QUORATE_EVENT_REPLACED] = "replaced",         [QUORATE_EVENT_OVERFLOWED] = "overflowed",
+    };
+    quorate_events *events;
+    quorate_event event;
+    check(quorate_shared_events(client, &events));
+    check(quorate_events_next(events, PATIENCE_NS, &event));
+    puts(names[event.kind]);
+    quorate_events_free(events);
 }
 
 static void on_alarm(int number) { (void)number; }
@@ -93,6 +131,20 @@ int main(int count, char **arguments) {
         } else if (strcmp(instruction, "resume") == 0) {
             quorate_subscriber_free(subscriber);
             print_status(quorate_subscriber_resume(config, argument, &subscriber));
+        } else if (strcmp(instruction, "ticket") == 0) {
+            print_ticket();
+        } else if (strcmp(instruction, "take-over") == 0) {
+            take_over(argument);
+        } else if (strcmp(instruction, "rejoin") == 0) {
+            check(quorate_config_set_ticket(config, argument));
+            print_status(quorate_shared_connect(config, &spare));
+        } else if (strcmp(instruction, "swap") == 0) {
+            quorate_shared *other = spare;
+            spare = client;
+            client = other;
+            puts("ok");
+        } else if (strcmp(instruction, "event") == 0) {
+            print_event();
         } else if (strcmp(instruction, "interrupt") == 0) {
             interrupt_waits();
         } else {
@@ -101,6 +153,7 @@ int main(int count, char **arguments) {
     }
     quorate_subscriber_free(subscriber);
     quorate_shared_free(client);
+    quorate_shared_free(spare);
     quorate_config_free(config);
     return 0;
 }

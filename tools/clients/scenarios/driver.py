@@ -4,6 +4,7 @@ import signal
 import sys
 import traceback
 from collections import deque
+from dataclasses import replace
 from types import FrameType
 
 import quorate
@@ -13,13 +14,15 @@ FAILURES: dict[type[BaseException], str] = {
     quorate.UnknownOutcomeError: "unknown",
     quorate.NotSentError: "not-sent",
     quorate.DeniedError: "denied",
+    quorate.ReplacedError: "replaced",
+    quorate.NumberReusedError: "number-reused",
 }
 
 
 class Driver:
     def __init__(self, file: str) -> None:
         self.config = quorate.Config(file, timeout=60)
-        self.client = quorate.Client(self.config)
+        self.client = self.spare = quorate.Client(self.config)
         self.subscription = quorate.Subscription(self.config, "commands")
         self.pending: deque[quorate.Pending] = deque()
 
@@ -48,6 +51,24 @@ class Driver:
         self.subscription = quorate.Subscription(self.config, "commands", after=position)
         return "ok"
 
+    def ticket(self) -> str:
+        return f"ticket {self.client.ticket()}"
+
+    def take_over(self, ticket: str) -> str:
+        self.spare, takeover = quorate.Client.take_over(self.config, ticket)
+        return f"took {takeover.last_applied}" + "".join(f" {one.number}:{one.sequence}" for one in takeover.replies)
+
+    def rejoin(self, ticket: str) -> str:
+        self.spare = quorate.Client(replace(self.config, ticket=ticket))
+        return "ok"
+
+    def swap(self) -> str:
+        self.client, self.spare = self.spare, self.client
+        return "ok"
+
+    def event(self) -> str:
+        return next(self.client.events()).kind.name.lower().replace("_", "-")
+
     def interrupt(self) -> str:
         signal.signal(signal.SIGALRM, interrupt_wait)
         signal.setitimer(signal.ITIMER_REAL, 0.001, 0.001)
@@ -67,12 +88,13 @@ def main() -> None:
     for line in sys.stdin:
         instruction, *arguments = line.split()
         try:
-            answer = getattr(driver, instruction)(*arguments)
+            answer = getattr(driver, instruction.replace("-", "_"))(*arguments)
         except tuple(FAILURES) as failure:
             answer = FAILURES[type(failure)]
         print(answer, flush=True)
     signal.setitimer(signal.ITIMER_REAL, 0)
     driver.client.close()
+    driver.spare.close()
 
 
 if __name__ == "__main__":

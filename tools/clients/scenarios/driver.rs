@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use quorate::client::{ClientConfig, ClientError, Pending};
+use quorate::client::{ClientConfig, ClientError, ClientEvent, Pending, StopCause, Takeover};
 use quorate::subscribe::{AsyncSubscriber, Start, StreamName, SubscribeError, Subscriber};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -41,6 +41,10 @@ fn result(pending: &mut VecDeque<Pending<Vec<u8>>>, limit: Duration) -> Result<S
     Ok(match result {
         Err(ClientError::Unknown) => "unknown".into(),
         Err(ClientError::NotSent(_)) => "not-sent".into(),
+        Err(ClientError::Replaced | ClientError::Stopped(StopCause::Replaced)) => "replaced".into(),
+        Err(ClientError::NumberReused | ClientError::Stopped(StopCause::NumberReused)) => {
+            "number-reused".into()
+        }
         reply => format!("applied {}", u64::from_le_bytes(reply?[..].try_into()?)),
     })
 }
@@ -59,11 +63,27 @@ fn read(subscriber: &mut AsyncSubscriber, limit: Duration) -> Result<String> {
     })
 }
 
+fn event(client: &quorate::Client, limit: Duration) -> Result<&'static str> {
+    Ok(match within(limit, client.events().next()).flatten() {
+        Some(ClientEvent::Connected(_)) => "connected",
+        Some(ClientEvent::LeaderChanged(_)) => "leader-changed",
+        Some(ClientEvent::Disconnected(_)) => "disconnected",
+        Some(ClientEvent::Replaced(_)) => "replaced",
+        other => return Err(format!("unexpected event {other:?}").into()),
+    })
+}
+
+fn describe(takeover: &Takeover) -> String {
+    let replies = takeover.replies.iter().map(|it| format!("{}:{}", it.number.0, it.sequence.0));
+    format!("took {} {}", takeover.last_applied.0, replies.collect::<Vec<_>>().join(" "))
+}
+
 fn main() -> Result<()> {
     let mut limit = Duration::from_secs(60);
     let mut config = ClientConfig::load(std::env::args().nth(1).ok_or("no client file")?)?;
     config.timeout = limit;
-    let client: quorate::Client = quorate::Client::connect_with(config.clone()).wait()?;
+    let mut client: quorate::Client = quorate::Client::connect_with(config.clone()).wait()?;
+    let mut spare = client.clone();
     let stream = StreamName::public("commands");
     let mut subscriber = Subscriber::new(&config, stream, Start::New)?.into_async()?;
     let mut pending = VecDeque::new();
@@ -77,6 +97,18 @@ fn main() -> Result<()> {
             ("resume", position) => {
                 subscriber = Subscriber::resume(&config, &position.parse()?)?.into_async()?;
             }
+            ("ticket", _) => answer = format!("ticket {}", client.ticket().wait()?),
+            ("take-over", ticket) => {
+                let (new, takeover) =
+                    quorate::Client::take_over(config.clone(), ticket.parse()?).wait()?;
+                (spare, answer) = (new, describe(&takeover));
+            }
+            ("rejoin", ticket) => {
+                config.resume = Some(ticket.parse()?);
+                spare = quorate::Client::connect_with(config.clone()).wait()?;
+            }
+            ("swap", _) => std::mem::swap(&mut client, &mut spare),
+            ("event", _) => event(&client, limit)?.clone_into(&mut answer),
             ("interrupt", _) => limit = Duration::from_millis(1),
             _ => return Err(format!("unknown instruction {line}").into()),
         }

@@ -4,10 +4,16 @@ A driver gets a client file as its argument. It connects to a sequencer, subscri
 and prints `ok`. Then it answers each line of its input with one line:
 
 send TEXT        Queue a command: `ok`
-result           Wait for the oldest command: `applied SEQUENCE`, `not-sent`, `unknown` or `interrupted`
+result           Wait for the oldest command: `applied SEQUENCE`, `not-sent`, `unknown`, `replaced`, `number-reused` or
+                 `interrupted`
 read             Wait for a message: `message NUMBER SEQUENCE TEXT POSITION`, `cut NUMBER`, `denied` or `interrupted`
 resume POSITION  Replace the subscription: `ok`
 interrupt        From now on, interrupt the waits every millisecond, in the language's own way: `ok`
+ticket           Take the client's ticket: `ticket TEXT`
+take-over TICKET Take over a session with a spare client: `took LAST_APPLIED`, and `NUMBER:SEQUENCE` of each stored reply
+rejoin TICKET    Resume a session with a spare client: `ok`
+swap             Exchange the client and the spare one: `ok`
+event            Wait for the client's next event: `connected`, `leader-changed`, `disconnected` or `replaced`
 """
 
 import json
@@ -98,6 +104,18 @@ class Driver:
         del self.messages[number:], self.positions[number:]
         self.expect(f"resume {self.positions[-1]}")
 
+    def ticket(self) -> str:
+        word, ticket = self.ask("ticket").split()
+        assert word == "ticket"
+        return ticket
+
+    def events_until(self, last: str) -> list[str]:
+        events = [self.ask("event")]
+        while events[-1] != last:
+            assert events[-1] in ("connected", "leader-changed", "disconnected"), f"{self.language}: {events}"
+            events.append(self.ask("event"))
+        return events
+
     def check(self, stream: list[tuple[int, int, str]]) -> None:
         self.read_to(len(stream))
         assert self.messages == stream, f"{self.language} has read another stream"
@@ -119,6 +137,10 @@ class Drivers(list[Driver]):
     def collect(self, *allowed: str) -> None:
         for driver in self:
             driver.collect(*allowed)
+
+    def swap(self) -> None:
+        for driver in self:
+            driver.expect("swap")
 
     def exchange(self, count: int) -> None:
         """Applies `count` further commands per language, and reads all messages."""

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import signal
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -46,8 +45,8 @@ class FaultyCluster(Cluster):
 
     def _start(self) -> None:
         super()._start()
-        # Messages carry their log entry from this level, which the leader logs once all members run.
-        self.wait_for(self.leader(), lambda status: status["words"]["feature_level"] >= 4)
+        # A takeover needs this level, which the leader logs once all members run.
+        self.wait_for(self.leader(), lambda status: status["words"]["feature_level"] >= 5)
 
     def administer(self, *arguments: str) -> None:
         """Runs a command at the leader, and waits until all nodes have applied it."""
@@ -69,10 +68,6 @@ class FaultyCluster(Cluster):
 
     def thaw(self, node: int) -> None:
         self.processes[node].send_signal(signal.SIGCONT)
-
-    def restart(self, node: int) -> None:
-        with open(self.directory / f"node-{node}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen(self.processes[node].args, stdout=log, stderr=log)
 
     def change_outputs(self, change: Callable[[list[str]], list[str]]) -> None:
         """Edits the `ID=HOST:PORT` entries that subscribers find in the client file."""

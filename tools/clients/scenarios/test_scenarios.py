@@ -26,6 +26,52 @@ def test_leader_crash(tmp_path: Path) -> None:
             drivers.exchange(50)
 
 
+def test_takeover_from_a_living_client_survives_a_leader_crash(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        drivers.exchange(5)
+        tickets = [driver.ticket() for driver in drivers]
+        drivers.exchange(15)
+        # Each language takes over from the previous one, with an old ticket, while that one keeps sending.
+        for index, primary in enumerate(drivers):
+            standby = drivers[(index + 1) % len(drivers)]
+            print(f"take-over {tickets[index]}", file=standby.input, flush=True)
+            while standby.lines.empty() and len(primary.unanswered) < 200:
+                primary.send()
+            word, last_applied, *replies = standby.answer().split()
+            stored = dict(reply.split(":") for reply in replies)
+            assert word == "took" and int(last_applied) >= 20 and list(stored)[-1] == last_applied
+            primary.collect("applied", "replaced")
+            for number, (command, result) in enumerate(primary.results.items(), 1):
+                if str(number) in stored:
+                    assert result in ("replaced", f"applied {stored[str(number)]}")
+                    primary.results[command] = f"applied {stored[str(number)]}"
+                assert primary.results[command].startswith("applied") == (number <= int(last_applied))
+            assert primary.events_until("replaced")[0] == "connected"
+
+        drivers.swap()
+        drivers.exchange(10)
+        cluster.kill(cluster.leader())
+        drivers.swap()
+        drivers.send(10)
+        drivers.collect("replaced")
+        drivers.swap()
+        drivers.exchange(20)
+        for driver in drivers:
+            events = driver.events_until("leader-changed")
+            assert (events[0], events[-2], driver.ask("event")) == ("connected", "disconnected", "connected")
+
+
+def test_resumed_client_with_other_bytes_gets_no_reply(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        tickets = [driver.ticket() for driver in drivers]
+        drivers.exchange(1)
+        for driver, ticket in zip(drivers, tickets, strict=True):
+            driver.expect(f"rejoin {ticket}")
+        drivers.swap()
+        drivers.send(3)
+        drivers.collect("number-reused")
+
+
 def test_forced_recovery(tmp_path: Path) -> None:
     with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
         drivers.exchange(20)

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, TryLockError};
 
 use crate::status::{Failure, Result, Status};
+use crate::takeover::Takeover;
 
 /// The most commands in one call.
 const COMMANDS_MAX: usize = 1 << 20;
@@ -56,6 +57,21 @@ pub(crate) fn create<T>(
         let out = required(out, name)?.write(std::ptr::null_mut());
         *out = Box::into_raw(Box::new(make()?));
         Ok(())
+    })
+}
+
+/// As [`create`], for a client and the result of its takeover.
+pub(crate) fn create_with_takeover<T>(
+    (client, name): (Option<&mut MaybeUninit<*mut T>>, &str),
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+    make: impl FnOnce() -> Result<(T, Takeover)>,
+) -> Status {
+    let takeover = takeover.map(|out| out.write(std::ptr::null_mut()));
+    create(client, name, || {
+        let out = required(takeover, "takeover")?;
+        let (client, takeover) = make()?;
+        *out = Box::into_raw(Box::new(takeover));
+        Ok(client)
     })
 }
 

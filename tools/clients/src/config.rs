@@ -4,10 +4,10 @@ use std::ffi::c_char;
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-use quorate::client::{ClientConfig, ClientSettingsError, CLIENT_NAME_BYTES_MAX};
+use quorate::client::{ClientConfig, ClientSettingsError, SessionTicket, CLIENT_NAME_BYTES_MAX};
 
 use crate::boundary::{self, call, create, free, required};
-use crate::status::{Failure, Status};
+use crate::status::{Failure, Result, Status};
 
 /// A group's addresses and keys, and a client's settings.
 pub struct Config(pub(crate) ClientConfig);
@@ -115,7 +115,9 @@ pub extern "C" fn quorate_config_set_session_timeout(
 
 /// Makes a client resume the ticket's session; NULL opens a new session again. First resend, in their
 /// order, all commands after the last one that had a reply or a rejection when the ticket was taken,
-/// except those that were not sent. None is applied twice.
+/// except those that were not sent. None is applied twice, and one that differs from the original
+/// ends with QUORATE_NUMBER_REUSED. A program that cannot know which commands were sent must use
+/// quorate_shared_take_over instead.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_config_set_ticket(
     config: Option<&mut Config>,
@@ -123,9 +125,39 @@ pub unsafe extern "C" fn quorate_config_set_ticket(
 ) -> Status {
     call(|| {
         // SAFETY: the header requires a C string or NULL.
-        let text = unsafe { boundary::string(ticket, "ticket") }.ok().map(String::from_utf8_lossy);
-        let ticket = text.map(|text| text.trim_start_matches('\u{feff}').trim().parse());
-        required(config, "config")?.0.resume = ticket.transpose().map_err(Failure::invalid)?;
+        let text = unsafe { boundary::string(ticket, "ticket") }.ok();
+        required(config, "config")?.0.resume = text.map(ticket_of).transpose()?;
+        Ok(())
+    })
+}
+
+pub(crate) fn ticket_of(text: &[u8]) -> Result<SessionTicket> {
+    let text = String::from_utf8_lossy(text);
+    text.trim_start_matches('\u{feff}').trim().parse().map_err(Failure::invalid)
+}
+
+/// Makes a quorate_shared stop when the cluster has expired its session: later requests then end
+/// with QUORATE_EXPIRED. By default the client opens a new session.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_stop_on_expiry(
+    config: Option<&mut Config>,
+    enabled: bool,
+) -> Status {
+    call(|| {
+        required(config, "config")?.0.stop_on_expiry = enabled;
+        Ok(())
+    })
+}
+
+/// Makes a quorate_shared send no further command once one was not sent, so that the applied commands
+/// have no gap. Later commands then end with QUORATE_STOPPED. By default each command fails alone.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_strict_order(
+    config: Option<&mut Config>,
+    enabled: bool,
+) -> Status {
+    call(|| {
+        required(config, "config")?.0.strict_order = enabled;
         Ok(())
     })
 }

@@ -1,18 +1,27 @@
 //! Many shared clients on one channel: `SharedGateway`.
 
+use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
 use quorate::client::SharedGateway;
 
-use crate::boundary::{create, required};
+use crate::boundary::{create, create_with_takeover, required};
 use crate::config::Config;
 use crate::process::{free_own, Owner};
 use crate::shared::Shared;
-use crate::status::{Failure, Status};
+use crate::status::{Failure, Result, Status};
+use crate::takeover::Takeover;
 
-/// Carries many sessions on one socket and one thread. It needs feature level 4, and takes one of
+/// Carries many sessions on one socket and one thread. It takes one of
 /// `group.sessions_max` for itself. One quorate_queue can collect the results of all sessions.
 pub struct Gateway(SharedGateway, Owner);
+
+fn unconnected(gateway: Option<&Gateway>, config: Option<&Config>) -> Result<Shared> {
+    let (gateway, config) = (required(gateway, "gateway")?, &required(config, "config")?.0);
+    gateway.1.check()?;
+    config.check()?;
+    Ok(Shared::of(gateway.0.unconnected(config.clone())))
+}
 
 /// Creates a gateway, which connects when its first session does. Never blocks.
 #[no_mangle]
@@ -27,19 +36,30 @@ pub extern "C" fn quorate_gateway_new(
     })
 }
 
-/// Like quorate_shared_new, for a session of the gateway. It has the name, credential, timeouts and
-/// ticket of `config`.
+/// Like quorate_shared_new, for a session of the gateway. It has the name, credential, timeouts,
+/// modes and ticket of `config`.
 #[no_mangle]
 pub extern "C" fn quorate_gateway_session(
     gateway: Option<&Gateway>,
     config: Option<&Config>,
     shared: Option<&mut MaybeUninit<*mut Shared>>,
 ) -> Status {
-    create(shared, "shared", || {
-        let (gateway, config) = (required(gateway, "gateway")?, &required(config, "config")?.0);
-        gateway.1.check()?;
-        config.check()?;
-        Ok(Shared::of(gateway.0.unconnected(config.clone())))
+    create(shared, "shared", || unconnected(gateway, config))
+}
+
+/// Like quorate_shared_take_over, for a session of the gateway. The replaced client need not have
+/// used a gateway. To take over many sessions at once, use QUORATE_TAKE_OVER requests.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_gateway_take_over(
+    gateway: Option<&Gateway>,
+    config: Option<&Config>,
+    ticket: *const c_char,
+    shared: Option<&mut MaybeUninit<*mut Shared>>,
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+) -> Status {
+    create_with_takeover((shared, "shared"), takeover, || {
+        // SAFETY: the header requires a C string or NULL.
+        unsafe { unconnected(gateway, config)?.take_over(ticket) }
     })
 }
 

@@ -8,6 +8,7 @@ compile_error!("the C library needs panic = \"unwind\", or a panic would end the
 
 mod boundary;
 mod config;
+mod events;
 mod gateway;
 mod log;
 mod notifier;
@@ -20,3 +21,4 @@ mod schema;
 mod shared;
 mod status;
 mod subscriber;
+mod takeover;

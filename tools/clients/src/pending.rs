@@ -3,7 +3,7 @@
 use std::mem::MaybeUninit;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use quorate::client::{yield_until, ClientError, Collector, Completion};
+use quorate::client::{yield_until, ClientError, Collector, Completion, Operation};
 
 use crate::boundary::{call, required, Bytes};
 use crate::notifier::{Listener, Notifier};
@@ -14,6 +14,8 @@ use crate::status::{Failure, Result, Status};
 #[derive(Default)]
 pub struct Pending {
     pub(crate) slot: Arc<Slot>,
+    /// A client that exists only for this request.
+    pub(crate) client: Option<quorate::Client>,
     owner: Owner,
 }
 
@@ -78,6 +80,12 @@ impl Collector for Slot {
 }
 
 impl Pending {
+    pub(crate) fn start(client: &quorate::Client, operation: Operation) -> Self {
+        let pending = Self::default();
+        client.submit(operation, pending.slot.clone(), 0);
+        pending
+    }
+
     pub(crate) fn wait(&self, timeout_ns: u64) -> Result<&Completion> {
         self.owner.check()?;
         let slot = &*self.slot;
@@ -99,25 +107,13 @@ impl Drop for Pending {
     }
 }
 
-pub(crate) fn status_of(error: &ClientError) -> Status {
-    match error {
-        ClientError::Rejected(..) => Status::QUORATE_REJECTED,
-        ClientError::NotSent(_) => Status::QUORATE_NOT_SENT,
-        ClientError::Unanswered(_) => Status::QUORATE_UNAVAILABLE,
-        ClientError::Unencodable { .. } => Status::QUORATE_INVALID,
-        ClientError::Incompatible(_) => Status::QUORATE_UNTYPED,
-        ClientError::Undecodable(_) => Status::QUORATE_UNDECODABLE,
-        _ => Status::QUORATE_UNKNOWN,
-    }
-}
-
 /// Waits up to `timeout_ns` for the request to end; 0 never blocks. Later calls give the same
 /// result. The reply is valid until `pending` is freed.
 ///
 /// QUORATE_AGAIN: the request is still running. Otherwise it has ended with QUORATE_OK,
-/// QUORATE_REJECTED, QUORATE_NOT_SENT or QUORATE_UNKNOWN. A local read can also end with
-/// QUORATE_UNAVAILABLE. A JSON request can also end with QUORATE_UNTYPED, QUORATE_UNDECODABLE, or
-/// QUORATE_INVALID, where the reply is the path of the wrong field.
+/// QUORATE_REJECTED, QUORATE_NOT_SENT, QUORATE_UNKNOWN, or a status of quorate_shared_stopped. A
+/// local read can also end with QUORATE_UNAVAILABLE. A JSON request can also end with QUORATE_UNTYPED,
+/// QUORATE_UNDECODABLE, or QUORATE_INVALID, where the reply is the path of the wrong field.
 #[no_mangle]
 pub extern "C" fn quorate_pending_wait(
     pending: Option<&Pending>,
@@ -140,7 +136,7 @@ pub extern "C" fn quorate_pending_wait(
         if !bytes.is_empty() {
             reply.bytes = bytes.into();
         }
-        result.as_ref().map(drop).map_err(|error| Failure::new(status_of(error), error))
+        result.as_ref().map(drop).map_err(Failure::from)
     })
 }
 
@@ -153,8 +149,7 @@ pub extern "C" fn quorate_pending_info(
 ) -> Status {
     call(|| {
         let info = required(info, "info")?;
-        let result = required(pending, "pending")?.wait(0)?.result().as_ref();
-        let response = result.map_err(|error| Failure::new(status_of(error), error))?;
+        let response = required(pending, "pending")?.wait(0)?.result().as_ref()?;
         let lag = response.lag.as_deref();
         info.write(ReplyInfo {
             sequence: response.sequence.0,

@@ -4,13 +4,16 @@ use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 use std::sync::{Mutex, MutexGuard};
 
-use quorate::client::{CloseCause, ConnectError, PolledClient, Refusal, Request};
+use quorate::client::{CloseCause, ConnectError, PolledClient, Refusal, Request, StopCause};
+use quorate::service::Rejection;
 use quorate::Outcome;
 
-use crate::boundary::{self, call, create, exclusive, required, Bytes};
-use crate::config::Config;
+use crate::boundary::{self, call, create, create_with_takeover, exclusive, required, Bytes};
+use crate::config::{ticket_of, Config};
+use crate::events::Events;
 use crate::process::{free_own, interruptible, Owner};
 use crate::status::{Failure, Result, Status};
+use crate::takeover::Takeover;
 
 /// Set in the ids of queries, which the Rust client numbers separately from commands.
 const QUERY_BIT: u64 = 1 << 63;
@@ -38,7 +41,8 @@ pub struct Answer {
     pub sequence: u64,
     /// The service's reply, or the payload of a rejection.
     pub reply: Bytes,
-    /// QUORATE_OK, QUORATE_REJECTED, QUORATE_TOO_LONG or QUORATE_UNKNOWN.
+    /// QUORATE_OK, QUORATE_REJECTED, QUORATE_TOO_LONG, QUORATE_UNKNOWN, QUORATE_REPLACED or
+    /// QUORATE_NUMBER_REUSED.
     pub status: Status,
     /// With QUORATE_REJECTED, the service's code. Codes from 0xFF00 are the engine's.
     pub rejection: u16,
@@ -48,6 +52,16 @@ impl From<quorate::client::Answer<'_>> for Answer {
     fn from(answer: quorate::client::Answer<'_>) -> Self {
         let (status, rejection) = match answer.outcome {
             Outcome::Applied => (Status::QUORATE_OK, 0),
+            // A service's rejection with one of these codes would have a log entry.
+            Outcome::Rejected { code }
+                if answer.sequence.0 == 0
+                    && matches!(
+                        Rejection(code),
+                        Rejection::COMMAND_MISMATCH | Rejection::AFTER_MISMATCH
+                    ) =>
+            {
+                (Status::QUORATE_NUMBER_REUSED, code)
+            }
             Outcome::Rejected { code } => (Status::QUORATE_REJECTED, code),
             Outcome::TooLong => (Status::QUORATE_TOO_LONG, 0),
             Outcome::Forgotten | Outcome::Unknown => (Status::QUORATE_UNKNOWN, 0),
@@ -70,9 +84,12 @@ fn id(request: Request) -> u64 {
     }
 }
 
-fn closed(cause: CloseCause) -> Failure {
+fn closed(client: &PolledClient, cause: CloseCause) -> Failure {
+    if let Some(cause @ (StopCause::Replaced | StopCause::NumberReused)) = client.stop_cause() {
+        return Failure::new(Status::QUORATE_CLOSED, cause);
+    }
     let message = match cause {
-        CloseCause::SessionLost => "the session has expired or was closed by the group",
+        CloseCause::SessionLost => "the session has expired or was closed by the cluster",
         CloseCause::TooLong => "the session has ended because a command exceeded the size limit",
         CloseCause::Asked | CloseCause::GaveUp => "the session was closed",
     };
@@ -98,6 +115,18 @@ fn submit(
     Ok(())
 }
 
+fn wait_until_open(client: &mut PolledClient) -> Result {
+    interruptible(u64::MAX, NO_ANSWER, |wait| match client.wait_until_open(wait) {
+        Ok(is_open) => Ok(is_open.then_some(())),
+        Err(error) => Err(match client.diagnosis() {
+            Some(cause) if matches!(error, ConnectError::NoLeader { .. }) => {
+                Failure::new(Status::QUORATE_UNAVAILABLE, format_args!("timed out: {cause}"))
+            }
+            _ => error.into(),
+        }),
+    })
+}
+
 /// Finds the leader and opens a session. Blocks for at most the configured timeout.
 #[no_mangle]
 pub extern "C" fn quorate_client_connect(
@@ -106,16 +135,32 @@ pub extern "C" fn quorate_client_connect(
 ) -> Status {
     create(client, "client", || {
         let mut client = PolledClient::new(&required(config, "config")?.0)?;
-        interruptible(u64::MAX, NO_ANSWER, |wait| match client.wait_until_open(wait) {
-            Ok(is_open) => Ok(is_open.then_some(())),
-            Err(error) => Err(match client.diagnosis() {
-                Some(cause) if matches!(error, ConnectError::NoLeader { .. }) => {
-                    Failure::new(Status::QUORATE_UNAVAILABLE, format_args!("timed out: {cause}"))
-                }
-                _ => error.into(),
-            }),
-        })?;
+        wait_until_open(&mut client)?;
         Ok(Client(Mutex::new(client), Owner::default()))
+    })
+}
+
+/// Like quorate_shared_take_over, for a polled client. The id of its first command follows the number
+/// of the last applied one. quorate_client_free closes the session, as it always does.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_client_take_over(
+    config: Option<&Config>,
+    ticket: *const c_char,
+    client: Option<&mut MaybeUninit<*mut Client>>,
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+) -> Status {
+    create_with_takeover((client, "client"), takeover, || {
+        // SAFETY: the header requires a C string or NULL.
+        let ticket = ticket_of(unsafe { boundary::string(ticket, "ticket") }?)?;
+        let mut client = PolledClient::take_over(&required(config, "config")?.0, ticket)?;
+        if let Err(failure) = wait_until_open(&mut client) {
+            let failure = client.stop_cause().map_or(failure, Failure::from);
+            // The session must stay open for another attempt.
+            client.detach();
+            return Err(failure);
+        }
+        let takeover = client.takeover().expect("the session is open");
+        Ok((Client(Mutex::new(client), Owner::default()), Takeover(takeover)))
     })
 }
 
@@ -123,7 +168,7 @@ pub extern "C" fn quorate_client_connect(
 /// quorate_client_poll or quorate_client_flush transmits it.
 ///
 /// After QUORATE_OK the client resends the command through failovers, and the group applies it
-/// once. Commands are numbered from 1, and are applied and answered in that order.
+/// once. Commands are numbered from 1 in each session, and are applied and answered in that order.
 ///
 /// After any other status nothing was queued. QUORATE_AGAIN means that too many requests are in flight,
 /// the send buffer is full, or the group has no leader or no space: poll, then send again.
@@ -182,6 +227,7 @@ pub unsafe extern "C" fn quorate_client_query(
 ///
 /// QUORATE_AGAIN: the time is up, or the client has just reconnected and accepts requests again.
 /// QUORATE_CLOSED: the session has ended, and all answers have been returned.
+/// quorate_client_stopped then has the cause.
 #[no_mangle]
 pub extern "C" fn quorate_client_poll(
     client: Option<&Client>,
@@ -192,7 +238,13 @@ pub extern "C" fn quorate_client_poll(
         let answer = required(answer, "answer")?;
         let mut client = session(client)?;
         answer.write(interruptible(timeout_ns, NO_ANSWER, |wait| {
-            let next = client.poll(wait).map_err(closed)?.map(Answer::from);
+            let polled = client.poll(wait).map(|next| next.map(Answer::from));
+            let mut next = polled.map_err(|cause| closed(&client, cause))?;
+            if let Some(Answer { status: status @ Status::QUORATE_UNKNOWN, .. }) = &mut next {
+                if client.stop_cause() == Some(StopCause::Replaced) {
+                    *status = Status::QUORATE_REPLACED;
+                }
+            }
             if next.is_none() && timeout_ns > 0 && client.has_reconnected() {
                 return Err(Failure::again(NO_ANSWER));
             }
@@ -218,11 +270,27 @@ pub extern "C" fn quorate_client_ticket(
     ticket: Option<&mut MaybeUninit<Ticket>>,
 ) -> Status {
     call(|| {
-        let current = session(client)?.ticket().ok_or_else(|| closed(CloseCause::SessionLost))?;
+        let client = session(client)?;
+        let current = client.ticket().ok_or_else(|| closed(&client, CloseCause::SessionLost))?;
         required(ticket, "ticket")?
             .write(Ticket { text: boundary::text_array(&current.to_string()) });
         Ok(())
     })
+}
+
+/// As quorate_shared_stopped. A polled client always stops when its session expires.
+#[no_mangle]
+pub extern "C" fn quorate_client_stopped(client: Option<&Client>) -> Status {
+    call(|| session(client)?.stop_cause().map_or(Ok(()), |cause| Err(cause.into())))
+}
+
+/// Creates a handle to the client's session events, which any thread may read.
+#[no_mangle]
+pub extern "C" fn quorate_client_events(
+    client: Option<&Client>,
+    events: Option<&mut MaybeUninit<*mut Events>>,
+) -> Status {
+    create(events, "events", || Ok(Events::of(session(client)?.events())))
 }
 
 /// Ends the client but not its session, which its ticket can then resume. Unanswered requests end

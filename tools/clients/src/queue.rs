@@ -11,9 +11,9 @@ use quorate::client::{yield_until, Collector, Completion, Operation};
 
 use crate::boundary::{self, call, create, required};
 use crate::notifier::Bell;
-use crate::pending::{status_of, Pending};
+use crate::pending::Pending;
 use crate::process::{free_own, interruptible, Owner};
-use crate::request::{within_limit, Request, QUORATE_COMMANDS};
+use crate::request::{command_of, Request, QUORATE_COMMANDS};
 use crate::shared::{client_of, Shared};
 use crate::status::{Failure, Result, Status};
 
@@ -109,7 +109,7 @@ impl State {
                     (Status::QUORATE_AGAIN, large.sequence.0, &[][..])
                 }
                 Ok(response) => (Status::QUORATE_OK, response.sequence.0, &response.bytes[..]),
-                Err(error) => (status_of(error), 0, &[][..]),
+                Err(error) => (error.into(), 0, &[][..]),
             };
             let Some(room) = buffer.get_mut(span.bytes..span.bytes + reply.len()) else { break };
             boundary::copy(reply, room);
@@ -169,13 +169,13 @@ pub unsafe extern "C" fn quorate_queue_request(
         let client = request.client(shared)?;
         if request.kind == QUORATE_COMMANDS {
             // SAFETY: the header requires that the request's pointers are valid or NULL.
-            for (index, command) in (0..).zip(unsafe { request.commands() }?) {
+            for (index, command) in (0..).zip(unsafe { request.commands(&client) }?) {
                 let token = token.wrapping_add(index);
                 client.submit(Operation::Command(command), Arc::clone(&collector), token);
             }
         } else {
             // SAFETY: as above.
-            client.submit(unsafe { request.operation() }?, collector, token);
+            client.submit(unsafe { request.operation(&client) }?, collector, token);
         }
         Ok(())
     })
@@ -191,9 +191,9 @@ pub unsafe extern "C" fn quorate_queue_send(
     token: u64,
 ) -> Status {
     call(|| {
+        let client = client_of(shared)?;
         // SAFETY: the header requires `length` readable bytes or NULL.
-        let command = within_limit(unsafe { boundary::bytes(data, length) }?)?;
-        client_of(shared)?.submit(Operation::Command(command), collector(queue)?, token);
+        client.submit(unsafe { command_of(client, data, length) }?, collector(queue)?, token);
         Ok(())
     })
 }

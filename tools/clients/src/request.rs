@@ -9,6 +9,7 @@ use quorate::types::NodeId;
 use quorate::Sequence;
 
 use crate::boundary;
+use crate::config::ticket_of;
 use crate::shared::{with_timeout, Shared};
 use crate::status::{Failure, Result, Status};
 
@@ -30,10 +31,19 @@ pub const QUORATE_TICKET: u32 = 6;
 pub const QUORATE_SCHEMA: u32 = 7;
 /// As quorate_shared_close.
 pub const QUORATE_CLOSE: u32 = 8;
+/// Ends when the send queue has room, as quorate_shared_wait_room does, or with QUORATE_NOT_SENT.
+pub const QUORATE_ROOM: u32 = 9;
+/// quorate_shared_take_over without blocking. It must be the first request of a new client, and
+/// `data` is the ticket, without a NUL. Read the result with quorate_pending_takeover.
+pub const QUORATE_TAKE_OVER: u32 = 10;
 /// The rejection code whose payload is a typed service's error.
 pub const QUORATE_SERVICE_ERROR: u16 = 1;
+/// The rejection code of a message that a typed service cannot decode, or that needs a later
+/// service version.
+pub const QUORATE_UNKNOWN_MESSAGE: u16 = 2;
 
 const _: () = assert!(QUORATE_SERVICE_ERROR == quorate::typed::MACHINE_ERROR.0);
+const _: () = assert!(QUORATE_UNKNOWN_MESSAGE == quorate::typed::UNKNOWN_MESSAGE.0);
 
 /// JSON is longer than the command that it becomes.
 const JSON_BYTES_MAX: usize = 16 * COMMAND_BYTES_MAX;
@@ -87,35 +97,42 @@ impl Request {
     }
 
     /// The pointers must be NULL, or valid for their lengths.
-    pub(crate) unsafe fn operation(&self) -> Result<Operation> {
+    pub(crate) unsafe fn operation(&self, client: &quorate::Client) -> Result<Operation> {
         // SAFETY: the caller guarantees it.
-        let data = unsafe { boundary::bytes(self.data, self.length) }?;
+        let data = unsafe { boundary::bytes(self.data, self.length) };
+        if self.kind == QUORATE_COMMAND {
+            return or_unsent(client, data.and_then(|data| self.copy(data)))
+                .map(Operation::Command);
+        }
         Ok(match self.kind {
-            QUORATE_COMMAND => Operation::Command(self.copy(data)?),
             // SAFETY: the caller gives the same guarantee.
-            QUORATE_BATCH => Operation::Batch(unsafe { self.commands() }?),
-            QUORATE_QUERY => Operation::Query(self.copy(data)?),
+            QUORATE_BATCH => Operation::Batch(unsafe { self.commands(client) }?),
+            QUORATE_QUERY => Operation::Query(self.copy(data?)?),
             QUORATE_LOCAL_QUERY => {
                 let demand = self.demand.map(|&Demand { within_ns, at_least, wait_ns, .. }| {
                     quorate::client::Demand { within_ns, at_least: Sequence(at_least), wait_ns }
                 });
-                Operation::LocalQuery(self.copy(data)?, demand.unwrap_or_default())
+                Operation::LocalQuery(self.copy(data?)?, demand.unwrap_or_default())
             }
             QUORATE_OPEN => Operation::Open,
             QUORATE_TICKET => Operation::Ticket,
             QUORATE_SCHEMA => Operation::Query(Schema::QUERY.to_vec()),
             QUORATE_CLOSE => Operation::Close,
+            QUORATE_ROOM => Operation::Room,
+            QUORATE_TAKE_OVER => Operation::TakeOver(ticket_of(data?)?),
             kind => return Err(Failure::invalid(format_args!("`kind` cannot be {kind} here"))),
         })
     }
 
     /// As for [`Request::operation`].
-    pub(crate) unsafe fn commands(&self) -> Result<Vec<Vec<u8>>> {
+    pub(crate) unsafe fn commands(&self, client: &quorate::Client) -> Result<Vec<Vec<u8>>> {
         // SAFETY: the caller guarantees it.
-        let data = unsafe { boundary::bytes(self.data, self.length) }?;
-        // SAFETY: the caller guarantees it.
-        let commands = unsafe { boundary::split(data, self.lengths, self.count) }?;
-        commands.into_iter().map(|command| self.copy(command)).collect()
+        let copies = unsafe { boundary::bytes(self.data, self.length) }.and_then(|data| {
+            // SAFETY: the caller guarantees it.
+            let commands = unsafe { boundary::split(data, self.lengths, self.count) }?;
+            commands.into_iter().map(|command| self.copy(command)).collect()
+        });
+        or_unsent(client, copies)
     }
 
     fn copy(&self, request: &[u8]) -> Result<Vec<u8>> {
@@ -123,7 +140,23 @@ impl Request {
     }
 }
 
-/// Copies a request, unless no group accepts its size.
+/// Copies a command for `client`. `data` must be NULL, or point to `length` bytes.
+pub(crate) unsafe fn command_of(
+    client: &quorate::Client,
+    data: *const c_void,
+    length: usize,
+) -> Result<Operation> {
+    // SAFETY: the caller guarantees it.
+    let command = unsafe { boundary::bytes(data, length) }.and_then(within_limit);
+    or_unsent(client, command).map(Operation::Command)
+}
+
+/// A command that is refused here leaves the same gap as one that the client refuses.
+fn or_unsent<T>(client: &quorate::Client, command: Result<T>) -> Result<T> {
+    command.inspect_err(|_| client.report_unsent())
+}
+
+/// Copies a request, unless no cluster accepts its size.
 pub(crate) fn within_limit(request: &[u8]) -> Result<Vec<u8>> {
     copy_at_most(request, COMMAND_BYTES_MAX)
 }

@@ -3,10 +3,13 @@
 use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 
+use quorate::client::Operation;
 use quorate::text::escape;
 use quorate::typed::schema::Shape;
 
 use crate::boundary::{self, call, create, free, required, Bytes};
+use crate::config::Config;
+use crate::pending::Pending;
 use crate::status::{Failure, Result, Status};
 
 /// The layout of a typed service's messages, for streams, logs and the polled client. Fetch it again
@@ -60,8 +63,25 @@ unsafe fn convert(
     })
 }
 
-/// Parses the reply to QUORATE_SCHEMA. A service without a schema rejects that request, or gives
-/// QUORATE_UNTYPED here.
+/// Asks any node for its schema, which needs neither a session nor a quorum. Without a client key,
+/// it logs in at the output ports with the credential. Never blocks: wait for `pending`, and pass
+/// the reply to quorate_schema_new.
+#[no_mangle]
+pub extern "C" fn quorate_schema_request(
+    config: Option<&Config>,
+    pending: Option<&mut MaybeUninit<*mut Pending>>,
+) -> Status {
+    create(pending, "pending", || {
+        let config = required(config, "config")?.0.clone();
+        let client = quorate::Client::unconnected(config).map_err(Failure::system)?;
+        let mut pending = Pending::start(&client, Operation::Schema);
+        pending.client = Some(client);
+        Ok(pending)
+    })
+}
+
+/// Parses the reply to quorate_schema_request or QUORATE_SCHEMA. A service without a schema rejects
+/// the latter, or gives QUORATE_UNTYPED here.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_schema_new(
     reply: Bytes,

@@ -1,20 +1,22 @@
 //! The thread-safe client: `quorate::Client`.
 
-use std::ffi::c_void;
+use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
 use quorate::client::{ClientError, Operation};
 
-use crate::boundary::{self, call, create, required};
-use crate::config::Config;
+use crate::boundary::{self, call, create, create_with_takeover, required};
+use crate::config::{ticket_of, Config};
+use crate::events::Events;
 use crate::pending::Pending;
-use crate::process::{free_own, Owner};
-use crate::request::{within_limit, Request};
+use crate::process::{free_own, interruptible, Owner};
+use crate::request::{command_of, within_limit, Request};
 use crate::status::{Failure, Result, Status};
+use crate::takeover::Takeover;
 
 /// A session that threads can share. Its own thread keeps it alive, queues up to 64 MiB of
-/// requests, and opens a new session if the group has closed the old one.
+/// requests, and by default opens a new session if the cluster has expired the old one.
 pub struct Shared {
     client: quorate::Client,
     owner: Owner,
@@ -30,6 +32,17 @@ impl Shared {
         config.0.check()?;
         quorate::Client::unconnected(config.0.clone()).map(Self::of).map_err(Failure::system)
     }
+
+    /// `ticket` must be NULL or a C string.
+    pub(crate) unsafe fn take_over(self, ticket: *const c_char) -> Result<(Self, Takeover)> {
+        // SAFETY: the caller guarantees it.
+        let ticket = ticket_of(unsafe { boundary::string(ticket, "ticket") }?)?;
+        let pending = Pending::start(&self.client, Operation::TakeOver(ticket));
+        if let Err(ClientError::NotSent(cause)) = pending.wait(u64::MAX)?.result() {
+            return Err(Failure::new(Status::QUORATE_UNAVAILABLE, cause));
+        }
+        Ok((self, Takeover::of(&pending, 0)?))
+    }
 }
 
 pub(crate) fn client_of(shared: Option<&Shared>) -> Result<&quorate::Client> {
@@ -43,12 +56,6 @@ pub(crate) fn with_timeout(shared: Option<&Shared>, timeout_ns: u64) -> Result<q
         0 => client.clone(),
         _ => client.with_timeout(Duration::from_nanos(timeout_ns)),
     })
-}
-
-fn start(client: &quorate::Client, operation: Operation) -> Pending {
-    let pending = Pending::default();
-    client.submit(operation, pending.slot.clone(), 0);
-    pending
 }
 
 /// Creates a client whose first request, such as QUORATE_OPEN, opens the session. Never blocks.
@@ -70,7 +77,7 @@ pub extern "C" fn quorate_shared_connect(
     create(shared, "shared", || {
         let config = required(config, "config")?;
         let shared = Shared::unconnected(config)?;
-        let cause = match start(&shared.client, Operation::Open).wait(u64::MAX)?.result() {
+        let cause = match Pending::start(&shared.client, Operation::Open).wait(u64::MAX)?.result() {
             Ok(_) => return Ok(shared),
             Err(ClientError::NotSent(cause)) => cause.clone(),
             Err(other) => other.to_string(),
@@ -78,6 +85,29 @@ pub extern "C" fn quorate_shared_connect(
         // A failure of DNS or of the socket has its own status.
         config.0.polled_client()?;
         Err(Failure::new(Status::QUORATE_UNAVAILABLE, cause))
+    })
+}
+
+/// Takes over the session of another client, which may still be running. Any ticket of the session
+/// will do, however old. Blocks for at most the configured timeout.
+///
+/// After QUORATE_OK no further command of the other client is applied, and `takeover` says which
+/// of its commands were. Nothing is resent. The new client has strict order and stops on expiry,
+/// so its commands have consecutive numbers. Freeing it leaves the session open.
+///
+/// QUORATE_EXPIRED: the session no longer exists. QUORATE_UNAVAILABLE: no leader completed the
+/// takeover; the other client may have been replaced all the same, and the call can be repeated.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_shared_take_over(
+    config: Option<&Config>,
+    ticket: *const c_char,
+    shared: Option<&mut MaybeUninit<*mut Shared>>,
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+) -> Status {
+    create_with_takeover((shared, "shared"), takeover, || {
+        let shared = Shared::unconnected(required(config, "config")?)?;
+        // SAFETY: the header requires a C string or NULL.
+        unsafe { shared.take_over(ticket) }
     })
 }
 
@@ -93,9 +123,9 @@ pub unsafe extern "C" fn quorate_shared_send(
     pending: Option<&mut MaybeUninit<*mut Pending>>,
 ) -> Status {
     create(pending, "pending", || {
+        let client = with_timeout(shared, timeout_ns)?;
         // SAFETY: the header requires `length` readable bytes or NULL.
-        let command = within_limit(unsafe { boundary::bytes(data, length) }?)?;
-        Ok(start(&with_timeout(shared, timeout_ns)?, Operation::Command(command)))
+        Ok(Pending::start(&client, unsafe { command_of(&client, data, length) }?))
     })
 }
 
@@ -111,7 +141,7 @@ pub unsafe extern "C" fn quorate_shared_query(
     create(pending, "pending", || {
         // SAFETY: the header requires `length` readable bytes or NULL.
         let query = within_limit(unsafe { boundary::bytes(data, length) }?)?;
-        Ok(start(&with_timeout(shared, timeout_ns)?, Operation::Query(query)))
+        Ok(Pending::start(&with_timeout(shared, timeout_ns)?, Operation::Query(query)))
     })
 }
 
@@ -124,9 +154,9 @@ pub unsafe extern "C" fn quorate_shared_request(
 ) -> Status {
     create(pending, "pending", || {
         let request = required(request, "request")?;
+        let client = request.client(shared)?;
         // SAFETY: the header requires that the request's pointers are valid or NULL.
-        let operation = unsafe { request.operation() }?;
-        Ok(start(&request.client(shared)?, operation))
+        Ok(Pending::start(&client, unsafe { request.operation(&client) }?))
     })
 }
 
@@ -142,6 +172,59 @@ pub extern "C" fn quorate_shared_queued_bytes(
     })
 }
 
+/// Stores how many requests wait to be sent. Requests in flight do not count.
+#[no_mangle]
+pub extern "C" fn quorate_shared_queued_requests(
+    shared: Option<&Shared>,
+    requests: Option<&mut MaybeUninit<usize>>,
+) -> Status {
+    call(|| {
+        required(requests, "requests")?.write(client_of(shared)?.queued_requests());
+        Ok(())
+    })
+}
+
+/// Waits up to `timeout_ns` until less than 1 MiB waits to be sent, or the client has stopped; 0 never
+/// blocks. Returns QUORATE_AGAIN if the time is up. A loop that calls it before each command never
+/// overflows the queue.
+#[no_mangle]
+pub extern "C" fn quorate_shared_wait_room(shared: Option<&Shared>, timeout_ns: u64) -> Status {
+    call(|| {
+        let client = client_of(shared)?;
+        let has_room = || client.has_room() || client.stop_cause().is_some();
+        interruptible(timeout_ns, "the send queue has no room", |wait| {
+            if !wait.is_zero() {
+                // Whether it succeeded or timed out, another thread may have changed the queue since.
+                drop(client.with_timeout(wait).request(Operation::Room).wait());
+            }
+            Ok(has_room().then_some(()))
+        })
+    })
+}
+
+/// Reports that the program has dropped a command before sending it, for example after QUORATE_AGAIN.
+/// A client with strict order then stops. For any other client it does nothing.
+#[no_mangle]
+pub extern "C" fn quorate_shared_report_unsent(shared: Option<&Shared>) -> Status {
+    call(|| client_of(shared).map(quorate::Client::report_unsent))
+}
+
+/// Returns QUORATE_OK while the client sends commands. Otherwise it has stopped for good, and the status
+/// is the cause: QUORATE_REPLACED, QUORATE_NUMBER_REUSED, QUORATE_EXPIRED or QUORATE_STOPPED.
+#[no_mangle]
+pub extern "C" fn quorate_shared_stopped(shared: Option<&Shared>) -> Status {
+    call(|| client_of(shared)?.stop_cause().map_or(Ok(()), |cause| Err(cause.into())))
+}
+
+/// Creates a handle to the client's session events.
+#[no_mangle]
+pub extern "C" fn quorate_shared_events(
+    shared: Option<&Shared>,
+    events: Option<&mut MaybeUninit<*mut Events>>,
+) -> Status {
+    create(events, "events", || Ok(Events::of(client_of(shared)?.events())))
+}
+
 /// Closes the session after the requests that are already queued. Never blocks: wait for
 /// `pending`, whose reply is empty. A later request opens a new session.
 #[no_mangle]
@@ -151,7 +234,7 @@ pub extern "C" fn quorate_shared_close(
 ) -> Status {
     create(pending, "pending", || {
         // The earlier requests have their own timeouts, which may exceed the configured one.
-        Ok(start(&with_timeout(shared, u64::MAX)?, Operation::Close))
+        Ok(Pending::start(&with_timeout(shared, u64::MAX)?, Operation::Close))
     })
 }
 

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::ffi::c_char;
 use std::fmt::Display;
 
-use quorate::client::ConnectError;
+use quorate::client::{ClientError, ConnectError, StopCause};
 
 /// The result of a call.
 #[repr(C)]
@@ -26,7 +26,7 @@ pub enum Status {
     QUORATE_UNAVAILABLE = 5,
     /// The credential is unusable, was refused, or does not allow reading the stream.
     QUORATE_DENIED = 6,
-    /// The request was not applied. It is safe to send it again.
+    /// The request was not applied. It may be sent again, unless it is too long or denied.
     QUORATE_NOT_SENT = 7,
     /// The request exceeds the group's size limit and was not applied.
     QUORATE_TOO_LONG = 8,
@@ -50,6 +50,44 @@ pub enum Status {
     QUORATE_UNTYPED = 17,
     /// The bytes do not match the schema. A request with this status was applied.
     QUORATE_UNDECODABLE = 18,
+    /// Another client has taken the session over, and this one has stopped. A command that was in
+    /// flight may have been applied before the takeover, but never after it.
+    QUORATE_REPLACED = 19,
+    /// A resumed client has sent other bytes under a number that the session had already used. The
+    /// command was not applied, and neither is any later one. Take the session over instead.
+    QUORATE_NUMBER_REUSED = 20,
+    /// The session has expired, and the client does not open another. The request was not sent.
+    QUORATE_EXPIRED = 21,
+    /// The command was not sent, because an earlier one was not: see quorate_config_set_strict_order.
+    QUORATE_STOPPED = 22,
+}
+
+impl From<StopCause> for Status {
+    fn from(cause: StopCause) -> Self {
+        match cause {
+            StopCause::SessionExpired => Self::QUORATE_EXPIRED,
+            StopCause::Replaced => Self::QUORATE_REPLACED,
+            StopCause::NumberReused => Self::QUORATE_NUMBER_REUSED,
+            _ => Self::QUORATE_STOPPED,
+        }
+    }
+}
+
+impl From<&ClientError> for Status {
+    fn from(error: &ClientError) -> Self {
+        match error {
+            ClientError::Rejected(..) => Self::QUORATE_REJECTED,
+            ClientError::NotSent(_) => Self::QUORATE_NOT_SENT,
+            ClientError::Unanswered(_) => Self::QUORATE_UNAVAILABLE,
+            ClientError::Unencodable { .. } => Self::QUORATE_INVALID,
+            ClientError::Incompatible(_) => Self::QUORATE_UNTYPED,
+            ClientError::Undecodable(_) => Self::QUORATE_UNDECODABLE,
+            ClientError::Stopped(cause) => (*cause).into(),
+            ClientError::Replaced => Self::QUORATE_REPLACED,
+            ClientError::NumberReused => Self::QUORATE_NUMBER_REUSED,
+            _ => Self::QUORATE_UNKNOWN,
+        }
+    }
 }
 
 /// A status other than `QUORATE_OK`, with its message.
@@ -101,6 +139,18 @@ impl Failure {
     }
 }
 
+impl From<&ClientError> for Failure {
+    fn from(error: &ClientError) -> Self {
+        Self::new(error.into(), error)
+    }
+}
+
+impl From<StopCause> for Failure {
+    fn from(cause: StopCause) -> Self {
+        Self::new(cause.into(), cause)
+    }
+}
+
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         let status = match error {
@@ -108,6 +158,7 @@ impl From<ConnectError> for Failure {
             ConnectError::Settings(_) => Status::QUORATE_INVALID,
             ConnectError::NoLeader { .. } => Status::QUORATE_UNAVAILABLE,
             ConnectError::Credential(_) => Status::QUORATE_DENIED,
+            ConnectError::Replaced => Status::QUORATE_REPLACED,
             _ => Status::QUORATE_SYSTEM,
         };
         Self::new(status, error)

@@ -505,6 +505,107 @@ static void resume(void) {
     quorate_shared_free(observer);
 }
 
+static void expect_event(quorate_events *events, uint32_t kind) {
+    quorate_event event;
+    do OK(quorate_events_next(events, PATIENCE, &event));
+    while (event.kind != kind && event.kind <= QUORATE_EVENT_DISCONNECTED);
+    CHECK(event.kind == kind && event.session > 0);
+}
+
+static void expect_takeover(quorate_takeover *takeover, uint64_t last, uint64_t sequence) {
+    quorate_stored_reply stored = {0};
+    uint64_t number;
+    CHECK(quorate_takeover_last_applied(takeover, &number) == QUORATE_OK && number == last);
+    for (size_t index = 0; quorate_takeover_reply(takeover, index, &stored) == QUORATE_OK; index++) {}
+    CHECK(stored.number == last && stored.status == QUORATE_OK);
+    CHECK(stored.sequence == sequence && first_word(stored.reply) == sequence);
+    quorate_takeover_free(takeover);
+}
+
+/* The session passes from a polled client to a gateway, and then to another polled client. */
+static void take_over(void) {
+    quorate_client *first, *third;
+    quorate_shared *second;
+    quorate_gateway *gateway;
+    quorate_takeover *takeover;
+    quorate_events *events;
+    quorate_ticket ticket;
+    quorate_answer answer;
+    OK(quorate_client_connect(config, &first));
+    OK(quorate_client_events(first, &events));
+    OK(quorate_client_ticket(first, &ticket));
+    OK(send_when_connected(first, "one", 3));
+    uint64_t sequence = next_answer(first).sequence;
+
+    OK(quorate_gateway_new(config, &gateway));
+    FAILS(quorate_gateway_take_over(gateway, config, "1-2", &second, &takeover), QUORATE_INVALID, "ticket");
+    CHECK(second == NULL && takeover == NULL);
+    OK(quorate_gateway_take_over(gateway, config, ticket.text, &second, &takeover));
+    expect_takeover(takeover, 1, sequence);
+    expect_event(events, QUORATE_EVENT_REPLACED);
+    CHECK(quorate_client_poll(first, PATIENCE, &answer) == QUORATE_CLOSED);
+    CHECK(quorate_client_stopped(first) == QUORATE_REPLACED);
+    quorate_client_free(first);
+    quorate_events_free(events);
+
+    OK(quorate_shared_stopped(second));
+    OK(quorate_shared_events(second, &events));
+    OK(ask(second, (quorate_request){.data = "two", .length = 3}));
+    sequence = first_word(got.bytes);
+    OK(quorate_client_take_over(config, ticket.text, &third, &takeover));
+    expect_takeover(takeover, 2, sequence);
+    CHECK(ask(second, (quorate_request){.data = "late", .length = 4}) == QUORATE_REPLACED);
+    expect_event(events, QUORATE_EVENT_REPLACED);
+    quorate_shared_free(second);
+    CHECK(quorate_events_next(events, PATIENCE, &(quorate_event){0}) == QUORATE_CLOSED);
+    OK(send_when_connected(third, "three", 5));
+    answer = next_answer(third);
+    CHECK(answer.status == QUORATE_OK && answer.request == 3);
+    quorate_client_free(third);
+
+    CHECK(quorate_shared_take_over(config, "fffff-1-1-1", &second, &takeover) == QUORATE_EXPIRED);
+    CHECK(quorate_client_take_over(config, "fffff-1-1-1", &third, &takeover) == QUORATE_EXPIRED);
+    quorate_events_free(events);
+    quorate_gateway_free(gateway);
+}
+
+static void reused_number(void) {
+    quorate_client *first, *second;
+    quorate_ticket ticket;
+    OK(quorate_client_connect(config, &first));
+    OK(quorate_client_ticket(first, &ticket));
+    OK(send_when_connected(first, "buy", 3));
+    OK(next_answer(first).status);
+    OK(quorate_config_set_ticket(config, ticket.text));
+    OK(quorate_client_connect(config, &second));
+    OK(send_when_connected(second, "cancel", 6));
+    CHECK(next_answer(second).status == QUORATE_NUMBER_REUSED);
+    quorate_client_free(second);
+    quorate_client_free(first);
+}
+
+static void strict_order(void) {
+    static char large[2 << 20];
+    quorate_shared *shared;
+    quorate_pending *pending;
+    size_t queued;
+    OK(quorate_config_set_strict_order(config, true));
+    OK(quorate_shared_connect(config, &shared));
+    uint64_t before = applied(shared);
+    for (int i = 0; i < 100; i++) {
+        OK(quorate_shared_wait_room(shared, PATIENCE));
+        CHECK(quorate_shared_queued_requests(shared, &queued) == QUORATE_OK && queued <= 16);
+        OK(quorate_shared_send(shared, large, 65536, 0, &pending));
+        if (i < 99) quorate_pending_free(pending);
+    }
+    CHECK(quorate_shared_send(shared, large, sizeof large, 0, &(quorate_pending *){NULL}) == QUORATE_TOO_LONG);
+    CHECK(ask(shared, (quorate_request){.data = "late", .length = 4}) == QUORATE_STOPPED);
+    OK(quorate_pending_wait(pending, PATIENCE, &got));
+    CHECK(quorate_shared_stopped(shared) == QUORATE_STOPPED && applied(shared) == before + 100);
+    quorate_pending_free(pending);
+    quorate_shared_free(shared);
+}
+
 static void fixed_start(void) {
     quorate_shared *shared;
     quorate_subscriber *subscriber;
@@ -617,6 +718,9 @@ int main(int argc, char **argv) {
     else if (strcmp(argv[1], "typed") == 0) typed();
     else if (strcmp(argv[1], "rare-poll") == 0) rare_poll();
     else if (strcmp(argv[1], "resume") == 0) resume();
+    else if (strcmp(argv[1], "take-over") == 0) take_over();
+    else if (strcmp(argv[1], "reused-number") == 0) reused_number();
+    else if (strcmp(argv[1], "strict-order") == 0) strict_order();
     else if (strcmp(argv[1], "start") == 0) fixed_start();
     else if (strcmp(argv[1], "exit") == 0) exit_early();
     else if (strcmp(argv[1], "busy-exit") == 0) exit_while_sending();

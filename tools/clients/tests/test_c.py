@@ -14,6 +14,7 @@ from conftest import QUORATE, ROOT, SETTINGS, assert_applied_once, code_blocks, 
 
 import quorate
 from cluster import PATIENCE_S
+from gateway_failover import violations
 
 PACKAGE = ROOT / "tools/clients"
 PREFIX = Path(os.environ["QUORATE_PREFIX"])
@@ -68,7 +69,11 @@ def test_gateway_batches_local_reads_json_and_queues_under_valgrind(client, ledg
     run([*VALGRIND, client, "typed"], ledger.directory)
 
 
-@pytest.mark.parametrize("case", ["resume", "rare-poll", "start", "fork"])
+def test_takeover_passes_a_session_between_kinds_of_client_under_valgrind(client, sequencer):
+    run([*VALGRIND, client, "take-over"], sequencer.directory)
+
+
+@pytest.mark.parametrize("case", ["resume", "reused-number", "strict-order", "rare-poll", "start", "fork"])
 def test_session_and_subscription_keep_their_guarantees(case, client, sequencer):
     run([client, case], sequencer.directory)
 
@@ -129,9 +134,30 @@ def test_example_of_the_manual_runs(name, compiler, sequencer, tmp_path):
     assert re.fullmatch(r"(command \d+ is log entry \d+\n){1000}", output)
 
 
+def test_takeover_example_of_the_manual_runs(sequencer, tmp_path):
+    (tmp_path / "example.c").write_text(code_blocks("use-from-c.md", "c")[1])
+    output = run([build(tmp_path / "example.c")], sequencer.directory)
+    assert re.fullmatch(r"the last applied command is 1\ncommand 1 is log entry \d+\nthe primary was replaced\n", output)
+
+
 def test_benchmark_reports_both_clients(tmp_path):
     flags = ["--quorate", QUORATE, "--profile=dev", "--rounds=2", "--commands=20", "--dir", tmp_path]
     flags += [f"--set={setting}" for setting in SETTINGS]
     summary = json.loads(run([sys.executable, PACKAGE / "bench/closed_loop.py", *flags], None, os.environ).splitlines()[-1])
     assert summary["rust_p50_us"] > 0 and summary["c_p50_us"] > 0
     assert 0 < summary["c_to_rust_min"] <= summary["c_to_rust"] <= summary["c_to_rust_max"]
+
+
+def test_sessions_of_a_gateway_apply_each_command_once_through_a_failover(tmp_path):
+    flags = ["--quorate", QUORATE, "--profile=dev", "--sessions=40", "--failovers=1", "--seconds=0", "--dir", tmp_path]
+    flags += [f"--set={setting}" for setting in SETTINGS]
+    output = run([sys.executable, PACKAGE / "bench/gateway_failover.py", *flags], None, os.environ)
+    summary = json.loads(output.splitlines()[-1])
+    assert summary["commands"] >= 400 and summary["failed"] == summary["applied_twice"] == 0
+
+
+def test_failover_benchmark_notices_each_violation():
+    results = {(0, 0): (0, 5), (0, 1): (0, 6), (1, 0): (0, 9), (2, 0): (7, 0), (3, 0): (10, 0), (4, 0): (10, 0)}
+    stream = [((0, 1), 6), ((0, 0), 5), ((2, 0), 7), ((3, 0), 8), ((3, 0), 10)]
+    expected = {"applied_twice": 1, "out_of_order": 1, "applied_but_not_sent": 1, "falsely_acknowledged": 1}
+    assert violations(results, stream) == expected

@@ -41,6 +41,7 @@ def test_package_is_installed_outside_the_checkout_with_its_types():
 
 def test_declarations_match_the_header(tmp_path):
     facts = [f"QUORATE_{status.name} == {status.value}" for status in (*_native.Status, *_native.Kind)]
+    facts += [f"QUORATE_EVENT_{kind.name} == {kind.value}" for kind in quorate.EventKind]
     facts += [f"QUORATE_START_NEW == {_native.START_NEW}u", f"QUORATE_START_OLDEST == {_native.START_OLDEST}u"]
     facts += [f"QUORATE_SERVICE_ERROR == {_native.SERVICE_ERROR}", f"sizeof(quorate_result) == {_pending.RESULT.size}"]
     for struct in (one for one in ctypes.Structure.__subclasses__() if one.__module__ == _native.__name__):
@@ -69,9 +70,11 @@ def test_examples_of_the_manual_run(fresh, ledger):
     assert len(first.splitlines()) <= 10
     output = run([sys.executable, "-c", first], fresh.directory)
     assert "1 b'buy 100 ACME'" in output
-    assert others
     for example in others:
-        run([sys.executable, "-W", "error", "-c", example], (ledger if "ServiceError" in example else fresh).directory)
+        output += run(
+            [sys.executable, "-W", "error", "-c", example], (ledger if "ServiceError" in example else fresh).directory
+        )
+    assert "NoAccount 1\n" in output and "the last applied command is 1\nthe primary was replaced\n" in output
 
 
 def test_threads_share_a_client(sequencer):

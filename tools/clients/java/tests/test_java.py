@@ -38,6 +38,9 @@ def sequencer(tmp_path_factory):
 @pytest.fixture(scope="module")
 def ledger(tmp_path_factory):
     with FaultyCluster(tmp_path_factory.mktemp("ledger"), program=QUORATE.parent / "examples/ledger", service="") as nodes:
+        nodes.administer("identity", "issue", "desk", "--dir", str(nodes.directory))
+        (nodes.directory / "desk").mkdir()
+        (nodes.directory / "desk/client.toml").write_text(nodes.client_file.read_text())
         yield nodes
 
 
@@ -71,6 +74,11 @@ def test_exit_reports_the_failures_that_the_program_has_not_seen(java, sequencer
     assert "warning: 1 command(s) may not have been" in run([*java, *TESTS, "io.quorate.Program", ending, ""], sequencer)
 
 
+def test_expiry_is_reported_and_stops_only_the_client_that_asked(java, tmp_path):
+    with FaultyCluster(tmp_path, "timing.leader_timeout_ms=1000", "timing.session_timeout_min_ms=2000") as cluster:
+        assert "stopped: SessionExpiredException" in run([*java, *TESTS, "io.quorate.Program", "expiry", ""], cluster)
+
+
 def test_every_future_ends_after_the_heap_was_full(java, sequencer):
     assert "survived" in run([*java, "-Xmx16m", "-XX:+UseSerialGC", *TESTS, "io.quorate.FullHeap"], sequencer)
 
@@ -86,11 +94,13 @@ def test_polled_commands_are_applied_once_through_a_leader_crash(java, tmp_path)
         assert applied(cluster, "command-") == [str(number) for number in range(200)]
 
 
-def test_example_of_the_manual_needs_only_the_jar(java, sequencer, tmp_path):
+def test_examples_of_the_manual_need_only_the_jar(java, sequencer, tmp_path):
     page = (PACKAGE.parents[2] / "docs/how-to/use-from-java.md").read_text()
-    (tmp_path / "Example.java").write_text(re.search(r"^```java\n(.*?)^```$", page, re.M | re.S)[1])
-    output = run([*java, f"-Djava.io.tmpdir={tmp_path}", "-cp", JAR, tmp_path / "Example.java"], sequencer)
-    assert re.fullmatch(r"log entry \d+\n\d+: .*\n", output)
+    outputs = [r"log entry \d+\n\d+: .*\n", r"(alice: \w+\n)+", r"the last applied command is 1\nReplacedException\n"]
+    for program, expected in zip(re.findall(r"^```java\n(import .*?)^```$", page, re.M | re.S), outputs, strict=True):
+        (tmp_path / "Example.java").write_text(program)
+        output = run([*java, f"-Djava.io.tmpdir={tmp_path}", "-cp", JAR, tmp_path / "Example.java"], sequencer)
+        assert re.fullmatch(expected, output)
     assert os.listdir(tmp_path) == ["Example.java"]
 
 

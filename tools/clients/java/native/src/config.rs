@@ -8,6 +8,7 @@ use quorate::client::ClientConfig;
 
 use crate::failure::{Failure, Kind};
 use crate::jvm::{Array, Class, Env};
+use crate::takeover;
 
 /// Null and 0 keep the file's value.
 #[unsafe(no_mangle)]
@@ -22,6 +23,8 @@ extern "system" fn Java_io_quorate_Native_configNew(
     session_timeout_ns: u64,
     in_flight_max: usize,
     shared_memory: i32,
+    stop_on_expiry: bool,
+    strict_order: bool,
 ) -> Option<Box<ClientConfig>> {
     env.call(class, || {
         let loaded = ClientConfig::load(OsString::from_vec(env.bytes(file)));
@@ -33,9 +36,8 @@ extern "system" fn Java_io_quorate_Native_configNew(
         if let Some(path) = env.optional_bytes(credential_file) {
             config.credential_file = Some(OsString::from_vec(path).into());
         }
-        if let Some(text) = env.text(ticket) {
-            config.resume = Some(text.parse().map_err(|error| Failure::argument("ticket", error))?);
-        }
+        config.resume = env.optional_bytes(ticket).as_deref().map(takeover::ticket).transpose()?;
+        (config.stop_on_expiry, config.strict_order) = (stop_on_expiry, strict_order);
         if session_timeout_ns > 0 {
             config.session_timeout = Duration::from_nanos(session_timeout_ns);
         }

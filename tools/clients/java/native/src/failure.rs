@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use quorate::client::{ClientError, ConnectError, Obstacle};
+use quorate::client::{ClientError, ConnectError, Obstacle, StopCause};
 use quorate::subscribe::SubscribeError;
 
 /// The cases of `Native.raise`.
@@ -22,6 +22,10 @@ pub(crate) enum Kind {
     Unencodable = 11,
     Undecodable = 12,
     NotSentDenied = 13,
+    Replaced = 14,
+    NumberReused = 15,
+    Expired = 16,
+    Stopped = 17,
 }
 
 pub(crate) struct Failure {
@@ -57,9 +61,27 @@ impl From<ConnectError> for Failure {
             ConnectError::Keys(_) => Kind::Config,
             ConnectError::Settings(_) => Kind::Argument,
             ConnectError::Credential(_) => Kind::Denied,
+            ConnectError::Replaced => Kind::Replaced,
             _ => Kind::Unavailable,
         };
         Self::new(kind, error)
+    }
+}
+
+impl From<StopCause> for Kind {
+    fn from(cause: StopCause) -> Self {
+        match cause {
+            StopCause::SessionExpired => Self::Expired,
+            StopCause::Replaced => Self::Replaced,
+            StopCause::NumberReused => Self::NumberReused,
+            _ => Self::Stopped,
+        }
+    }
+}
+
+impl From<StopCause> for Failure {
+    fn from(cause: StopCause) -> Self {
+        Self::new(cause.into(), cause)
     }
 }
 
@@ -79,6 +101,9 @@ impl From<&ClientError> for Failure {
             ClientError::Incompatible(_) => of(Kind::Unencodable),
             ClientError::Unencodable { path, .. } => of(Kind::Unencodable).with_payload(path),
             ClientError::Undecodable(reply) => of(Kind::Undecodable).with_payload(reply),
+            ClientError::Stopped(cause) => of((*cause).into()),
+            ClientError::Replaced => of(Kind::Replaced),
+            ClientError::NumberReused => of(Kind::NumberReused),
             _ => of(Kind::Unknown),
         }
     }

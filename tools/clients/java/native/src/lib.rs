@@ -9,6 +9,7 @@ compile_error!("the Java client needs 64-bit addresses, and panic = \"unwind\" t
 
 mod config;
 mod delivery;
+mod events;
 mod failure;
 mod jvm;
 mod polled;
@@ -16,4 +17,5 @@ mod results;
 mod schema;
 mod shared;
 mod subscriber;
+mod takeover;
 mod unseen;

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use quorate::Outcome;
-use quorate::client::{ClientConfig, ClientState, ConnectError, PolledClient, Refusal, Request};
-use quorate::service::batch_items;
+use quorate::client::{
+    ClientConfig, ClientState, ConnectError, PolledClient, Refusal, Request, StopCause,
+};
+use quorate::service::{Rejection, batch_items};
 
 use crate::delivery::{Delivery, NOTHING, Overflow};
 use crate::failure::{Failure, Kind};
 use crate::jvm::{Array, Class, Env};
 use crate::shared::{BATCH, COMMAND};
+use crate::{events, takeover};
 
 /// Set in the ids of queries, which are numbered separately from commands.
 const QUERY_BIT: u64 = 1 << 62;
@@ -19,6 +22,7 @@ const NONE: u64 = u64::MAX;
 struct Polled {
     client: PolledClient,
     overflow: Overflow,
+    takes_over: bool,
 }
 
 fn id(request: Request) -> u64 {
@@ -28,8 +32,15 @@ fn id(request: Request) -> u64 {
     }
 }
 
-fn session_ended() -> Failure {
-    Failure::new(Kind::SessionEnded, "the session has expired or was closed; connect again")
+fn session_ended(client: &PolledClient) -> Failure {
+    match client.stop_cause() {
+        Some(cause @ (StopCause::Replaced | StopCause::NumberReused)) => {
+            Failure::new(Kind::SessionEnded, cause)
+        }
+        _ => {
+            Failure::new(Kind::SessionEnded, "the session has expired or was closed; connect again")
+        }
+    }
 }
 
 #[unsafe(no_mangle)]
@@ -37,10 +48,16 @@ extern "system" fn Java_io_quorate_Native_polledNew(
     env: Env<'_>,
     class: Class,
     config: &ClientConfig,
+    ticket: Array,
 ) -> Option<Box<Polled>> {
     env.call(class, || {
-        let client = PolledClient::new(config)?;
-        Ok(Some(Box::new(Polled { client, overflow: Overflow::default() })))
+        let ticket = env.optional_bytes(ticket);
+        let takes_over = ticket.is_some();
+        let client = match ticket {
+            Some(ticket) => PolledClient::take_over(config, takeover::ticket(&ticket)?),
+            None => PolledClient::new(config),
+        }?;
+        Ok(Some(Box::new(Polled { client, overflow: Overflow::default(), takes_over })))
     })
 }
 
@@ -48,13 +65,18 @@ extern "system" fn Java_io_quorate_Native_polledNew(
 extern "system" fn Java_io_quorate_Native_polledAwaitOpen(
     env: Env<'_>,
     class: Class,
-    Polled { client, .. }: &mut Polled,
+    Polled { client, takes_over, .. }: &mut Polled,
     wait_ns: u64,
 ) -> bool {
     env.call(class, || {
         let opened = client.wait_until_open(Duration::from_nanos(wait_ns));
         opened.map_err(|error| match (error, client.diagnosis()) {
-            (ConnectError::NoLeader { state: ClientState::Closed(_), .. }, _) => session_ended(),
+            _ if *takes_over && client.stop_cause() == Some(StopCause::SessionExpired) => {
+                StopCause::SessionExpired.into()
+            }
+            (ConnectError::NoLeader { state: ClientState::Closed(_), .. }, _) if !*takes_over => {
+                session_ended(client)
+            }
             (ConnectError::NoLeader { .. }, Some(cause)) => Failure::new(Kind::Unavailable, cause),
             (error, _) => error.into(),
         })
@@ -81,7 +103,7 @@ unsafe extern "system" fn Java_io_quorate_Native_polledSend(
         match queued {
             Ok(request) => Ok(id(request)),
             Err(refusal @ Refusal::TooLong { .. }) => Err(Failure::new(Kind::NotSent, refusal)),
-            Err(Refusal::Closed) => Err(session_ended()),
+            Err(Refusal::Closed) => Err(session_ended(client)),
             Err(_) => Ok(NONE),
         }
     })
@@ -91,7 +113,7 @@ unsafe extern "system" fn Java_io_quorate_Native_polledSend(
 extern "system" fn Java_io_quorate_Native_polledPoll(
     env: Env<'_>,
     class: Class,
-    Polled { client, overflow }: &mut Polled,
+    Polled { client, overflow, .. }: &mut Polled,
     delivery: &mut Delivery,
     wait_ns: u64,
 ) -> isize {
@@ -99,17 +121,35 @@ extern "system" fn Java_io_quorate_Native_polledPoll(
         if let Some(length) = delivery.put_again(overflow) {
             return Ok(length);
         }
-        let polled = client.poll(Duration::from_nanos(wait_ns)).map_err(|_| session_ended())?;
+        let Ok(polled) = client.poll(Duration::from_nanos(wait_ns)) else {
+            return Err(session_ended(client));
+        };
         let Some(answer) = polled else { return Ok(NOTHING) };
         let id = id(answer.request);
         let failure = |kind, text| Failure::new(kind, format_args!("request {id} {text}"));
         let rejection = match answer.outcome {
             Outcome::Applied => NONE,
+            // A service's rejection with one of these codes would have a log entry.
+            Outcome::Rejected { code }
+                if answer.sequence.0 == 0
+                    && matches!(
+                        Rejection(code),
+                        Rejection::COMMAND_MISMATCH | Rejection::AFTER_MISMATCH
+                    ) =>
+            {
+                return Err(Failure::new(
+                    Kind::NumberReused,
+                    format_args!("request {id} was {}", Rejection(code)),
+                ));
+            }
             Outcome::Rejected { code } => code.into(),
             Outcome::TooLong => return Err(failure(Kind::NotSent, "exceeds the size limit")),
             Outcome::Forgotten | Outcome::Unknown => {
-                let text = "has no reply; a command may have been applied";
-                return Err(failure(Kind::Unknown, text).with_number(id));
+                let failure = match client.stop_cause() {
+                    Some(cause @ StopCause::Replaced) => cause.into(),
+                    _ => failure(Kind::Unknown, "has no reply; a command may have been applied"),
+                };
+                return Err(failure.with_number(id));
             }
         };
         delivery.fields = [id, answer.sequence.0, rejection, 0];
@@ -152,7 +192,41 @@ extern "system" fn Java_io_quorate_Native_polledTicket(
     class: Class,
     polled: &mut Polled,
 ) -> Array {
-    env.call(class, || Ok(env.array(polled.client.ticket().ok_or_else(session_ended)?.to_string())))
+    env.call(class, || {
+        let ticket = polled.client.ticket().ok_or_else(|| session_ended(&polled.client))?;
+        Ok(env.array(ticket.to_string()))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledTakeover(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+) -> Array {
+    env.call(class, || {
+        Ok(env.array(takeover::encode(&polled.client.takeover().expect("the session is open"))))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledNextEvent(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+    delivery: &mut Delivery,
+) -> bool {
+    env.call(class, || Ok(events::deliver(&polled.client.events(), delivery)))
+}
+
+/// Throws if the client has stopped.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledCheck(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+) {
+    env.call(class, || polled.client.stop_cause().map_or(Ok(()), |cause| Err(cause.into())));
 }
 
 #[unsafe(no_mangle)]

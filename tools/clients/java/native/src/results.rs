@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use quorate::client::{Collector, Completion, Operation};
@@ -11,6 +12,7 @@ use quorate::client::{Collector, Completion, Operation};
 use crate::delivery::Delivery;
 use crate::failure::Result;
 use crate::jvm::{Array, Class, Env};
+use crate::takeover;
 
 /// A token, and its result if it belongs to a request.
 type Entry = (u64, Option<Completion>);
@@ -41,8 +43,20 @@ thread_local! {
 }
 
 impl Inlet {
-    /// Queues a token without a result.
-    pub(crate) fn signal(&self, token: u64) {
+    /// Returns a waker that queues `token` without a result.
+    pub(crate) fn waker(self: &Arc<Self>, token: u64) -> Waker {
+        struct Signal(Arc<Inlet>, u64);
+
+        impl Wake for Signal {
+            fn wake(self: Arc<Self>) {
+                self.0.signal(self.1);
+            }
+        }
+
+        Arc::new(Signal(Arc::clone(self), token)).into()
+    }
+
+    fn signal(&self, token: u64) {
         // Java frees the receiver only after it has taken every result.
         let _ = self.0.send((token, None));
     }
@@ -129,7 +143,10 @@ extern "system" fn Java_io_quorate_Native_resultsTake(
         let node = lag.and_then(|lag| lag.node).map_or(u64::MAX, |node| node.0.into());
         let staleness_ns = lag.and_then(|lag| lag.lag_ns).unwrap_or(u64::MAX);
         delivery.fields = [response.sequence.0, node, staleness_ns, 0];
-        Ok(env.array(&response.bytes))
+        Ok(match &response.takeover {
+            Some(found) => env.array(takeover::encode(found)),
+            None => env.array(&response.bytes),
+        })
     })
 }
 

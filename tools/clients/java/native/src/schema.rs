@@ -1,5 +1,6 @@
 //! The methods behind Java's `Schema`.
 
+use quorate::client::{ClientConfig, Operation};
 use quorate::text::escape;
 use quorate::typed::Schema;
 use quorate::typed::schema::Shape;
@@ -15,6 +16,21 @@ fn shape<'a>(schema: &'a Schema, part: i32, stream: &str) -> Result<&'a Shape> {
         schema
             .stream(stream)
             .ok_or_else(|| Failure::argument(&name(), "the service declares no type for it"))
+    })
+}
+
+/// Blocks for at most the configured timeout.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_schemaFetch(
+    env: Env<'_>,
+    class: Class,
+    config: &ClientConfig,
+) -> Array {
+    env.call(class, || {
+        let client: quorate::Client = quorate::Client::unconnected(config.clone())
+            .map_err(|error| Failure::new(Kind::Other, error))?;
+        let answer = client.request(Operation::Schema).wait();
+        Ok(env.array(answer.map_err(|error| Failure::new(Kind::Unavailable, error))?.bytes))
     })
 }
 

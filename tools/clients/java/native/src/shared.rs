@@ -1,6 +1,7 @@
 //! The methods behind Java's `Client` and `Gateway`.
 
 use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
 use quorate::client::{ClientConfig, Demand, Operation, SharedGateway};
@@ -8,9 +9,11 @@ use quorate::service::batch_items;
 use quorate::typed::Schema;
 use quorate::types::{NodeId, Sequence};
 
+use crate::delivery::Delivery;
 use crate::failure::{Failure, Kind};
 use crate::jvm::{Array, Class, Env};
 use crate::results::{Inlet, Results};
+use crate::{events, takeover};
 
 // The operations, as in `Native`.
 pub(crate) const COMMAND: i32 = 0;
@@ -21,6 +24,8 @@ const OPEN: i32 = 4;
 const TICKET: i32 = 5;
 const SCHEMA: i32 = 6;
 const CLOSE: i32 = 7;
+const ROOM: i32 = 8;
+const TAKE_OVER: i32 = 9;
 
 struct Shared {
     client: quorate::Client,
@@ -97,6 +102,8 @@ extern "system" fn Java_io_quorate_Native_sharedSubmit(
             TICKET => Operation::Ticket,
             SCHEMA => Operation::Query(Schema::QUERY.to_vec()),
             CLOSE => Operation::Close,
+            ROOM => Operation::Room,
+            TAKE_OVER => Operation::TakeOver(takeover::ticket(&bytes)?),
             other => return Err(Failure::argument("operation", other)),
         };
         let mut client = shared.client.with_timeout(Duration::from_nanos(timeout_ns));
@@ -109,6 +116,79 @@ extern "system" fn Java_io_quorate_Native_sharedSubmit(
         }
         shared.inlet.submit(&client, operation, token)
     });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedQueuedRequests(
+    env: Env<'_>,
+    class: Class,
+    shared: &Shared,
+) -> usize {
+    env.call(class, || Ok(shared.client.queued_requests()))
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedQueuedBytes(
+    env: Env<'_>,
+    class: Class,
+    shared: &Shared,
+) -> usize {
+    env.call(class, || Ok(shared.client.queued_bytes()))
+}
+
+/// A client that has stopped refuses the next command, so there is nothing to wait for.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedHasRoom(
+    env: Env<'_>,
+    class: Class,
+    shared: &Shared,
+) -> bool {
+    env.call(class, || Ok(shared.client.has_room() || shared.client.stop_cause().is_some()))
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedReportUnsent(
+    env: Env<'_>,
+    class: Class,
+    shared: &Shared,
+) {
+    env.call(class, || {
+        shared.client.report_unsent();
+        Ok(())
+    });
+}
+
+/// Throws if the client has stopped.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedCheck(env: Env<'_>, class: Class, shared: &Shared) {
+    env.call(class, || shared.client.stop_cause().map_or(Ok(()), |cause| Err(cause.into())));
+}
+
+/// Queues `token` once, when there is an event.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedWatchEvents(
+    env: Env<'_>,
+    class: Class,
+    shared: &Shared,
+    token: u64,
+) {
+    env.call(class, || {
+        let waker = shared.inlet.waker(token);
+        if shared.client.events().poll_ready(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_sharedNextEvent(
+    env: Env<'_>,
+    class: Class,
+    shared: &Shared,
+    delivery: &mut Delivery,
+) -> bool {
+    env.call(class, || Ok(events::deliver(&shared.client.events(), delivery)))
 }
 
 #[unsafe(no_mangle)]

@@ -17,13 +17,18 @@ from ._errors import (
     InternalError,
     InvalidError,
     NotSentError,
+    NumberReusedError,
     RejectedError,
+    ReplacedError,
     ServiceError,
+    SessionExpiredError,
+    StoppedError,
     TooOldError,
     UnavailableError,
     UndecodableError,
     UnknownOutcomeError,
 )
+from ._events import AsyncEvents, Event, EventKind, Events
 from ._gateway import Gateway
 from ._log import Entry, LogReader
 from ._native import VERSION as __version__
@@ -32,9 +37,11 @@ from ._pending import Pending
 from ._requests import LocalRead
 from ._schema import Schema
 from ._subscription import AsyncSubscription, Message, Subscription
+from ._takeover import StoredReply, Takeover
 
 __all__ = [
     "AsyncClient",
+    "AsyncEvents",
     "AsyncPending",
     "AsyncSubscription",
     "Client",
@@ -44,6 +51,9 @@ __all__ = [
     "DeniedError",
     "Entry",
     "Error",
+    "Event",
+    "EventKind",
+    "Events",
     "FieldError",
     "FileError",
     "Gateway",
@@ -53,11 +63,17 @@ __all__ = [
     "LogReader",
     "Message",
     "NotSentError",
+    "NumberReusedError",
     "Pending",
     "RejectedError",
+    "ReplacedError",
     "Schema",
     "ServiceError",
+    "SessionExpiredError",
+    "StoppedError",
+    "StoredReply",
     "Subscription",
+    "Takeover",
     "TooOldError",
     "UnavailableError",
     "UndecodableError",

@@ -9,9 +9,11 @@ from typing import Any
 from ._client import GRACE_S, Client, unavailable, warn_of_open_requests
 from ._config import Config, load
 from ._errors import Error, InvalidError, NotSentError
+from ._events import AsyncEvents
 from ._native import FilePath, Handle, Kind, check, lib
 from ._pending import Pending, Results
-from ._requests import LocalRead, Request, listed, local_query
+from ._requests import LocalRead, Request, listed, local_query, takeover
+from ._takeover import Takeover
 
 
 class AsyncPending(Pending):
@@ -42,8 +44,8 @@ class AsyncPending(Pending):
 class AsyncClient:
     """`Client` for the tasks of one event loop. Create it with `await AsyncClient.connect(...)`.
 
-    Each call queues its request at once and never blocks, so commands are applied in the order of the
-    calls. Cancelling a future does not recall its command.
+    Each call but `send` queues its request at once, so commands are applied in the order of the calls.
+    Cancelling a future does not recall its command.
     """
 
     def __init__(self, client: Client) -> None:
@@ -56,17 +58,35 @@ class AsyncClient:
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
         return await cls(Client._of(Handle("shared", "shared_new", load(config))))._open()
 
+    @classmethod
+    async def take_over(cls, config: Config | FilePath, ticket: str) -> tuple["AsyncClient", Takeover]:
+        """See `Client.take_over`."""
+        return await cls(Client._of(Handle("shared", "shared_new", load(config))))._take_over(ticket)
+
     def execute(self, command: object, *, timeout: float | None = None) -> asyncio.Future[Any]:
-        """Sends a command. The future raises RejectedError, NotSentError or UnknownOutcomeError."""
+        """Sends a command. The future raises as `Pending.result` does."""
         return self.submit(command, timeout=timeout)._future()
 
     def submit(self, command: object, *, timeout: float | None = None) -> AsyncPending:
         """Like `execute`, for a reply that must survive a cancellation or a timeout of the wait."""
         return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
 
+    async def send(self, command: object, *, timeout: float | None = None) -> AsyncPending:
+        """Like `submit`, but first waits until less than 1 MiB is queued, so that a loop never overflows the queue.
+
+        It returns once the command is queued; await the result for the reply. It raises NotSentError if there is
+        no room within `timeout`, which then applies to the command afresh. If it is cancelled, nothing was queued.
+        """
+        with self._client._sending:
+            while not self._client._has_room():
+                await self._call(Request(Kind.ROOM, timeout=timeout))
+        return self.submit(command, timeout=timeout)
+
     def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[AsyncPending]:
         """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
-        return self._enqueue(Request(Kind.COMMANDS, listed(commands), timeout))
+        with self._client._sending:
+            request = Request(Kind.COMMANDS, listed(commands), timeout)
+        return self._enqueue(request)
 
     def execute_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> asyncio.Future[list[Any]]:
         """See `Client.execute_batch`."""
@@ -74,7 +94,9 @@ class AsyncClient:
 
     def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> AsyncPending:
         """Queues a transaction, as `submit` queues a command."""
-        return self._enqueue(Request(Kind.BATCH, listed(commands), timeout))[0]
+        with self._client._sending:
+            request = Request(Kind.BATCH, listed(commands), timeout)
+        return self._enqueue(request)[0]
 
     def query(self, query: object = b"", *, timeout: float | None = None) -> asyncio.Future[Any]:
         """Makes a linearizable read. It is not ordered with commands that are in flight."""
@@ -92,6 +114,24 @@ class AsyncClient:
     ) -> asyncio.Future[LocalRead]:
         """See `Client.query_local`."""
         return self._call(local_query(query, at_least, within, wait, node, timeout))
+
+    @property
+    def queued_requests(self) -> int:
+        """See `Client.queued_requests`."""
+        return self._client.queued_requests
+
+    @property
+    def queued_bytes(self) -> int:
+        """See `Client.queued_bytes`."""
+        return self._client.queued_bytes
+
+    def events(self) -> AsyncEvents:
+        """Returns the session's events, from the client's creation on. Use one reader for each client."""
+        return AsyncEvents(self._client.events())
+
+    def stopped(self) -> Error | None:
+        """See `Client.stopped`."""
+        return self._client.stopped()
 
     def ticket(self) -> asyncio.Future[str]:
         """See `Client.ticket`."""
@@ -128,6 +168,12 @@ class AsyncClient:
         except NotSentError as error:
             raise unavailable(error) from None
         return self
+
+    async def _take_over(self, ticket: str) -> tuple["AsyncClient", Takeover]:
+        try:
+            return self, await self._call(takeover(ticket))
+        except NotSentError as error:
+            raise unavailable(error) from None
 
     def _enqueue(self, request: Request, handle: Handle | None = None) -> list[AsyncPending]:
         return self._client._enqueue(self._inbox.watched(), AsyncPending, request, handle)

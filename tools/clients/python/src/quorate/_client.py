@@ -9,9 +9,11 @@ from typing import Any, TypeVar
 from . import _native
 from ._config import Config, load
 from ._errors import Error, NotSentError, UnavailableError
-from ._native import Data, FilePath, Handle, Kind, check, lib, usable
+from ._events import Events
+from ._native import Data, FilePath, Handle, Kind, Status, check, lib, usable
 from ._pending import BYTES, Pending, Results
-from ._requests import Form, LocalRead, Request, listed, local_query, schema_probe
+from ._requests import Form, LocalRead, Request, listed, local_query, schema_probe, takeover
+from ._takeover import Takeover
 
 P = TypeVar("P", bound=Pending)
 
@@ -45,6 +47,19 @@ class Client:
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
         self._adopt(Handle("shared", "shared_new", load(config)))._open()
 
+    @classmethod
+    def take_over(cls, config: Config | FilePath, ticket: str) -> tuple["Client", Takeover]:
+        """Takes over the session of another client, which may still be running. Any ticket of the session will do.
+
+        Afterwards no further command of the other client is applied, and the `Takeover` says which of its commands
+        were. Nothing is resent. The new client has `strict_order` and `stop_on_expiry`, so its commands have
+        consecutive numbers. Only `close` closes its session.
+
+        Raises SessionExpiredError if the session no longer exists. After UnavailableError the other client may have
+        been replaced all the same, and the call can be repeated.
+        """
+        return cls._of(Handle("shared", "shared_new", load(config)))._take_over(ticket)
+
     def execute(self, command: object, *, timeout: float | None = None) -> Any:
         """Sends a command and returns the service's reply. Raises as `Pending.result` does.
 
@@ -52,23 +67,39 @@ class Client:
         """
         if type(command) is bytes and timeout is None:
             return BYTES.result(Handle("pending", "shared_send", usable(self._handle, "client"), command, len(command), 0))
-        return self._call(Request(Kind.COMMAND, [command], timeout))
+        with self._sending:
+            request = Request(Kind.COMMAND, [command], timeout)
+        return self._call(request)
+
+    def send(self, command: object, *, timeout: float | None = None) -> Pending:
+        """Like `submit`, but first waits until less than 1 MiB is queued, so that a loop never overflows the queue.
+
+        Raises NotSentError if there is no room within `timeout`, which then applies to the command afresh.
+        """
+        with self._sending:
+            while not self._has_room():
+                self._call(Request(Kind.ROOM, timeout=timeout))
+        return self.submit(command, timeout=timeout)
 
     def submit(self, command: object, *, timeout: float | None = None) -> Pending:
         """Queues a command, so that many can be in flight. It waits only while a backlog of 32 MiB shrinks."""
         if type(command) is not bytes and not isinstance(command, Data):
-            self._require_schema(type(command), timeout)
+            with self._sending:
+                self._require_schema(type(command), timeout)
         if self._credit < 0:
             self._catch_up()
         return self._send(self._results, Pending, command, timeout)
 
     def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[Pending]:
         """Like `submit` for each command, but faster. Each succeeds or fails alone. An invalid list queues nothing."""
-        values = listed(commands)
-        request = Request(Kind.COMMANDS, values, timeout)
-        self._require_schema(request.form.json_type, timeout)
-        if (half := len(values) // 2) and _size(request) > _CALL_BYTES_MAX:
-            request.check_lengths()
+        with self._sending:
+            values = listed(commands)
+            request = Request(Kind.COMMANDS, values, timeout)
+            self._require_schema(request.form.json_type, timeout)
+            if is_split := len(values) > 1 and _size(request) > _CALL_BYTES_MAX:
+                request.check_lengths()
+        if is_split:
+            half = len(values) // 2
             return self.submit_many(values[:half], timeout=timeout) + self.submit_many(values[half:], timeout=timeout)
         if self._credit < 0:
             self._catch_up()
@@ -80,8 +111,9 @@ class Client:
 
     def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> Pending:
         """Queues a transaction, as `submit` queues a command."""
-        request = Request(Kind.BATCH, listed(commands), timeout)
-        self._require_schema(request.form.json_type, timeout)
+        with self._sending:
+            request = Request(Kind.BATCH, listed(commands), timeout)
+            self._require_schema(request.form.json_type, timeout)
         if self._credit < 0:
             self._catch_up()
         return self._enqueue(self._results, Pending, request)[0]
@@ -108,12 +140,29 @@ class Client:
         read: LocalRead = self._call(local_query(query, at_least, within, wait, node, timeout))
         return read
 
+    @property
+    def queued_requests(self) -> int:
+        """How many requests wait to be sent. Requests in flight do not count."""
+        return self._measure(lib.quorate_shared_queued_requests)
+
+    @property
+    def queued_bytes(self) -> int:
+        """The memory of the requests that wait to be sent. Beyond 64 MiB, new ones end with NotSentError."""
+        return self._measure(lib.quorate_shared_queued_bytes)
+
+    def events(self) -> Events:
+        """Returns the session's events, from the client's creation on. Each event goes to only one reader."""
+        return Events(usable(self._handle, "client"))
+
+    def stopped(self) -> Error | None:
+        """Returns None while the client sends commands, and otherwise the ReplacedError or StoppedError that says why."""
+        status = lib.quorate_shared_stopped(usable(self._handle, "client"))
+        return None if status == Status.OK else _native.error(status)
+
     def ticket(self) -> str:
-        """Waits for the queued requests, and returns the secret for `Config(ticket=...)`.
+        """Waits for the queued requests, and returns the secret for `take_over` or `Config(ticket=...)`.
 
         From then on, only `close` closes the session. It outlives the process by `Config.session_timeout`.
-        After resuming, first resend every command since the ticket. Commands are matched by their order alone: a
-        different one is not applied, and gets the result of the original.
         """
         return str(self._call(Request(Kind.TICKET)))
 
@@ -163,6 +212,24 @@ class Client:
             raise unavailable(error) from None
         return self
 
+    def _take_over(self, ticket: str) -> tuple["Client", Takeover]:
+        try:
+            return self, self._call(takeover(ticket))
+        except NotSentError as error:
+            raise unavailable(error) from None
+
+    @property
+    def _sending(self) -> "_Sending":
+        return _Sending(self)
+
+    def _has_room(self) -> bool:
+        return bool(_native.quick.quorate_shared_wait_room(usable(self._handle, "client"), 0) == Status.OK)
+
+    def _measure(self, function: Any) -> int:
+        value = c_size_t()
+        check(function(usable(self._handle, "client"), value))
+        return value.value
+
     def _call(self, request: Request) -> Any:
         return request.form.result(Handle("pending", "shared_request", usable(self._handle, "client"), request.native))
 
@@ -178,13 +245,16 @@ class Client:
     def _send(self, results: Results, make: type[P], command: object, timeout: float | None) -> P:
         handle = self._handle
         if type(command) is not bytes or timeout is not None or handle is None:
-            return self._enqueue(results, make, Request(Kind.COMMAND, [command], timeout))[0]
+            with self._sending:
+                request = Request(Kind.COMMAND, [command], timeout)
+            return self._enqueue(results, make, request)[0]
         token, length = next(results.tokens), len(command)
         self._credit -= length + _OVERHEAD_BYTES
         results.running[token] = pending = make(results, BYTES)
         if status := _queue_send(results.handle._as_parameter_, handle._as_parameter_, command, length, token):
             del results.running[token]
-            check(status)
+            with self._sending:
+                check(status)
         return pending
 
     def _enqueue(self, results: Results, make: type[P], request: Request, handle: Handle | None = None) -> list[P]:
@@ -197,21 +267,20 @@ class Client:
         if status := lib.quorate_queue_request(results.handle, handle, request.native, first):
             for token in tokens:
                 del results.running[token]
-            check(status)
+            with self._sending if request.form.kind <= Kind.BATCH else contextlib.nullcontext():
+                check(status)
         return pending
 
     def _catch_up(self) -> None:
         """Frees the results that nobody waits for, and keeps a fast program from overrunning the send queue."""
-        handle, results, queued = usable(self._handle, "client"), self._results, c_size_t()
-        for _ in range(1 + len(results.running)):
-            if not results.collect(results.collected, 0):
-                break
-        while results.collected != self._stalled_at:
-            check(lib.quorate_shared_queued_bytes(handle, queued))
-            if queued.value < _BACKLOG_BYTES:
-                break
-            if not any(results.collect(results.collected, wait_ns) for wait_ns in _native.waits(_STALL_S)):
-                self._stalled_at = results.collected
+        results = self._results
+        with self._sending:
+            for _ in range(1 + len(results.running)):
+                if not results.collect(results.collected, 0):
+                    break
+            while results.collected != self._stalled_at and self.queued_bytes >= _BACKLOG_BYTES:
+                if not any(results.collect(results.collected, wait_ns) for wait_ns in _native.waits(_STALL_S)):
+                    self._stalled_at = results.collected
         self._credit = _CREDIT_BYTES
 
     def _close(self, timeout: float | None) -> None:
@@ -224,6 +293,20 @@ class Client:
         handle = self._handle or self._closing
         self._closing, self._handle = handle, None
         return None if handle is None or handle.is_inherited() else handle
+
+
+class _Sending:
+    """Encloses a step before a command is queued. If that fails, a client with `strict_order` must stop."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, failure: object, *details: object) -> None:
+        if failure is not None and (handle := self._client._handle) is not None:
+            lib.quorate_shared_report_unsent(handle)
 
 
 def unavailable(error: NotSentError) -> UnavailableError:

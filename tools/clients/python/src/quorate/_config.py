@@ -21,10 +21,15 @@ class Config:
     in_flight_max: int | None = None
     """The most requests in flight: up to 8,192, and 256 by default."""
     session_timeout: float | None = None
-    """Seconds that the group keeps the session of a client that is gone: at least 2, and 10 by default."""
+    """Seconds that the cluster keeps the session of a client that is gone: at least 2, and 10 by default."""
     ticket: str | None = field(default=None, repr=False)
     """Resumes a session. First resend, in their order, all commands after the last one that had a reply or a
-    rejection when the ticket was taken, except those that were not sent. None is applied twice."""
+    rejection when the ticket was taken, except those that were not sent. None is applied twice, and one that
+    differs from the original raises NumberReusedError. `Client.take_over` is easier to use correctly."""
+    stop_on_expiry: bool = False
+    """Raises SessionExpiredError once the cluster has expired the session, instead of opening a new one."""
+    strict_order: bool = False
+    """Raises StoppedError for every command after one that was not sent, so that the applied commands have no gap."""
 
 
 def for_later(config: Config | FilePath) -> Config:
@@ -52,4 +57,6 @@ def load(config: Config | FilePath) -> Handle:
         check(lib.quorate_config_set_session_timeout(handle, timeout_ns(config.session_timeout, "session_timeout")))
     if config.ticket is not None:
         check(lib.quorate_config_set_ticket(handle, string(config.ticket, "ticket")))
+    check(lib.quorate_config_set_stop_on_expiry(handle, config.stop_on_expiry))
+    check(lib.quorate_config_set_strict_order(handle, config.strict_order))
     return handle

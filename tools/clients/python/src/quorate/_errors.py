@@ -31,7 +31,7 @@ class DeniedError(Error):
 
 
 class NotSentError(Error):
-    """The request was not applied. It is safe to send it again."""
+    """The request was not applied. It may be sent again, unless it is too long or denied."""
 
 
 class RejectedError(Error):
@@ -61,6 +61,28 @@ class UndecodableError(Error):
 
 class UnknownOutcomeError(Error):
     """No reply arrived. A command was applied once or not at all, or may still be applied."""
+
+
+class ReplacedError(UnknownOutcomeError):
+    """Another client has taken the session over, and this one has stopped.
+
+    A command that was in flight may have been applied before the takeover, but never after it.
+    """
+
+
+class StoppedError(Error):
+    """The command was not applied, and neither is any later one of this client.
+
+    This class itself is raised under `Config.strict_order`, after an earlier command was not sent.
+    """
+
+
+class SessionExpiredError(StoppedError):
+    """The session has expired, and the client does not open another. See `Config.stop_on_expiry`."""
+
+
+class NumberReusedError(StoppedError):
+    """A resumed client has sent other bytes under a number that the session had used. Use `take_over` instead."""
 
 
 class TooOldError(Error):

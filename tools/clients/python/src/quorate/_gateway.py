@@ -6,10 +6,11 @@ from ._async_client import AsyncClient
 from ._client import Client
 from ._config import Config, for_later, load
 from ._native import FilePath, Handle, usable
+from ._takeover import Takeover
 
 
 class Gateway:
-    """Creates clients that share one socket and one native thread. It needs feature level 4.
+    """Creates clients that share one socket and one native thread.
 
     Each has its own session, identity and queue. The gateway connects when its first session does.
     """
@@ -29,6 +30,18 @@ class Gateway:
     ) -> AsyncClient:
         """Like `session`, for asyncio."""
         return await AsyncClient(self._unconnected(name, credential_file, ticket))._open()
+
+    def take_over(
+        self, ticket: str, *, name: str | None = None, credential_file: FilePath | None = None
+    ) -> tuple[Client, Takeover]:
+        """Takes over a session, as `Client.take_over` does. The replaced client need not have used a gateway."""
+        return self._unconnected(name, credential_file, None)._take_over(ticket)
+
+    async def async_take_over(
+        self, ticket: str, *, name: str | None = None, credential_file: FilePath | None = None
+    ) -> tuple[AsyncClient, Takeover]:
+        """Like `take_over`, for asyncio. Use `asyncio.gather` to take over many sessions at once."""
+        return await AsyncClient(self._unconnected(name, credential_file, None))._take_over(ticket)
 
     def close(self) -> None:
         """Refuses new sessions. The others keep working, and the channel closes after the last one."""

@@ -47,6 +47,10 @@ class Status(enum.IntEnum):
     INTERRUPTED = 16
     UNTYPED = 17
     UNDECODABLE = 18
+    REPLACED = 19
+    NUMBER_REUSED = 20
+    EXPIRED = 21
+    STOPPED = 22
 
 
 class Kind(enum.IntEnum):
@@ -59,6 +63,8 @@ class Kind(enum.IntEnum):
     TICKET = 6
     SCHEMA = 7
     CLOSE = 8
+    ROOM = 9
+    TAKE_OVER = 10
 
 
 class Bytes(ctypes.Structure):
@@ -102,6 +108,14 @@ class Span(ctypes.Structure):
     _fields_ = (("first", c_uint64), ("count", c_size_t), ("bytes", c_size_t))
 
 
+class Event(ctypes.Structure):
+    _fields_ = (("session", c_uint64), ("dropped", c_uint64), ("kind", c_uint32))
+
+
+class StoredReply(ctypes.Structure):
+    _fields_ = (("number", c_uint64), ("sequence", c_uint64), ("reply", Bytes), ("status", c_int), ("rejection", c_uint16))
+
+
 class Message(ctypes.Structure):
     _fields_ = (("number", c_uint64), ("generation", c_uint64), ("bytes", Bytes))
 
@@ -133,20 +147,33 @@ SIGNATURES: dict[str, list[Any]] = {
     "config_set_in_flight_max": [c_void_p, c_size_t],
     "config_set_session_timeout": [c_void_p, c_uint64],
     "config_set_ticket": [c_void_p, c_char_p],
+    "config_set_stop_on_expiry": [c_void_p, c_bool],
+    "config_set_strict_order": [c_void_p, c_bool],
     "shared_new": [c_void_p, _NEW],
     "shared_send": [c_void_p, c_char_p, c_size_t, c_uint64, _NEW],
     "shared_request": [c_void_p, POINTER(Request), _NEW],
     "shared_queued_bytes": [c_void_p, POINTER(c_size_t)],
+    "shared_queued_requests": [c_void_p, POINTER(c_size_t)],
+    "shared_wait_room": [c_void_p, c_uint64],
+    "shared_report_unsent": [c_void_p],
+    "shared_stopped": [c_void_p],
+    "shared_events": [c_void_p, _NEW],
+    "events_next": [c_void_p, c_uint64, POINTER(Event)],
+    "events_notify": [c_void_p, c_void_p, c_uint64],
     "gateway_new": [c_void_p, _NEW],
     "gateway_session": [c_void_p, c_void_p, _NEW],
     "pending_wait": [c_void_p, c_uint64, POINTER(Reply)],
     "pending_info": [c_void_p, POINTER(ReplyInfo)],
+    "pending_takeover": [c_void_p, _NEW],
+    "takeover_last_applied": [c_void_p, POINTER(c_uint64)],
+    "takeover_reply": [c_void_p, c_size_t, POINTER(StoredReply)],
     "queue_new": [_NEW],
     "queue_send": [c_void_p, c_void_p, c_char_p, c_size_t, c_uint64],
     "queue_request": [c_void_p, c_void_p, POINTER(Request), c_uint64],
     "queue_read": [c_void_p, c_uint64, c_uint64, c_void_p, c_size_t, c_void_p, c_size_t, POINTER(Span)],
     "queue_pending": [c_void_p, c_uint64, _NEW],
     "queue_descriptor": [c_void_p, POINTER(c_int)],
+    "schema_request": [c_void_p, _NEW],
     "schema_new": [Bytes, _NEW],
     "schema_encode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
     "schema_decode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
@@ -179,14 +206,31 @@ _ERRORS: dict[int, type[_errors.Error]] = {
     Status.PANIC: _errors.InternalError,
     Status.UNTYPED: _errors.InvalidError,
     Status.UNDECODABLE: _errors.UndecodableError,
+    Status.REPLACED: _errors.ReplacedError,
+    Status.NUMBER_REUSED: _errors.NumberReusedError,
+    Status.EXPIRED: _errors.SessionExpiredError,
+    Status.STOPPED: _errors.StoppedError,
 }
+_HANDLES = (
+    "config",
+    "shared",
+    "gateway",
+    "pending",
+    "queue",
+    "events",
+    "takeover",
+    "schema",
+    "notifier",
+    "subscriber",
+    "log",
+)
 
 
 def _load(loader: type[ctypes.CDLL]) -> ctypes.CDLL:
     library = loader(str(Path(__file__).with_name("libquorate.so")))
     for name, parameters in SIGNATURES.items():
         getattr(library, f"quorate_{name}").argtypes = parameters
-    for kind in ("config", "shared", "gateway", "pending", "queue", "schema", "notifier", "subscriber", "log"):
+    for kind in _HANDLES:
         free = getattr(library, f"quorate_{kind}_free")
         free.argtypes, free.restype = [c_void_p], None
     library.quorate_last_error.restype = library.quorate_version.restype = c_char_p

@@ -21,6 +21,7 @@ _ResultBuffer = ctypes.c_char * (_RESULTS_MAX * RESULT.size)
 _ReplyBuffer = ctypes.c_char * 65536
 # Exceeds the commands of one call, so that each call has its own range of tokens.
 _TOKEN_STEP = 2**20 + 1
+_MORE_THAN_BYTES = (Kind.LOCAL_QUERY, Kind.TAKE_OVER)
 
 BYTES = Form(Kind.COMMAND, None)
 
@@ -43,8 +44,8 @@ class Pending:
     def result(self, timeout: float | None = None) -> Any:
         """Waits for the reply, at most until the request's own timeout. Every call gives the same result.
 
-        Raises RejectedError, NotSentError or UnknownOutcomeError. If `timeout` seconds pass first, it raises
-        TimeoutError, and the request continues.
+        Raises RejectedError, NotSentError, UnknownOutcomeError or StoppedError. If `timeout` seconds pass first, it
+        raises TimeoutError, and the request continues.
         """
         while (outcome := self._outcome) is None:
             if not self._wait(timeout):
@@ -89,12 +90,12 @@ class Results:
         check(status)
         replies, end = ctypes.string_at(buffer, span.bytes), 0
         rows = RESULT.iter_unpack(ctypes.string_at(results, span.count * RESULT.size))
-        running, on_end, local = self.running, self._on_end, Kind.LOCAL_QUERY
+        running, on_end = self.running, self._on_end
         for number, (token, sequence, length, status) in enumerate(rows, span.first):
             end += length
             if (pending := running.get(token)) is not None:
                 pending._sequence = sequence
-                if status or pending._form.kind is local:
+                if status or (pending._form is not BYTES and pending._form.kind in _MORE_THAN_BYTES):
                     self._attach(pending, number)
                 else:
                     pending._outcome = replies[end - length : end]

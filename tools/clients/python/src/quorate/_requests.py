@@ -10,6 +10,7 @@ from typing import Any
 from . import _native
 from ._errors import FieldError, InvalidError, RejectedError, ServiceError, UndecodableError
 from ._native import Data, Handle, Kind, Status, check, lib
+from ._takeover import takeover_of
 
 _REQUEST_BYTES_MAX = 1 << 20
 _JSON_BYTES_MAX = 16 << 20
@@ -99,6 +100,10 @@ def schema_probe(of: type, timeout: float | None) -> Request:
     return Request(Kind.QUERY, [_Encoded(b"", of)], timeout)
 
 
+def takeover(ticket: str) -> Request:
+    return Request(Kind.TAKE_OVER, [_native.string(ticket, "ticket")])
+
+
 def local_query(
     query: object, at_least: int, within: float | None, wait: float, node: int | None, timeout: float | None
 ) -> Request:
@@ -137,6 +142,8 @@ class Form:
             pass
         if status != Status.OK:
             raise self._error(status, reply)
+        if self.kind == Kind.TAKE_OVER:
+            return takeover_of(pending)
         value = self.value(reply.bytes.copy())
         if self.kind != Kind.LOCAL_QUERY:
             return value

@@ -5,16 +5,18 @@ import json
 from typing import Any
 
 from . import _native
-from ._client import Client
-from ._config import Config, for_later
-from ._errors import InvalidError, RejectedError, UndecodableError
-from ._native import Data, FilePath, Handle, Kind, Status, check, lib
-from ._requests import Request, encode
+from ._client import unavailable
+from ._config import Config, for_later, load
+from ._errors import NotSentError, UndecodableError
+from ._native import Data, FilePath, Handle, Status, check, lib
+from ._pending import BYTES
+from ._requests import encode
 
 
 class Schema:
-    """A typed service's schema. The first use fetches it from the leader, and blocks for that.
+    """A typed service's schema. The first use fetches it from any node, and blocks for that.
 
+    That needs neither a session nor a quorum, and a credential can replace the client key.
     A `part` is "command", "reply", "error", "query", "answer" or "stream:NAME".
     """
 
@@ -54,10 +56,9 @@ class Schema:
                 handle, is_fresh = self._fetch(), True
 
     def _fetch(self) -> Handle:
-        with Client(self._config) as client:
-            try:
-                reply = client._call(Request(Kind.SCHEMA))
-            except RejectedError as error:
-                raise InvalidError(f"the service has no schema: the request for it was {error}") from None
+        try:
+            reply = BYTES.result(Handle("pending", "schema_request", load(self._config)))
+        except NotSentError as error:
+            raise unavailable(error) from None
         self._handle = Handle("schema", "schema_new", _native.Bytes.of(reply))
         return self._handle

@@ -6,19 +6,24 @@ import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Supplier;
 
 /**
  * A session that any number of platform or virtual threads can share. Each call queues a copy of
- * its request and returns at once. Commands are applied exactly once, in the order of the calls,
- * through failovers. If the cluster ends the session, the next request opens a new one.
+ * its request, and all but {@code send} return at once. Commands are applied exactly once, in the
+ * order of the calls, through failovers. If the cluster expires the session, the next request
+ * opens a new one, unless {@link Config#withStopOnExpiry} is set.
  *
  * <p>Each future ends by the timeout, with a reply or with {@link RejectedException}, {@link
- * NotSentException} or {@link UnknownOutcomeException}. Up to 64 MiB of requests can be queued. A
- * request cannot be recalled, so {@code cancel} returns false and the result still arrives. {@code
- * orTimeout} replaces the result, so call it on a {@code copy}, or use {@link #withTimeout}.
+ * NotSentException}, {@link UnknownOutcomeException} or {@link StoppedException}. Up to 64 MiB of
+ * requests can be queued; beyond that, the returned future has already failed. A request cannot be
+ * recalled, so {@code cancel} returns false and the result still arrives. {@code orTimeout}
+ * replaces the result, so call it on a {@code copy}, or use {@link #withTimeout}.
  *
  * <p>One thread completes the futures in order, and runs their dependent actions. If an action
  * waits for a {@code CompletableFuture}, another thread continues with the later ones. Any other
@@ -63,21 +68,60 @@ public final class Client implements AutoCloseable {
   }
 
   static Client connect(Config config, Function<Long, Session> start) throws InterruptedException {
+    Client client = create(config, start);
+    client.open(Native.OPEN, new byte[0]);
+    return client;
+  }
+
+  /**
+   * Takes over the session of another client, which may still be running. Any ticket of the session
+   * will do, however old.
+   *
+   * <p>Afterwards no further command of the other client is applied, and the result says which of
+   * its commands were. Nothing is resent. The new client has {@linkplain Config#withStrictOrder
+   * strict order} and {@linkplain Config#withStopOnExpiry stops on expiry}, so its commands have
+   * consecutive numbers. Only {@link #close} closes its session.
+   *
+   * @throws SessionExpiredException if the session no longer exists
+   * @throws UnavailableException if no leader completes the takeover; the other client may have
+   *     been replaced all the same, and the call can be repeated
+   */
+  public static Takeover<Client> takeOver(Config config, String ticket)
+      throws InterruptedException {
+    return takeOver(config, ticket, Session::alone);
+  }
+
+  static Takeover<Client> takeOver(Config config, String ticket, Function<Long, Session> start)
+      throws InterruptedException {
+    byte[] text = Bytes.utf8(ticket.strip());
+    Client client = create(config, start);
+    return new Takeover<>(client, client.open(Native.TAKE_OVER, text));
+  }
+
+  private static Client create(Config config, Function<Long, Session> start)
+      throws InterruptedException {
     Session session = config.create(start, Session::release);
-    Client client = new Client(session, config.timeoutNanos(), new Owner(session));
+    return new Client(session, config.timeoutNanos(), new Owner(session));
+  }
+
+  /** Makes the first request, and releases the client if that fails. */
+  private byte[] open(int operation, byte[] request) throws InterruptedException {
     try {
-      client.submit(Native.OPEN, new byte[0]).get();
-    } catch (InterruptedException interrupt) {
-      client.owner.release.clean();
-      throw interrupt;
+      return submit(operation, request).get().bytes();
+    } catch (InterruptedException | RuntimeException failure) {
+      owner.release.clean();
+      throw failure;
     } catch (ExecutionException failure) {
-      client.detach();
-      if (failure.getCause().getCause() instanceof DeniedException denied) {
+      detach();
+      Throwable cause = failure.getCause();
+      if (cause.getCause() instanceof DeniedException denied) {
         throw new DeniedException(denied.getMessage());
       }
-      throw new UnavailableException(failure.getCause().getMessage());
+      if (operation == Native.TAKE_OVER && cause instanceof SessionExpiredException) {
+        throw new SessionExpiredException(cause.getMessage());
+      }
+      throw new UnavailableException(cause.getMessage());
     }
-    return client;
   }
 
   /** Returns a view of the same session with another timeout. Closing either closes both. */
@@ -90,19 +134,98 @@ public final class Client implements AutoCloseable {
     return new JsonClient(this);
   }
 
-  /** Sends a command. */
+  /** Sends a command. Never blocks: a loop that outruns the cluster should use {@code send}. */
   public CompletableFuture<Reply> execute(byte[] command) {
-    return submit(Native.COMMAND, command);
+    return execute(Native.COMMAND, () -> command, false);
   }
 
   /** Sends a buffer's remaining bytes as a command. Its position does not change. */
   public CompletableFuture<Reply> execute(ByteBuffer command) {
-    return execute(Bytes.copy(command));
+    return execute(Native.COMMAND, () -> Bytes.copy(command), false);
+  }
+
+  /** A command that cannot be encoded leaves a gap, as any other unsent command does. */
+  CompletableFuture<Reply> execute(int operation, Supplier<byte[]> encoder, boolean isJson) {
+    byte[] bytes;
+    try {
+      bytes = Objects.requireNonNull(encoder.get(), "the request is null");
+    } catch (RuntimeException | Error notEncoded) {
+      session.reportUnsent();
+      throw notEncoded;
+    }
+    return submit(operation, bytes, isJson, Demand.ANY);
   }
 
   /** Sends commands that are applied atomically. See {@link Reply#items}. */
   public CompletableFuture<Reply> executeBatch(List<byte[]> commands) {
-    return submit(Native.BATCH, Bytes.join(commands));
+    return execute(Native.BATCH, () -> Bytes.join(commands), false);
+  }
+
+  /**
+   * Like {@link #execute(byte[])}, but first waits until less than 1 MiB is queued, so that a loop
+   * never overflows the queue. The timeout applies to that wait, and then to the command afresh.
+   *
+   * @throws NotSentException if the queue has no room within the timeout
+   * @throws InterruptedException if the wait is interrupted; the command was not queued
+   */
+  public CompletableFuture<Reply> send(byte[] command) throws InterruptedException {
+    awaitRoom();
+    return execute(command);
+  }
+
+  /** Like {@link #send(byte[])}, for a buffer's remaining bytes. Its position does not change. */
+  public CompletableFuture<Reply> send(ByteBuffer command) throws InterruptedException {
+    awaitRoom();
+    return execute(command);
+  }
+
+  /** Like {@link #executeBatch}, but waits for room as {@link #send(byte[])} does. */
+  public CompletableFuture<Reply> sendBatch(List<byte[]> commands) throws InterruptedException {
+    awaitRoom();
+    return executeBatch(commands);
+  }
+
+  void awaitRoom() throws InterruptedException {
+    try {
+      while (!session.hasRoom()) {
+        submit(Native.ROOM, new byte[0]).get();
+      }
+    } catch (InterruptedException | RuntimeException | Error failure) {
+      session.reportUnsent();
+      throw failure;
+    } catch (ExecutionException failure) {
+      session.reportUnsent();
+      throw new NotSentException(failure.getCause().getMessage());
+    }
+  }
+
+  /** Returns how many requests wait to be sent. Requests in flight do not count. */
+  public long queuedRequests() {
+    return session.call(Native::sharedQueuedRequests);
+  }
+
+  /** Returns the memory of the requests that wait to be sent. The limit is 64 MiB. */
+  public long queuedBytes() {
+    return session.call(Native::sharedQueuedBytes);
+  }
+
+  /**
+   * Passes the session's events to a listener, in order, starting with the first connection. The
+   * listener runs like a dependent action. An exception that it throws goes to the thread's
+   * uncaught-exception handler. Events that are still unread when the client closes are dropped.
+   *
+   * @throws IllegalStateException if the client already has a listener
+   */
+  public void onEvent(Consumer<SessionEvent> listener) {
+    session.listen(Objects.requireNonNull(listener, "the listener is null"));
+  }
+
+  /**
+   * Returns why the client has stopped for good, as a {@link ReplacedException} or a {@link
+   * StoppedException}. It is empty while the client sends commands.
+   */
+  public Optional<QuorateException> stopped() {
+    return session.call(address -> Native.failureOf(Native::sharedCheck, address));
   }
 
   /** Makes a linearizable read. It is not ordered with commands that are in flight. */
@@ -116,8 +239,8 @@ public final class Client implements AutoCloseable {
   }
 
   /**
-   * Returns a ticket for {@link Config#withTicket}, which resumes at the first command that is
-   * queued after this call. Anyone who has it can act as this session.
+   * Returns a ticket for {@link #takeOver}, or for {@link Config#withTicket}, which resumes at the
+   * first command that is queued after this call. Anyone who has it can act as this session.
    */
   public CompletableFuture<String> ticket() {
     return submit(Native.TICKET, new byte[0]).thenApply(Reply::text);

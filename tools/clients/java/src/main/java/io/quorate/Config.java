@@ -19,6 +19,8 @@ public final class Config {
   private long sessionTimeoutNanos;
   private int inFlightMax;
   private int sharedMemory;
+  private boolean stopOnExpiry;
+  private boolean strictOrder;
 
   private Config(byte[] file) {
     this.file = file;
@@ -63,10 +65,28 @@ public final class Config {
   }
 
   /**
+   * Makes a {@link Client} stop when the cluster has expired its session: later requests then fail
+   * with {@link SessionExpiredException}. By default the client opens a new session.
+   */
+  public Config withStopOnExpiry(boolean enabled) {
+    return with(copy -> copy.stopOnExpiry = enabled);
+  }
+
+  /**
+   * Makes a {@link Client} send no further command once one was not sent, so that the applied
+   * commands have no gap. Later commands then fail with {@link StoppedException}. By default each
+   * command fails alone.
+   */
+  public Config withStrictOrder(boolean enabled) {
+    return with(copy -> copy.strictOrder = enabled);
+  }
+
+  /**
    * Resumes the session of {@link Client#ticket} or {@link PolledClient#ticket}. First send again,
    * in their original order, all commands that were unanswered when the ticket was taken or were
-   * sent later. They get their original results, and none is applied twice. Commands are matched
-   * by their order alone: a different one is not applied, and gets the result of the original.
+   * sent later. They get their original results, and none is applied twice. One that differs from
+   * the original fails with {@link NumberReusedException}. Leave out those that were not sent; a
+   * program that cannot know which those are must use {@link Client#takeOver} instead.
    */
   public Config withTicket(String ticket) {
     return with(copy -> copy.ticket = Bytes.utf8(ticket.strip()));
@@ -81,6 +101,8 @@ public final class Config {
     copy.sessionTimeoutNanos = sessionTimeoutNanos;
     copy.inFlightMax = inFlightMax;
     copy.sharedMemory = sharedMemory;
+    copy.stopOnExpiry = stopOnExpiry;
+    copy.strictOrder = strictOrder;
     change.accept(copy);
     return copy;
   }
@@ -103,7 +125,8 @@ public final class Config {
     long config =
         Native.configNew(
             file, name, credentialFile, ticket,
-            timeoutNanos, sessionTimeoutNanos, inFlightMax, sharedMemory);
+            timeoutNanos, sessionTimeoutNanos, inFlightMax, sharedMemory,
+            stopOnExpiry, strictOrder);
     try {
       return constructor.apply(config);
     } finally {

@@ -70,6 +70,18 @@ public final class Gateway implements AutoCloseable {
   }
 
   /**
+   * Takes over a session, as {@link Client#takeOver} does. The replaced client need not have used a
+   * gateway.
+   */
+  public Takeover<Client> takeOver(Config config, String ticket) throws InterruptedException {
+    try {
+      return Client.takeOver(config, ticket, channel::newSession);
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+
+  /**
    * Refuses new sessions. The open clients keep working, and the socket and the threads are
    * released when the last of them is closed.
    */

@@ -2,6 +2,7 @@ package io.quorate;
 
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Supplier;
 
 /**
  * A {@link Client} that converts between JSON and a typed service's messages. {@link Reply#text} is
@@ -19,13 +20,25 @@ public final class JsonClient {
 
   /** Sends a command. */
   public CompletableFuture<Reply> execute(String command) {
-    return client.submit(Native.COMMAND, Bytes.utf8(command), true, Demand.ANY);
+    return client.execute(Native.COMMAND, () -> Bytes.utf8(command), true);
   }
 
   /** Sends commands that are applied atomically. The reply is an array. */
   public CompletableFuture<Reply> executeBatch(List<String> commands) {
-    byte[] batch = Bytes.join(commands.stream().map(Bytes::utf8).toList());
-    return client.submit(Native.BATCH, batch, true, Demand.ANY);
+    Supplier<byte[]> batch = () -> Bytes.join(commands.stream().map(Bytes::utf8).toList());
+    return client.execute(Native.BATCH, batch, true);
+  }
+
+  /** Like {@link #execute}, but waits for room as {@link Client#send(byte[])} does. */
+  public CompletableFuture<Reply> send(String command) throws InterruptedException {
+    client.awaitRoom();
+    return execute(command);
+  }
+
+  /** Like {@link #executeBatch}, but waits for room as {@link Client#send(byte[])} does. */
+  public CompletableFuture<Reply> sendBatch(List<String> commands) throws InterruptedException {
+    client.awaitRoom();
+    return executeBatch(commands);
   }
 
   /** Makes a linearizable read, as {@link Client#query} does. */

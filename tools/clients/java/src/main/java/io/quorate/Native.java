@@ -2,6 +2,8 @@ package io.quorate;
 
 import java.lang.ref.Cleaner;
 import java.nio.ByteBuffer;
+import java.util.Optional;
+import java.util.function.LongConsumer;
 
 /** The functions in native/src. They trust the addresses that they get; see {@link Handle}. */
 final class Native {
@@ -13,6 +15,8 @@ final class Native {
   static final int TICKET = 5;
   static final int SCHEMA = 6;
   static final int CLOSE = 7;
+  static final int ROOM = 8;
+  static final int TAKE_OVER = 9;
 
   static {
     NativeLoader.load();
@@ -45,7 +49,21 @@ final class Native {
       case 11 -> throw new EncodeException(message, Bytes.text(payload));
       case 12 -> throw new DecodeException(message, payload);
       case 13 -> throw new NotSentException(new DeniedException(message));
+      case 14 -> throw new ReplacedException(message, first);
+      case 15 -> throw new NumberReusedException(message);
+      case 16 -> throw new SessionExpiredException(message);
+      case 17 -> throw new StoppedException(message);
       default -> throw new QuorateException(message);
+    }
+  }
+
+  /** Returns the exception that a native check throws, if any. */
+  static Optional<QuorateException> failureOf(LongConsumer check, long address) {
+    try {
+      check.accept(address);
+      return Optional.empty();
+    } catch (QuorateException failure) {
+      return Optional.of(failure);
     }
   }
 
@@ -55,11 +73,18 @@ final class Native {
 
   static native long configNew(
       byte[] file, byte[] name, byte[] credentialFile, byte[] ticket,
-      long timeoutNanos, long sessionTimeoutNanos, long inFlightMax, int sharedMemory);
+      long timeoutNanos, long sessionTimeoutNanos, long inFlightMax, int sharedMemory,
+      boolean stopOnExpiry, boolean strictOrder);
 
   static native void configFree(long config);
 
-  static native long polledNew(long config);
+  static native long polledNew(long config, byte[] ticket);
+
+  static native byte[] polledTakeover(long client);
+
+  static native boolean polledNextEvent(long client, long delivery);
+
+  static native void polledCheck(long client);
 
   static native boolean polledAwaitOpen(long client, long waitNanos);
 
@@ -101,6 +126,20 @@ final class Native {
       long client, long token, int operation, byte[] request, boolean isJson, long timeoutNanos,
       long withinNanos, long atLeast, long waitNanos, int node);
 
+  static native long sharedQueuedRequests(long client);
+
+  static native long sharedQueuedBytes(long client);
+
+  static native boolean sharedHasRoom(long client);
+
+  static native void sharedReportUnsent(long client);
+
+  static native void sharedCheck(long client);
+
+  static native void sharedWatchEvents(long client, long token);
+
+  static native boolean sharedNextEvent(long client, long delivery);
+
   static native void sharedFree(long client);
 
   static native long subscriberNew(
@@ -115,6 +154,8 @@ final class Native {
   static native boolean subscriberIsCaughtUp(long subscriber);
 
   static native void subscriberFree(long subscriber);
+
+  static native byte[] schemaFetch(long config);
 
   static native long schemaNew(byte[] answer);
 

@@ -27,6 +27,7 @@ public final class PolledClient implements AutoCloseable {
   private final Handle handle;
   private final long timeoutNanos;
   private final Delivery delivery = new Delivery();
+  private final Delivery events = new Delivery();
   private final Answer answer = new Answer(delivery);
   private final Waits.Step receive = this::receive;
   private ByteBuffer request = Bytes.direct(0);
@@ -34,8 +35,8 @@ public final class PolledClient implements AutoCloseable {
   private int inFlight;
   private boolean wasRefused;
 
-  private PolledClient(long config, long timeoutNanos) {
-    this.handle = new Handle("client", Native.polledNew(config), Native::polledFree);
+  private PolledClient(long config, byte[] ticket, long timeoutNanos) {
+    this.handle = new Handle("client", Native.polledNew(config, ticket), Native::polledFree);
     this.timeoutNanos = timeoutNanos;
   }
 
@@ -48,8 +49,23 @@ public final class PolledClient implements AutoCloseable {
    * @throws SessionEndedException if the session to be resumed has ended
    */
   public static PolledClient connect(Config config) throws InterruptedException {
+    return open(config, null);
+  }
+
+  /**
+   * Takes over a session, as {@link Client#takeOver} does. The id of the new client's first command
+   * follows {@link Takeover#lastApplied}.
+   */
+  public static Takeover<PolledClient> takeOver(Config config, String ticket)
+      throws InterruptedException {
+    PolledClient client = open(config, Bytes.utf8(ticket.strip()));
+    return new Takeover<>(client, client.handle.call(Native::polledTakeover));
+  }
+
+  private static PolledClient open(Config config, byte[] ticket) throws InterruptedException {
+    long timeoutNanos = config.timeoutNanos();
     PolledClient client =
-        config.create(file -> new PolledClient(file, config.timeoutNanos()), PolledClient::detach);
+        config.create(file -> new PolledClient(file, ticket, timeoutNanos), PolledClient::detach);
     try {
       Waits.await(client.handle, Native::polledAwaitOpen, Long.MAX_VALUE);
       return client;
@@ -107,11 +123,14 @@ public final class PolledClient implements AutoCloseable {
 
   /**
    * Returns the next answer, or null. Never blocks. Each accepted request ends with one answer, or
-   * with one of the first two exceptions.
+   * with one of the first three exceptions.
    *
-   * @throws UnknownOutcomeException if a request has ended without a reply
+   * @throws UnknownOutcomeException if a request has ended without a reply; it is a {@link
+   *     ReplacedException} if another client has taken the session over
+   * @throws NumberReusedException if a resumed client's command differs from the original
    * @throws NotSentException if the leader has refused a request as too long
-   * @throws SessionEndedException if the session and all its requests have ended
+   * @throws SessionEndedException if the session and all its requests have ended; see {@link
+   *     #stopped}
    */
   public Answer poll() {
     long address = handle.enter();
@@ -141,7 +160,25 @@ public final class PolledClient implements AutoCloseable {
     return Optional.ofNullable(handle.call(Native::polledProblem)).map(Bytes::text);
   }
 
-  /** Returns a ticket for {@link Config#withTicket}. Anyone who has it can act as this session. */
+  /** Returns the next event of the session, starting with the first connection, or null. */
+  public SessionEvent pollEvent() {
+    long address = handle.enter();
+    try {
+      return Native.polledNextEvent(address, events.address) ? new SessionEvent(events) : null;
+    } finally {
+      handle.exit();
+    }
+  }
+
+  /** As {@link Client#stopped}. A polled client always stops when its session expires. */
+  public Optional<QuorateException> stopped() {
+    return handle.call(address -> Native.failureOf(Native::polledCheck, address));
+  }
+
+  /**
+   * Returns a ticket for {@link #takeOver} or {@link Config#withTicket}. Anyone who has it can act
+   * as this session.
+   */
   public String ticket() {
     return Bytes.text(handle.call(Native::polledTicket));
   }
@@ -234,7 +271,7 @@ public final class PolledClient implements AutoCloseable {
       boolean hasArrived = delivery.receive(Native::polledPoll, address, waitNanos);
       inFlight -= hasArrived ? 1 : 0;
       return hasArrived;
-    } catch (UnknownOutcomeException | NotSentException failure) {
+    } catch (UnknownOutcomeException | NotSentException | NumberReusedException failure) {
       inFlight--;
       throw failure;
     }

@@ -2,6 +2,9 @@ package io.quorate;
 
 /** The service or the engine rejected the request. The state did not change. */
 public class RejectedException extends QuorateException {
+  /** The code of a message that a typed service cannot decode, or that needs a later version. */
+  public static final int UNKNOWN_MESSAGE = 2;
+
   private static final long serialVersionUID = 1;
 
   private final int code;

@@ -9,7 +9,7 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /**
  * Converts between JSON and the bytes of a typed service. Threads can share it. After a service
- * upgrade, fetch it again with {@link Client#schema}.
+ * upgrade, fetch it again with {@link #fetch} or {@link Client#schema}.
  */
 public final class Schema {
   /** One of the service's message types. */
@@ -39,6 +39,17 @@ public final class Schema {
     }
     address = Native.schemaNew(answer);
     ADDRESSES.put(new PhantomReference<>(this, UNREACHABLE), address);
+  }
+
+  /**
+   * Asks any node for its schema, which needs neither a session nor a quorum. A credential can
+   * replace the client key, as it can for a {@link Subscriber}.
+   *
+   * @throws UnavailableException if no node answers within the timeout
+   * @throws QuorateException if the service has no schema
+   */
+  public static Schema fetch(Config config) throws InterruptedException {
+    return new Schema(config.create(Native::schemaFetch, unused -> {}));
   }
 
   /** Converts JSON to bytes, or throws {@link EncodeException}. */

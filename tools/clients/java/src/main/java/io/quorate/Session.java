@@ -3,10 +3,15 @@ package io.quorate;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import java.util.function.LongFunction;
 
 /** A native shared client, which is freed once it is closed and has no request left. */
 final class Session {
   private static final int REQUESTS_MAX = 1 << 20;
+
+  /** With this many incomplete futures there is no room, because the actions are too slow. */
+  private static final int BACKLOG_MAX = 1 << 16;
 
   final Completer completer;
   private final AtomicInteger incomplete = new AtomicInteger();
@@ -17,6 +22,9 @@ final class Session {
 
   /** It is 0 after the client was freed. */
   private long address;
+
+  /** The token that announces the next events, once there is a listener. */
+  private Long eventToken;
 
   private volatile boolean isClosed;
 
@@ -46,9 +54,7 @@ final class Session {
     lock.lock();
     incomplete.incrementAndGet();
     try {
-      if (isClosed) {
-        throw new IllegalStateException("the client is closed");
-      }
+      checkOpen();
       if (operation != Native.CLOSE) {
         checkLimits();
       }
@@ -60,14 +66,31 @@ final class Session {
     } catch (QuorateException refusal) {
       request.fail(refusal);
     } finally {
-      lock.unlock();
-      if (!isQueued) {
-        completer.forget(token);
-        countEnd();
-        freeIfDone();
+      try {
+        if (!isQueued) {
+          withdraw(token, isCommand);
+        }
+      } finally {
+        lock.unlock();
       }
     }
     return request;
+  }
+
+  /** The caller holds the lock, so that no other thread's command can pass the unsent one. */
+  private void withdraw(Long token, boolean isCommand) {
+    completer.forget(token);
+    countEnd();
+    if (isCommand) {
+      reportUnsent();
+    }
+    freeIfDone();
+  }
+
+  private void checkOpen() {
+    if (isClosed) {
+      throw new IllegalStateException("the client is closed");
+    }
   }
 
   private void checkLimits() {
@@ -76,6 +99,69 @@ final class Session {
     }
     if (completer.isOutOfThreads()) {
       throw new NotSentException(Completer.TOO_MANY_THREADS);
+    }
+  }
+
+  /** Makes a native call that does not wait. */
+  <T> T call(LongFunction<T> function) {
+    lock.lock();
+    try {
+      checkOpen();
+      return function.apply(address);
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  boolean hasRoom() {
+    return call(Native::sharedHasRoom) && incomplete.get() < BACKLOG_MAX;
+  }
+
+  /** Tells the native client of a command that it will not get. */
+  void reportUnsent() {
+    lock.lock();
+    try {
+      if (address != 0) {
+        Native.sharedReportUnsent(address);
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  void listen(Consumer<SessionEvent> listener) {
+    lock.lock();
+    try {
+      checkOpen();
+      if (eventToken != null) {
+        throw new IllegalStateException("the client already has an event listener");
+      }
+      new EventPump(this, listener).arm();
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  /** Runs the task once, when there is an event. */
+  void watchEvents(Completer.Task task) {
+    lock.lock();
+    try {
+      if (address != 0) {
+        eventToken = completer.newToken();
+        completer.expect(eventToken, task);
+        Native.sharedWatchEvents(address, eventToken);
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  boolean nextEvent(Delivery delivery) {
+    lock.lock();
+    try {
+      return address != 0 && Native.sharedNextEvent(address, delivery.address);
+    } finally {
+      lock.unlock();
     }
   }
 
@@ -120,6 +206,9 @@ final class Session {
     lock.lock();
     try {
       if (address != 0) {
+        if (eventToken != null) {
+          completer.forget(eventToken);
+        }
         Native.sharedFree(address);
         address = 0;
         completer.release();

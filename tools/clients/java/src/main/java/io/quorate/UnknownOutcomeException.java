@@ -2,10 +2,10 @@ package io.quorate;
 
 /**
  * No reply is available. The command was applied once or not at all, or may still be applied.
- * <b>Sending it again may apply it twice.</b> Resume the session with {@link Config#withTicket}, or
+ * <b>Sending it again may apply it twice.</b> Learn the outcome with {@link Client#takeOver}, or
  * ask the service.
  */
-public final class UnknownOutcomeException extends QuorateException {
+public class UnknownOutcomeException extends QuorateException {
   private static final long serialVersionUID = 1;
 
   private final long request;

@@ -6,8 +6,8 @@ import static io.quorate.Fixture.config;
 import static io.quorate.Fixture.failure;
 import static io.quorate.Fixture.send;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.charset.Charset;
 import java.nio.file.Path;
@@ -49,7 +49,9 @@ class JsonChecks {
         Client untyped = Client.connect(config())) {
       Future<?> negative = client.json().execute(open("-1"));
       assertEquals("Open.balance", failure(EncodeException.class, negative).path());
-      assertNotEquals(0, failure(RejectedException.class, client.execute(bytes("?"))).code());
+      RejectedException unknown = failure(RejectedException.class, client.execute(bytes("?")));
+      assertEquals(RejectedException.UNKNOWN_MESSAGE, unknown.code());
+      assertTrue(unknown.getMessage().contains("decode"), unknown.getMessage());
       failure(EncodeException.class, untyped.json().execute("1"));
       failure(QuorateException.class, untyped.schema());
     }
@@ -69,6 +71,16 @@ class JsonChecks {
       assertEquals("{\"Exists\":" + account + "}", schema.decode(Schema.Part.ERROR, again.bytes()));
       assertThrows(DecodeException.class, () -> schema.decode(Schema.Part.REPLY, command));
     }
+  }
+
+  @Test
+  void schemaNeedsOnlyCredential() throws Exception {
+    Path file = Path.of(System.getProperty("ledger"));
+    Config keyless = Config.of(file.resolveSibling("desk/client.toml")).withTimeout(PATIENCE);
+    Path credential = file.resolveSibling("desk.credential");
+    Schema schema = Schema.fetch(keyless.withCredentialFile(credential));
+    assertEquals("7", schema.decode(Schema.Part.REPLY, new byte[] {7}));
+    assertThrows(QuorateException.class, () -> Schema.fetch(config()));
   }
 
   /** The ledger publishes nothing, so this adds the sequencer's stream to its schema. */

@@ -9,7 +9,10 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 
 /** Ends without closing its client: {@code Program CASE PREFIX [LEADER_PROCESS]}. */
 final class Program {
@@ -28,6 +31,7 @@ final class Program {
       case "hook" -> Runtime.getRuntime().addShutdownHook(new Thread(() -> queue(client, prefix)));
       case "polled" -> queuePolled(prefix);
       case "crash" -> pollThroughCrash(prefix, Long.parseLong(arguments[2]));
+      case "expiry" -> outliveSessions();
       case "failed" -> failTwiceAndLookOnce(client);
       case "unhandled" -> leaveOneFailureUnhandled(client);
       default -> leaveUnanswered(client);
@@ -69,6 +73,28 @@ final class Program {
         assertEquals(++answered, answer.request());
       }
     }
+  }
+
+  /** Stops this process for longer than its sessions' timeout. */
+  private static void outliveSessions() throws Exception {
+    Config brief = config().withSessionTimeout(Duration.ofSeconds(2));
+    Client stopping = Client.connect(brief.withStopOnExpiry(true));
+    Client reopening = Client.connect(brief);
+    CountDownLatch expired = new CountDownLatch(2);
+    for (Client client : List.of(stopping, reopening)) {
+      client.onEvent(event -> {
+        if (event.kind() == SessionEvent.Kind.SESSION_EXPIRED) {
+          expired.countDown();
+        }
+      });
+    }
+    do {
+      String pause = "kill -STOP $PPID; sleep 3; kill -CONT $PPID";
+      new ProcessBuilder("sh", "-c", pause).start().waitFor();
+    } while (!expired.await(3, TimeUnit.SECONDS));
+    reopening.execute(bytes("again")).get();
+    Throwable cause = failure(StoppedException.class, stopping.execute(bytes("never")));
+    System.out.println("stopped: " + cause.getClass().getSimpleName());
   }
 
   private static void failTwiceAndLookOnce(Client client) {

@@ -1,0 +1,143 @@
+package io.quorate;
+
+import static io.quorate.Fixture.PATIENCE;
+import static io.quorate.Fixture.bytes;
+import static io.quorate.Fixture.config;
+import static io.quorate.Fixture.failure;
+import static io.quorate.Fixture.send;
+import static io.quorate.Fixture.waiting;
+import static io.quorate.Fixture.whileFrozen;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.quorate.SessionEvent.Kind;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import org.junit.jupiter.api.Test;
+
+/** Takeovers, events and back-pressure. */
+class SessionChecks {
+  private static final byte[] COMMAND = bytes("session");
+  private static final byte[] LARGE = new byte[64 << 10];
+
+  @Test
+  void sessionPassesFromPolledClientToGatewayAndBack() throws Exception {
+    try (PolledClient first = PolledClient.connect(config());
+        Gateway gateway = Gateway.open(config())) {
+      String ticket = first.ticket();
+      send(() -> first.send(COMMAND));
+      long sequence = first.poll(PATIENCE).sequence();
+
+      Takeover<Client> second = gateway.takeOver(config(), ticket);
+      assertLastReply(second, 1, sequence);
+      assertThrows(SessionEndedException.class, () -> first.poll(PATIENCE));
+      assertInstanceOf(ReplacedException.class, first.stopped().orElseThrow());
+      List<Kind> kinds = new ArrayList<>();
+      for (SessionEvent event = first.pollEvent(); event != null; event = first.pollEvent()) {
+        kinds.add(event.kind());
+      }
+      assertEquals(Kind.CONNECTED, kinds.get(0));
+      assertEquals(Kind.REPLACED, kinds.get(kinds.size() - 1));
+
+      try (Client carried = second.client()) {
+        sequence = carried.execute(COMMAND).get().sequence();
+        Takeover<PolledClient> third = PolledClient.takeOver(config(), ticket);
+        try (PolledClient polled = third.client()) {
+          assertLastReply(third, 2, sequence);
+          failure(ReplacedException.class, carried.execute(COMMAND));
+          assertEquals(3, send(() -> polled.send(COMMAND)));
+        }
+      }
+    }
+  }
+
+  private static void assertLastReply(Takeover<?> takeover, long number, long sequence) {
+    StoredReply last = takeover.replies().get(takeover.replies().size() - 1);
+    assertEquals(List.of(number, number), List.of(takeover.lastApplied(), last.number()));
+    assertEquals(sequence, last.sequence());
+    assertEquals(sequence, ByteBuffer.wrap(last.bytes()).order(ByteOrder.LITTLE_ENDIAN).getLong());
+    assertFalse(last.isRejected());
+  }
+
+  @Test
+  void takeoverNeedsTheTicketOfAnOpenSession() {
+    String gone = "fffff-1-1-1";
+    assertThrows(SessionExpiredException.class, () -> Client.takeOver(config(), gone));
+    assertThrows(SessionExpiredException.class, () -> PolledClient.takeOver(config(), gone));
+    assertThrows(IllegalArgumentException.class, () -> Client.takeOver(config(), "1-2"));
+    assertThrows(IllegalArgumentException.class, () -> PolledClient.takeOver(config(), "1-2"));
+  }
+
+  @Test
+  void polledClientWithOtherBytesGetsNoReply() throws Exception {
+    try (Client first = Client.connect(config())) {
+      String ticket = first.ticket().get();
+      first.execute(COMMAND).get();
+      try (PolledClient second = PolledClient.connect(config().withTicket(ticket))) {
+        send(() -> second.send(bytes("cancel")));
+        assertThrows(NumberReusedException.class, () -> second.poll(PATIENCE));
+        assertEquals(0, second.inFlight());
+      }
+    }
+  }
+
+  @Test
+  void listenerThatThrowsStillGetsLaterEvents() throws Exception {
+    BlockingQueue<Kind> kinds = new LinkedBlockingQueue<>();
+    try (Client client = Client.connect(config())) {
+      client.onEvent(event -> {
+        kinds.add(event.kind());
+        throw new IllegalStateException("expected by the test: " + event);
+      });
+      assertThrows(IllegalStateException.class, () -> client.onEvent(event -> {}));
+      assertEquals(Kind.CONNECTED, kinds.take());
+      Client.takeOver(config(), client.ticket().get()).client().close();
+      Kind kind = kinds.take();
+      while (kind != Kind.REPLACED) {
+        kind = kinds.take();
+      }
+    }
+  }
+
+  @Test
+  void sendWaitsForRoom() throws Throwable {
+    try (Client client = Client.connect(config().withInFlightMax(1))) {
+      List<CompletableFuture<Reply>> replies = new ArrayList<>();
+      List<Fixture.Waiter> sender = new ArrayList<>();
+      whileFrozen(() -> {
+        while (client.queuedBytes() < (1 << 20) + 2 * LARGE.length) {
+          replies.add(client.execute(LARGE));
+        }
+        assertTrue(client.queuedRequests() >= 16);
+        Client brief = client.withTimeout(Duration.ofMillis(50));
+        assertThrows(NotSentException.class, () -> brief.send(COMMAND));
+        waiting("Stage.get", () -> client.send(COMMAND)).interrupt();
+        sender.add(waiting("Stage.get", () -> client.send(COMMAND).get()));
+      });
+      Reply last = (Reply) sender.get(0).result().get();
+      replies.forEach(reply -> assertTrue(reply.join().sequence() < last.sequence()));
+      assertEquals(0, client.queuedRequests());
+    }
+  }
+
+  @Test
+  void strictOrderSendsNothingAfterAnUnsentCommand() throws Exception {
+    try (Client client = Client.connect(config().withStrictOrder(true))) {
+      final CompletableFuture<Reply> earlier = client.execute(COMMAND);
+      assertTrue(client.stopped().isEmpty());
+      assertThrows(IllegalArgumentException.class, () -> client.json().execute("😀".substring(1)));
+      failure(StoppedException.class, client.send(COMMAND));
+      assertTrue(earlier.get().sequence() > 0);
+      assertEquals(StoppedException.class, client.stopped().orElseThrow().getClass());
+    }
+  }
+}
