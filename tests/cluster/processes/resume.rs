@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Child, ChildStdin, Stdio};
 
 use crate::group::{CALM, Group, SMALL, err, out, quorate, send_signal};
 use quorate::client::{ClientState, Outcome};
@@ -48,16 +48,15 @@ fn give_up(group: &Group, followers: &[usize], round: usize, session: &Path) {
         }
         kept.push('\n');
     }
-    fs::write(session, kept).unwrap();
+    fs::write(session, &kept).unwrap();
     // Nobody can say yet: the session and its commands are kept again.
     let session = session.to_str().unwrap();
     let asked = ["--input", "/dev/null", "--timeout", "1", "--session", session];
     let asked = group.run(0, "send", &asked);
     assert_eq!(asked.status.code(), Some(3), "{}", err(&asked));
-    let told = out(&asked);
-    assert!(told.lines().all(|line| line.starts_with("unknown")), "{told}");
-    // A busy host may have taken so long that the leader has stepped down: then there was nobody to send them to.
-    assert!(told.lines().count() == 3 || err(&asked).contains("NO_QUORUM"), "{}", err(&asked));
+    // Resuming is an entry in the log, so without a quorum nothing is sent.
+    assert_eq!(out(&asked), "");
+    assert_eq!(fs::read_to_string(session).unwrap(), kept);
 }
 
 /// What became of them, and nothing else.
@@ -143,4 +142,45 @@ fn send_saves_its_session_on_sigterm() {
     let resume = ["--input", "/dev/null", "--session", session.to_str().unwrap()];
     let resumed = group.run(0, "send", &resume);
     assert!(resumed.status.success() && out(&resumed).starts_with("xxx"), "{resumed:?}");
+}
+
+/// Starts `send --session` with a pipe as its input, and waits for the reply to one line.
+fn start_send(group: &Group, session: &Path, line: &str) -> (Child, ChildStdin) {
+    let mut send = quorate();
+    send.args(["send", "--timeout", "40", "--session"]).arg(session);
+    send.arg("--config").arg(&group.nodes[0].file);
+    let piped = send.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut send = piped.spawn().unwrap();
+    let mut input = send.stdin.take().unwrap();
+    writeln!(input, "{line}").unwrap();
+    let mut replies = BufReader::new(send.stdout.as_mut().unwrap()).lines();
+    assert!(replies.any(|reply| reply.unwrap() == line));
+    (send, input)
+}
+
+#[test]
+fn send_with_an_outdated_session_file_acknowledges_nothing_falsely() {
+    let group = Group::start(1, "echo", SMALL);
+    let mut caller = group.client("first");
+    let ticket = caller.host.client.ticket().unwrap();
+    caller.call(b"hi");
+    let (session, saved) = (group.path().join("session"), format!("{ticket}\n6869\n"));
+    fs::write(&session, &saved).unwrap();
+    let (first, mut input) = start_send(&group, &session, "new");
+    assert!(!session.exists(), "a later run would reuse the number of the new command");
+
+    // A copy of the file replaces the first run, whose second command differs.
+    fs::write(&session, &saved).unwrap();
+    let other = group.path().join("input");
+    fs::write(&other, "other\n").unwrap();
+    let args = ["--input", other.to_str().unwrap(), "--session", session.to_str().unwrap()];
+    let second = group.run(0, "send", &args);
+    assert_eq!(second.status.code(), Some(3), "{second:?}");
+    assert!(out(&second).contains("\nrejected: the session has already used"), "{second:?}");
+
+    writeln!(input, "late").unwrap();
+    drop(input);
+    let first = first.wait_with_output().unwrap();
+    assert_eq!(first.status.code(), Some(3), "{first:?}");
+    assert!(err(&first).contains("another client has taken over the session"), "{first:?}");
 }

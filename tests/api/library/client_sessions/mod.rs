@@ -4,6 +4,7 @@ mod events;
 mod order;
 mod relay;
 mod schema;
+mod takeover;
 
 use std::time::{Duration, Instant};
 

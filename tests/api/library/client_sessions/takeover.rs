@@ -1,0 +1,153 @@
+//! One client takes over from another.
+
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::client::ClientEvent::Replaced;
+use quorate::client::{
+    ClientError, CloseCause, Outcome, PolledClient, Request, SessionTicket, SharedGateway,
+    StopCause,
+};
+use quorate::types::ClientSequence;
+
+use super::{Node, PATIENCE, both_clients, events_until, wait_until};
+
+#[path = "../../../../tools/examples/standby_gateway.rs"]
+#[allow(dead_code)] // its `main`
+mod example;
+
+/// How many commands the echo service has applied.
+fn applied(node: &Node) -> u64 {
+    let answer = node.engine.query(b"", PATIENCE).unwrap().reply;
+    u64::from_le_bytes(*answer.first_chunk().unwrap())
+}
+
+#[test]
+fn takeover_reports_the_last_command_and_stops_the_old_client() {
+    let node = Node::start();
+    let (olds, gateway) = (both_clients(&node.relayed()), SharedGateway::new(&node.direct()));
+    for (old, through_gateway) in olds.into_iter().zip([true, false]) {
+        let ticket = old.ticket().wait().unwrap();
+        old.execute(b"one").wait().unwrap();
+        old.execute(b"two").wait().unwrap();
+        node.relay.set_up(false);
+        let late = old.execute(b"late");
+        let taking = if through_gateway {
+            gateway.as_ref().unwrap().take_over(node.direct(), ticket)
+        } else {
+            Client::take_over(node.direct(), ticket)
+        };
+        let (new, takeover): (Client, _) = taking.wait().unwrap();
+        assert_eq!(takeover.last_applied, ClientSequence(2));
+        assert_eq!(takeover.replies.last().unwrap().reply, b"two");
+        node.relay.set_up(true);
+        let late = late.wait();
+        assert!(
+            matches!(late, Err(ClientError::Replaced | ClientError::Stopped(StopCause::Replaced))),
+            "{late:?}"
+        );
+        events_until(&old.events(), Replaced(ticket.session()));
+        old.clone().close().wait().unwrap();
+        let refused = old.execute(b"again").wait();
+        assert!(matches!(refused, Err(ClientError::Stopped(StopCause::Replaced))), "{refused:?}");
+        assert_eq!(new.numbered(ClientSequence(3)).execute(b"three").wait().unwrap(), b"three");
+    }
+    assert_eq!(applied(&node), 6);
+}
+
+#[test]
+fn polled_client_takes_over_and_learns_that_it_was_replaced() {
+    let node = Node::start();
+    let mut old = PolledClient::new(&node.direct()).unwrap();
+    assert!(old.wait_until_open(PATIENCE).unwrap());
+    let ticket = old.ticket().unwrap();
+    old.send(b"one").unwrap();
+    while old.poll(PATIENCE).unwrap().is_none() {}
+    let mut new = PolledClient::take_over(&node.direct(), ticket).unwrap();
+    assert!(new.wait_until_open(PATIENCE).unwrap());
+    let stored = new.takeover().unwrap().replies.pop().unwrap();
+    assert_eq!(
+        (stored.number.0, stored.outcome, &stored.reply[..]),
+        (1, Outcome::Applied, &b"one"[..])
+    );
+    assert_eq!(new.send(b"two"), Ok(Request::Command(ClientSequence(2))));
+    events_until(&old.events(), Replaced(ticket.session()));
+    assert_eq!(old.poll(Duration::ZERO), Err(CloseCause::SessionLost));
+    assert_eq!(old.stop_cause(), Some(StopCause::Replaced));
+}
+
+#[test]
+fn new_command_after_a_timeout_and_a_resume_never_gets_the_old_reply() {
+    let node = Node::start();
+    let old: Client = Client::connect_with(node.relayed()).wait().unwrap();
+    node.relay.set_up(false);
+    let timed_out = old.with_timeout(Duration::from_secs(1)).execute(b"buy 100").wait();
+    assert!(matches!(timed_out, Err(ClientError::Unknown)), "{timed_out:?}");
+    node.relay.set_up(true);
+    wait_until(|| applied(&node) == 1);
+    let mut config = node.direct();
+    config.resume = Some(old.ticket().wait().unwrap());
+    let resumed: Client = Client::connect_with(config.clone()).wait().unwrap();
+    let (cancel, later) = (resumed.execute(b"cancel all"), resumed.execute(b"later"));
+    assert!(matches!(cancel.wait(), Err(ClientError::NumberReused)));
+    assert!(matches!(later.wait(), Err(ClientError::Stopped(StopCause::NumberReused))));
+    assert_eq!(applied(&node), 1);
+
+    let ticket = resumed.ticket().wait().unwrap();
+    let (new, _): (Client, _) = Client::take_over(config, ticket).wait().unwrap();
+    assert_eq!(new.execute(b"cancel all").wait().unwrap(), b"cancel all");
+}
+
+#[test]
+fn failed_takeover_never_opens_a_session() {
+    let node = Node::start();
+    let gone: SessionTicket = "7fffffff-1-1-1".parse().unwrap();
+    let expired = Client::<quorate::client::Untyped>::take_over(node.direct(), gone).wait();
+    assert!(matches!(expired, Err(ClientError::Stopped(StopCause::SessionExpired))), "{expired:?}");
+
+    node.relay.set_up(false);
+    let client: Client = Client::unconnected(node.relayed()).unwrap();
+    let hasty = client.with_timeout(Duration::from_millis(30));
+    let taking = hasty.request(quorate::client::Operation::TakeOver(gone));
+    let queued = client.execute(b"queued");
+    assert!(matches!(taking.wait(), Err(ClientError::NotSent(_))));
+    node.relay.set_up(true);
+    for refused in [queued.wait(), client.query(b"").wait()] {
+        assert!(matches!(refused, Err(ClientError::Stopped(StopCause::TakeoverFailed))));
+    }
+}
+
+#[test]
+fn standby_gateway_of_the_manual_applies_each_order_once() {
+    let page = include_str!("../../../../docs/how-to/run-a-standby-gateway.md");
+    assert!(page.contains(include_str!("../../../../tools/examples/standby_gateway.rs")));
+
+    let node = Node::start();
+    let ticket_file = node.directory.path().join("ticket");
+    let order = |number: u64| Ok(format!("order-{number}"));
+    let primary = example::start_primary(node.relayed(), &ticket_file).unwrap();
+    let mut standby_report = Vec::new();
+    // The primary is cut off with orders in flight, and comes back after the standby has finished.
+    let orders = (1..=300).map(order).enumerate().map(|(index, next)| {
+        if index == 100 {
+            wait_until(|| applied(&node) >= 50);
+            node.relay.set_up(false);
+        } else if index == 200 {
+            let report = &mut standby_report;
+            let (standby, done) =
+                example::start_standby(node.direct(), &ticket_file, report).unwrap();
+            assert!((50..=100).contains(&done), "{done}");
+            example::forward(&standby, (1..=300).map(order), done, report).unwrap();
+            node.relay.set_up(true);
+        }
+        next
+    });
+    let mut primary_report = Vec::new();
+    let error = example::forward(&primary, orders, 0, &mut primary_report).unwrap_err();
+    assert!(error.to_string().contains("another client has taken over"), "{error}");
+    assert_eq!(applied(&node), 300);
+    let reports = String::from_utf8([primary_report, standby_report].concat()).unwrap();
+    let reported: std::collections::BTreeSet<_> =
+        reports.lines().map(|line| line.trim_end_matches(" (stored)").to_owned()).collect();
+    assert_eq!(reported, (1..=300).map(|number| format!("{number} order-{number}")).collect());
+}
