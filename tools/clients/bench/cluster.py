@@ -77,9 +77,9 @@ class Cluster:
     def data(self, node: int) -> Path:
         return self.directory / "group" / f"node-{node}"
 
-    def run(self, *arguments: str, node: int = 0) -> str:
+    def run(self, *arguments: str, node: int = 0, timeout_s: float = PATIENCE_S) -> str:
         command = [str(self.program), *arguments, "--config", str(self.config(node))]
-        done = subprocess.run(command, capture_output=True, text=True, cwd=self.directory, timeout=PATIENCE_S)
+        done = subprocess.run(command, capture_output=True, text=True, cwd=self.directory, timeout=timeout_s)
         if done.returncode != 0:
             raise RuntimeError(f"{command}: {done.stderr}")
         return done.stdout

@@ -74,7 +74,8 @@ def violations(results: dict[Command, tuple[int, int]], stream: list[tuple[Comma
 
 
 def applied(cluster: Cluster) -> list[tuple[Command, int]]:
-    lines = cluster.run("subscribe", "--stream=commands", "--from=1", "--no-follow", "--json", node=cluster.leader())
+    command = ["subscribe", "--stream=commands", "--from=1", "--no-follow", "--json"]
+    lines = cluster.run(*command, node=cluster.leader(), timeout_s=10 * PATIENCE_S)
     messages = ((line["text"][1:].split("-"), line["sequence"]) for line in map(json.loads, lines.splitlines()))
     return [((int(session), int(number)), sequence) for (session, number), sequence in messages]
 
