@@ -40,7 +40,7 @@
 compile_error!("quorate needs a 64-bit host: it memory-maps segments and uses 64-bit positions");
 
 // The command line imports the library by name, as the tools do.
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", all(test, feature = "sim-program")))]
 extern crate self as quorate;
 
 pub mod client;
@@ -56,7 +56,12 @@ pub mod types;
 
 #[cfg(feature = "io")]
 mod api;
-// As a test program of their own, the models would need a second optimised build of the library.
+// As test programs of their own, the campaigns and the models would need a second optimised build
+// of the library.
+#[cfg(all(test, feature = "sim-program"))]
+#[path = "../tests/campaigns/mod.rs"]
+#[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
+mod campaigns;
 #[cfg(all(test, feature = "sim"))]
 #[path = "../tests/model/mod.rs"]
 #[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code

@@ -227,7 +227,7 @@ pub(super) fn run_campaign(args: &Args) -> u8 {
         Some(wanted) => {
             if let Some((name, checkers)) = args.planted().iter().find(|(name, _)| *name == wanted)
             {
-                return find_planted_bug(args, name, checkers);
+                return find_planted_bug(args, name, checkers).err().unwrap_or(EXIT_FINDINGS);
             }
             eprintln!("--mutant {wanted}: unknown planted bug; `--mutant list` prints the names");
             return EXIT_USAGE;
@@ -269,27 +269,28 @@ pub(super) fn run_campaign(args: &Args) -> u8 {
     if failure.is_none() && complete { EXIT_DONE } else { EXIT_FINDINGS }
 }
 
-/// Runs seeds with a planted bug until a checker detects it.
-fn find_planted_bug(args: &Args, name: &str, checkers: &[&str]) -> u8 {
+/// Runs seeds with a planted bug until one of `checkers` detects it, and returns that seed. The
+/// error is the exit code for a search that ended in any other way.
+pub(super) fn find_planted_bug(args: &Args, name: &str, checkers: &[&str]) -> Result<u64, u8> {
     let from = args.from.unwrap_or(0);
     let (totals, failure) = campaign(args, from);
     let Some(failure) = failure else {
         println!("{name}: not noticed in {} seeds", totals.seeds);
-        return EXIT_DONE;
+        return Err(EXIT_DONE);
     };
     let Failure { seed, checker, text } = &failure;
     println!("{name}: seed {seed}, {text}");
     if !checkers.contains(&checker.as_str()) {
         println!("{name}: {checker} noticed it, not {}", checkers.join(" or "));
-        return EXIT_FAILURE;
+        return Err(EXIT_FAILURE);
     }
     // The same seed must pass without the bug.
     if let Verdict::Failure(failure) = run_seed(&args.simulation(*seed).without_planted_bug()) {
         println!("{name}: seed {seed} also fails without the planted bug: {}", failure.text);
-        return EXIT_FAILURE;
+        return Err(EXIT_FAILURE);
     }
     println!("{name}: noticed by {checker} after {} seeds", seed - from + 1);
-    EXIT_FINDINGS
+    Ok(*seed)
 }
 
 fn campaign(args: &Args, from: u64) -> (Totals, Option<Failure>) {

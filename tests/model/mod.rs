@@ -1,7 +1,7 @@
 //! The shipped election type, with the shipped node state and commit rule, model-checked within small bounds.
 //! `holds` requires a complete search, and `holds_so_far` a fixed number of states. Disabling a rule must produce a violation.
 //!
-//! The library includes this module in its unit tests. `cargo test-sim model:: -- --nocapture` prints what was explored.
+//! The library includes this module in its unit tests. `cargo test-sim model:: --nocapture` prints what was explored.
 
 mod edge;
 mod edge_cases;

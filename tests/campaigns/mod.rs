@@ -1,0 +1,113 @@
+//! The simulator campaigns that every change must pass, and the search for each planted bug.
+//!
+//! The library includes this module in its unit tests, so that one optimised build serves the
+//! scenarios, the models and the campaigns. Run them with `cargo test-campaigns`. Each campaign
+//! uses two threads and prints the `quorate simulate` command that repeats a failing seed.
+
+#[allow(clippy::duplicate_mod)] // with the feature `cli`, the command line has this file too
+#[path = "../../src/cli/simulate.rs"]
+mod simulate;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::time::{SystemTime, UNIX_EPOCH};
+use std::{env, fs, iter};
+
+use clap::Parser;
+
+use crate::error::EXIT_DONE;
+use crate::mutants::Mutant;
+
+/// One line for each planted bug: its name, and a seed in which a checker notices it.
+const SEEDS_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.ci/planted-bugs.seeds");
+
+#[derive(Parser)]
+struct Simulate {
+    #[command(flatten)]
+    args: simulate::Args,
+}
+
+/// Parses the flags of `quorate simulate`.
+fn parse(flags: &str) -> simulate::Args {
+    Simulate::parse_from(iter::once("simulate").chain(flags.split(' '))).args
+}
+
+fn passes(flags: &str) {
+    assert_eq!(simulate::run_campaign(&parse(flags)), EXIT_DONE, "quorate simulate {flags}");
+}
+
+/// Runs seeds that no earlier run has tried. They are too few to reach every coverage point.
+fn passes_with_fresh_seeds(flags: &str) {
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    passes(&format!("--from {} --any-coverage {flags}", seconds * 1000));
+}
+
+#[test]
+fn fixed_seeds() {
+    passes("--from 1 --seeds 900");
+}
+
+#[test]
+fn fresh_seeds() {
+    passes_with_fresh_seeds("--seeds 200");
+}
+
+#[test]
+fn quorum_lost_for_good() {
+    passes_with_fresh_seeds("--seeds 60 --lose-quorum");
+}
+
+#[test]
+fn quorum_lost_for_good_in_short_runs() {
+    passes_with_fresh_seeds("--seeds 500 --lose-quorum --short");
+}
+
+#[test]
+fn no_multicast_and_small_mtus() {
+    passes("--from 1 --seeds 100 --odd-network --any-coverage");
+}
+
+#[test]
+fn damaged_files_and_clock_steps() {
+    passes("--from 1 --seeds 300 --host-faults");
+}
+
+#[test]
+fn streams() {
+    passes("--from 0 --seeds 360 --streams");
+}
+
+#[test]
+fn sites() {
+    passes("--from 1 --seeds 100 --sites");
+}
+
+#[test]
+fn service_upgrades() {
+    passes("--from 1 --seeds 100 --upgrade --any-coverage");
+}
+
+/// A change to the engine or the simulator can make a recorded seed miss. The search then
+/// continues, which only takes longer. `QUORATE_BLESS=1` records the seeds that were found.
+#[test]
+fn every_planted_bug_is_noticed() {
+    let before = fs::read_to_string(SEEDS_FILE).unwrap();
+    let recorded: BTreeMap<_, _> = before.lines().filter_map(|line| line.split_once(' ')).collect();
+    let (mut after, mut missed, mut outdated) = (String::new(), Vec::new(), 0);
+    for (_, name, checkers) in Mutant::ALL {
+        let from: u64 = recorded.get(name).map_or(0, |seed| seed.parse().unwrap());
+        let args = parse(&format!("--mutant {name} --from {from} --seeds 10000"));
+        let seed = simulate::find_planted_bug(&args, name, checkers).unwrap_or_else(|_| {
+            missed.push(name);
+            from
+        });
+        outdated += usize::from(seed != from);
+        writeln!(after, "{name} {seed}").unwrap();
+    }
+    if env::var_os("QUORATE_BLESS").is_some() {
+        fs::write(SEEDS_FILE, after).unwrap();
+    } else if outdated > 0 {
+        println!("NOTE: {outdated} seeds of planted bugs are out of date; see CONTRIBUTING.md");
+    }
+    assert!(missed.is_empty(), "the expected checkers did not notice {missed:?}");
+}
