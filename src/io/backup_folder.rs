@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::files::{DiskError, HostDisk, LOCK_NAME};
 use super::ownership::create_directory_like;
+use crate::frame::levels::LEVEL_5_MARKER;
 use crate::journal::Disk;
 use crate::journal::backup::MANIFEST_NAME;
 use crate::journal::output::copy::is_output_file;
@@ -116,6 +117,7 @@ impl BackupFolder {
 fn is_of_a_backup(name: &str) -> bool {
     let bare = name.strip_suffix(".new").unwrap_or(name);
     bare == MANIFEST_NAME
+        || bare == LEVEL_5_MARKER
         || parse_segment_name(bare).is_some()
         || parse_snapshot_name(bare).is_some()
         || is_output_file(bare)

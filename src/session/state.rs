@@ -18,7 +18,9 @@ use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::holder::HolderRecord;
 use crate::frame::identities::{Change, SessionCredential};
-use crate::frame::levels::{LEVEL_4, LEVEL_5, switched_level};
+use crate::frame::levels::{
+    IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, LEVEL_4, LEVEL_5, switched_level,
+};
 use crate::frame::lineage::{Stamp, UncertainTail};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
@@ -47,9 +49,9 @@ use crate::types::{
     Chain, ClientSequence, Generation, Position, Sequence, SessionId, Term, Timestamp,
 };
 
-const MAGIC: [u8; 4] = *b"QSTA";
+const MAGIC: [u8; 4] = IMAGE_MAGIC;
 /// The image version from feature level 5 on.
-const VERSION: u32 = 9;
+const VERSION: u32 = IMAGE_VERSION_AT_LEVEL_5;
 /// The image version at feature level 4.
 const VERSION_AT_LEVEL_4: u32 = 8;
 /// The image version at feature level 3.

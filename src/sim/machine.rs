@@ -40,6 +40,7 @@ use crate::frame::Predecessor;
 use crate::frame::controls::{GroupControl, Who};
 use crate::frame::entry_id::EntryId;
 use crate::frame::identities::Change;
+use crate::frame::levels::LEVEL_5_MARKER;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
@@ -397,8 +398,9 @@ impl Machine {
             settings.read_back_bytes = 0;
         }
         settings.mutants = plan.mutants();
-        settings.known_names =
-            [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER].map(str::to_owned).into();
+        settings.known_names = [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER, LEVEL_5_MARKER]
+            .map(str::to_owned)
+            .into();
         settings
     }
 

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 
 use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
+use crate::frame::levels::LEVEL_5_MARKER;
 use crate::journal::memory::{Disk, DurableFile, parse_segment_name};
 use crate::journal::output::copy::is_output_file;
 use crate::journal::snapshot::parse_snapshot_name;
@@ -14,9 +15,10 @@ use crate::types::{Chain, Generation, GroupId, NodeId, Position, Sequence, Term,
 
 /// Name of the file.
 pub const MANIFEST_NAME: &str = "backup.manifest";
-/// The newest version of the format. Version 2 adds output files, and version 3 the files that
-/// describe the service. A backup gets the lowest version that covers its files.
-pub const MANIFEST_VERSION: u32 = 3;
+/// The newest version of the format. Version 2 adds output files, version 3 the files that
+/// describe the service, and version 4 the marker of feature level 5. A backup gets the lowest
+/// version that covers its files.
+pub const MANIFEST_VERSION: u32 = 4;
 /// What the first line begins with.
 const FIRST_LINE_PREFIX: &str = "quorate backup ";
 /// What the last line begins with.
@@ -237,6 +239,8 @@ fn first_version_with(name: &str) -> Option<u32> {
         Some(1)
     } else if is_output_file(name) {
         Some(2)
+    } else if name == LEVEL_5_MARKER {
+        Some(4)
     } else {
         super::SIDE_FILES.contains(&name).then_some(3)
     }

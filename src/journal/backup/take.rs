@@ -1,7 +1,7 @@
 //! Takes a backup of a node that may be running.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 
 use zerocopy::IntoBytes;
 
@@ -11,6 +11,7 @@ use super::{
     BackupError, FollowError, Pace, Place, SIDE_FILES, copy, failed, follow, seal_at, sum,
 };
 use crate::frame::Predecessor;
+use crate::frame::levels::{LEVEL_5, LEVEL_5_MARKER, image_needs_level_5, level_in};
 use crate::frame::versions::version_in;
 use crate::journal::description::{Description, MISSING_MESSAGES, OF_BACKUP};
 use crate::journal::memory::{Disk, DurableFile, parse_segment_name, segment_name};
@@ -19,7 +20,9 @@ use crate::journal::replay_hashes::{HASHES_NAME, read_records};
 use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal};
 use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::journal::small_file;
-use crate::journal::snapshot::{parse_snapshot_name, snapshot_name, snapshots, verify};
+use crate::journal::snapshot::{
+    SnapshotReader, parse_snapshot_name, snapshot_name, snapshots, verify,
+};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, NodeId, Position, Timestamp};
 
@@ -107,6 +110,7 @@ pub(crate) fn take_with<S: Disk, T: Disk>(
             snapshots_max: &mut snapshots_max,
             left_out: Vec::new(),
             service_version: 0,
+            needs_level_5: false,
         };
         if let Some(manifest) = attempt.run(description)? {
             return Ok(Taken { manifest, left_out: attempt.left_out });
@@ -130,6 +134,8 @@ struct Attempt<'a, 'p, S, T> {
     left_out: Vec<Flaw>,
     /// The highest version in the snapshots and entries copied so far.
     service_version: u32,
+    /// One of those is at feature level 5, which release 0.1.2 would apply as if it were level 4.
+    needs_level_5: bool,
 }
 
 impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
@@ -218,6 +224,8 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
                 description.set("service_version", self.service_version);
                 description.encode().into_bytes()
             })),
+            // The node's own marker may be newer than the end of the backup, or not stored yet.
+            LEVEL_5_MARKER => Ok(self.needs_level_5.then(|| b"feature level 5\n".to_vec())),
             // A running node overwrites this file in place, so a plain copy could be torn.
             HASHES_NAME => {
                 let (records, _) = read_records(self.from)?;
@@ -293,12 +301,22 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         match verify(self.to, self.taking.group, position, &mut |bytes| pace(bytes)) {
             Ok(stamp) => {
                 self.service_version = self.service_version.max(stamp.service_version);
+                let start = self.image_start(position).map_err(failed("reading", &name))?;
+                self.needs_level_5 |= image_needs_level_5(&start);
                 return Ok(true);
             }
             Err(error) => self.left_out.push(Flaw::new(&name, error)),
         }
         self.to.remove(&name).map_err(failed("removing", &name))?;
         Ok(false)
+    }
+
+    /// The magic and the version of the state image in a copied snapshot.
+    fn image_start(&self, position: Position) -> io::Result<Vec<u8>> {
+        let image = SnapshotReader::open(self.to, self.taking.group, position);
+        let mut start = Vec::new();
+        image.map_err(io::Error::other)?.take(8).read_to_end(&mut start)?;
+        Ok(start)
     }
 
     /// Copies the segments. `None` if one was deleted before it was opened.
@@ -377,6 +395,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         let place = follow(&target, &header, limit, |found, before| {
             let version = version_in(&found.header, found.payload);
             self.service_version = self.service_version.max(version.unwrap_or(0));
+            self.needs_level_5 |= level_in(&found.header, found.payload) >= Some(LEVEL_5);
             note(before);
             Ok(())
         });

@@ -2,8 +2,12 @@
 
 use std::cell::Cell;
 
+use zerocopy::IntoBytes;
+
 use super::*;
 use crate::frame::Kind;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::frame::output::LevelRecord;
 use crate::journal::memory::{Disk, parse_segment_name, segment_name};
 use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::node_state::{BootId, NodeStateStore};
@@ -336,11 +340,11 @@ fn changed_or_truncated_manifest_is_rejected() {
         text[at] ^= 1;
         assert!(Manifest::decode(&text).is_err(), "byte {at}");
     }
-    for found in ["0", "4", "11"] {
+    for found in ["0", "5", "11"] {
         let other = String::from_utf8(text.clone()).unwrap();
         let other = other.replacen("quorate backup 1", &format!("quorate backup {found}"), 1);
         let said = Manifest::decode(other.as_bytes()).unwrap_err().to_string();
-        let expected = format!("backup.manifest: backup format {found}, this program reads 1 to 3");
+        let expected = format!("backup.manifest: backup format {found}, this program reads 1 to 4");
         assert_eq!(said, expected);
     }
     let said = Manifest::decode(b"something else\n").unwrap_err();
@@ -537,4 +541,22 @@ fn restore_as_a_new_group_clears_the_member_lists() {
     let (new, _) = restored(&backup, NEW_GROUP);
     assert_eq!(lists(&new, NEW_GROUP), [vec![0; 144]]);
     assert!(start(&new, NEW_GROUP).is_ok());
+}
+
+#[test]
+fn only_a_backup_that_has_the_switch_to_level_5_keeps_older_releases_out() {
+    let mut rig = source(1, &[]);
+    let term = rig.tail().term.0;
+    for (level, first_line) in [(LEVEL_4, "quorate backup 1\n"), (LEVEL_5, "quorate backup 4\n")] {
+        rig.append_kind(Kind::GroupSetting, term, LevelRecord::new(level, GENERATION).as_bytes());
+        rig.sync_all();
+        let (backup, manifest) = take_all(&mut rig);
+        assert!(manifest.encode().starts_with(first_line), "{}", manifest.encode());
+        let found = checked(&backup);
+        assert_eq!((found.flaws, found.strays), (vec![], vec![]));
+        for group in [GROUP, NEW_GROUP] {
+            let (disk, _) = restored(&backup, group);
+            assert_eq!(disk.open(LEVEL_5_MARKER).is_ok(), level == LEVEL_5);
+        }
+    }
 }

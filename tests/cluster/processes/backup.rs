@@ -465,6 +465,25 @@ fn backup_without_a_description_is_checked_by_its_snapshot() {
     assert_refuses("echo", &[], &to, "but group.service is");
 }
 
+#[test]
+fn backup_keeps_older_releases_out_when_only_its_snapshots_show_the_feature_level() {
+    use quorate::journal::backup::Manifest;
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let mut caller = group.client("load");
+    for _ in 0..2 {
+        grow(&mut group, &mut caller, 3);
+        group.load(&mut caller, 10, 100);
+        group.settle();
+        json(&group.run(0, "snapshot", &["--json"]));
+    }
+    let to = group.path().join("backup");
+    backup(&group, 0, &to);
+    let text = fs::read_to_string(to.join("backup.manifest")).unwrap();
+    assert!(Manifest::decode(text.as_bytes()).unwrap().first.0 > 0, "{text}");
+    assert!(text.starts_with("quorate backup 4\n"), "{text}");
+    group.stop_all();
+}
+
 /// What is there of a backup that is being written.
 fn partial(to: &Path) -> PathBuf {
     let mut name = to.file_name().unwrap().to_owned();

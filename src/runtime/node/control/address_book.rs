@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::control::changes::Changes;
+use crate::frame::levels::LEVEL_5_MARKER;
 use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use crate::limits::NODES_MAX;
 use crate::link::{ControlToCore, Wake};
@@ -29,7 +30,7 @@ pub(super) const LEVEL_MARKERS: [&str; 5] = [
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
     "needs-newer-quorate-feature-level-4",
-    "needs-newer-quorate-feature-level-5",
+    LEVEL_5_MARKER,
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to level 5.
 pub(super) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-5";
