@@ -47,6 +47,9 @@ impl<M: SegmentMemory> HotLog<M> {
 
     /// The position, header and payload of each frame from `from`, a frame boundary, up to `to`. Padding
     /// frames are included, with an empty payload.
+    ///
+    /// These are the stored frames, so one may be a whole run: see [`FrameHeader::is_run`].
+    /// [`Walker`](crate::journal::reader::Walker) returns single commands.
     #[must_use]
     pub fn frames(&self, from: Position, to: Position) -> Frames<'_, M> {
         Frames { log: self, rest: &[], at: from, to: to.min(self.tail.position) }

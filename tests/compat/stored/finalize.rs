@@ -94,6 +94,20 @@ fn restored_backup_is_not_finalized_unless_the_setting_says_so() {
 }
 
 #[test]
+fn status_promises_packing_only_if_the_setting_allows_it() {
+    let mut fixture = restored();
+    let group = &mut fixture.group;
+    for packs in [true, false] {
+        group.start_node_with(0, &[&format!("node.pack_runs={packs}")]);
+        wait_for_state(group, "not_finalized", 0);
+        let text = succeeded(&group.run(0, "upgrade status", &[]));
+        assert!(text.contains("a resent command"), "{text}");
+        assert_eq!(text.contains("packing of commands"), packs, "{text}");
+        group.stop(0);
+    }
+}
+
+#[test]
 fn engine_finalizes_an_upgrade() {
     let fixture = restored();
     let node = &fixture.group.nodes[0];

@@ -232,6 +232,7 @@ impl<E: Storage> ControlThread<E> {
             controller: &self.controller,
             locations: &self.locations,
             words: self.shared.words(),
+            may_pack: self.levels.may_pack,
         }
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct LevelHandler {
     gate: Option<Arc<FeatureGate>>,
     /// The setting `node.auto_finalize`.
     pub(super) finalizes_automatically: bool,
+    /// The setting `node.pack_runs`.
+    pub(super) may_pack: bool,
 }
 
 impl LevelHandler {
@@ -42,7 +44,9 @@ impl LevelHandler {
             levels.mark_used(SERVICE_LEVEL);
         }
         let gate = state.service().feature_gate();
-        (Self { data_dir, gate, finalizes_automatically: settings.node.auto_finalize }, levels)
+        let (finalizes_automatically, may_pack) =
+            (settings.node.auto_finalize, settings.node.pack_runs);
+        (Self { data_dir, gate, finalizes_automatically, may_pack }, levels)
     }
 
     /// Opens the gate once every member supports its level, and tells the controller of its use.

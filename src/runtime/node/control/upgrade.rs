@@ -21,7 +21,10 @@ use crate::runtime::edge::leader::LocationHandler;
 use crate::types::{Nanos, NodeId};
 
 /// What level 5 enables in every cluster.
-const ENABLES: &[&str] = &["session takeover that is fenced in the log"];
+const ENABLES: &[&str] = &[
+    "session takeover that is fenced in the log",
+    "the check that a resent command has the same bytes as the applied one",
+];
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 
@@ -32,6 +35,8 @@ pub(super) struct View<'a> {
     pub(super) controller: &'a Controller,
     pub(super) locations: &'a LocationHandler,
     pub(super) words: &'a SharedWords,
+    /// The setting `node.pack_runs`.
+    pub(super) may_pack: bool,
 }
 
 /// A reason why the upgrade cannot be finalized.
@@ -65,7 +70,7 @@ impl View<'_> {
         let Upgrade { state, feature_level, newest_level } = self.summary();
         let (leads, is_open) = (self.leads(), state != UpgradeState::Finalized);
         let packs_runs = self.words.packs_runs.load(Ordering::Relaxed) != 0;
-        let enables = ENABLES.iter().chain((!packs_runs).then_some(&ENABLES_RUNS));
+        let enables = ENABLES.iter().chain((self.may_pack && !packs_runs).then_some(&ENABLES_RUNS));
         let blockers = if is_open { self.blockers(state) } else { Vec::new() };
         UpgradeStatus {
             node: self.controller.members().own().0,
