@@ -31,7 +31,8 @@ pub enum Obstacle {
     NoSpace,
     /// The node is stopping, or has halted.
     Stopping,
-    /// The leader does not accept the client's credential.
+    /// The leader does not accept the client's credential. For a takeover, that includes any other
+    /// credential than the one that opened the session.
     BadCredential,
     /// The leader's key file lacks the identity key of the client's credential.
     NoIdentityKey,
@@ -84,8 +85,8 @@ impl fmt::Display for Obstacle {
                  another group's. Replace keys.file or key_file with `quorate key clients`",
             ),
             Self::BadCredential => f.write_str(
-                "the leader does not accept this credential: it was revoked, replaced or altered; \
-                 check `quorate identity list`",
+                "the leader does not accept this credential: it was revoked, replaced or altered, \
+                 or the session to take over was opened with another; check `quorate identity list`",
             ),
             Self::NoIdentityKey => f.write_str(
                 "the leader's keys.file lacks the identity key of this credential: copy the key \

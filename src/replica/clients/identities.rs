@@ -19,6 +19,7 @@ use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::identities::Registry;
 use crate::service::{CloseReason, Service};
 use crate::stream::channel_mac::ChannelMac;
+use crate::stream::claimant::SESSION_FENCED_ONLY;
 use crate::stream::datagram::{
     DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
     RefuseReason,
@@ -95,7 +96,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let issued = self.state.identities().registry().current(name, id).copied();
         let session = SessionId(body.session.get());
         let reason = match issued.map(|issued| self.serving.identities.keys.find(issued.key)) {
-            None if session.0 != 0 => {
+            // A takeover gets the exact reason, because the session may still be open.
+            None if session.0 != 0 && session.0 & SESSION_FENCED_ONLY == 0 => {
                 self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
                 return None;
             }

@@ -62,7 +62,7 @@ use crate::session::{Outcome, SessionInfo};
 use crate::stream::claimant::{Claimant, SESSION_FENCED_ONLY};
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
-    REFUSE_AT_LEVEL_5, RefuseBody, RefuseReason, WelcomeBody,
+    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, RefuseBody, RefuseReason, WelcomeBody,
 };
 use crate::stream::endpoint::{EndSettings, LaneError};
 use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
@@ -175,6 +175,8 @@ struct PendingHello {
     claimant: Claimant,
     /// It names no session.
     opens: bool,
+    /// It asks for a takeover, not for a resumption.
+    takes_over: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -348,6 +350,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             caller,
             claimant: hello.claimant,
             opens: session.0 == 0,
+            takes_over: body.session.get() & SESSION_FENCED_ONLY != 0,
         };
         let known = self.state.sessions().info(session);
         if known.is_some_and(|info| info.nonce == pending.nonce) {
@@ -436,7 +439,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         // Anyone who sees the traffic knows the nonce, so it does not prove who opened the session.
         if self.state.identities().of_session(session) != hello.caller.credential() {
-            self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::UnknownSession);
+            if hello.takes_over {
+                // A standby that heard of an expiry would start afresh beside a live primary.
+                self.refuse_claim(now, (hello.from, hello.nonce), (REFUSE_BAD_CREDENTIAL, 0), 0);
+            } else {
+                self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::UnknownSession);
+            }
             return true;
         }
         let mut mismatched = hello.claimant.mismatched;

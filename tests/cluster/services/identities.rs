@@ -189,10 +189,17 @@ fn only_its_credential_resumes_a_session_and_revocation_ends_it() {
     let mut anonymous = connect(&group, options(&group, None), None).unwrap();
     call(&mut anonymous, b"two");
 
-    let refuses_others = |group: &Group, ticket| {
+    let refuses_others = |group: &Group, ticket: Option<SessionTicket>| {
         for name in [None, Some("bob")] {
             let error = connect(group, options(group, ticket), name).unwrap_err();
             assert_eq!(error.to_string(), "the session has expired or was closed", "{name:?}");
+            // A standby must not conclude that the primary's session has ended.
+            let mut standby = HostClient::take_over(options(group, None), ticket.unwrap()).unwrap();
+            if let Some(name) = name {
+                standby.authenticate(&Credential::load(file(group, name)).unwrap()).unwrap();
+            }
+            let error = standby.connect(PATIENCE.as_nanos() as u64).unwrap_err();
+            assert!(matches!(error, ConnectError::Credential(_)), "{name:?}: {error}");
         }
     };
     refuses_others(&group, alice.client.ticket());
