@@ -22,7 +22,7 @@ use crate::service::Service;
 use crate::stream::claimant::Standing;
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, LaneHeader, REFUSE_LOW_EPOCH,
-    RefuseBody, RefuseReason, WelcomeBody, parse,
+    REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use crate::stream::network::{Destination, Network};
 use crate::stream::routes::Routes;
@@ -108,14 +108,21 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
         let Some(leader) = self.live_leader_address(now) else { return false };
         let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
-        if hello.claimant.standing == Standing::Claims
-            && self.state.feature_level() >= LEVEL_5
+        if self.state.feature_level() >= LEVEL_5
             && let Some(routed) = self.serving.forwarding.routes.epoch(nonce)
             && epoch < routed
         {
-            // The route of the session's earlier client would make this hello look delayed.
-            self.refuse_claim(now, (Origin::Address(from), nonce), (REFUSE_LOW_EPOCH, 0), routed);
-            return true;
+            // The route of another client of the session makes this hello look delayed, so the
+            // leader will never see it.
+            let to = (Origin::Address(from), nonce);
+            if hello.claimant.standing == Standing::Claims {
+                self.refuse_claim(now, to, (REFUSE_LOW_EPOCH, 0), routed);
+                return true;
+            }
+            if self.was_replaced(&body, hello.claimant) {
+                self.refuse_claim(now, to, (REFUSE_REPLACED, 0), hello.claimant.id);
+                return true;
+            }
         }
         if self.is_member(from)
             || !self.serving.forwarding.routes.on_hello(now.at, from, nonce, epoch)

@@ -25,7 +25,8 @@ use crate::service::Service;
 use crate::service::hash::Fingerprint;
 use crate::stream::claimant::{Claimant, ID_BIT, Standing};
 use crate::stream::datagram::{
-    DatagramKind, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody, RefuseReason,
+    DatagramKind, HelloBody, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
+    RefuseReason,
 };
 use crate::stream::lanes::LaneIndex;
 use crate::stream::network::Network;
@@ -217,6 +218,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         }
         Admission::Handled
+    }
+
+    /// Whether an applied record has replaced the sender of this hello. That is final, so even a
+    /// follower that lags may say so.
+    pub(super) fn was_replaced(&self, hello: &HelloBody, claimant: Claimant) -> bool {
+        let (sessions, session) = (self.state.sessions(), SessionId(hello.session.get()));
+        let sender = Holder { client: claimant.id, epoch: hello.epoch.get() };
+        let decision = decide((sender, claimant.standing), sessions.holder(session), None);
+        !claimant.is_old()
+            && decision == Decision::Replaced
+            && sessions.info(session).is_some_and(|info| info.nonce == hello.nonce.get())
     }
 
     fn channel_client(&self, lane: LaneIndex) -> Holder {

@@ -287,6 +287,24 @@ fn standbys_with_a_stale_ticket_take_over_through_one_follower() {
 }
 
 #[test]
+fn replaced_client_is_told_by_the_follower_that_forwards_for_its_successor() {
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    for client in [1000, 1001] {
+        let parted = [0, 2].map(|node| [address(node), address(client)]);
+        rig.world.wire.borrow_mut().parted.extend(parted);
+    }
+    let primary = rig.connect(Route::Own, Start::Open);
+    rig.users[primary].paused = true;
+    let standby = rig.connect(Route::Own, Start::TakeOver(rig.users[primary].ticket()));
+    rig.users[primary].paused = false;
+    rig.users[primary].send(b"late");
+    assert_eq!(rig.outcomes(primary, 1), [Outcome::Unknown]);
+    assert!(rig.users[primary].replaced);
+    assert_eq!(rig.execute(standby, &[b"mine"]), [Outcome::Applied]);
+    assert_eq!(rig.applied(), 1);
+}
+
+#[test]
 fn idle_client_is_told_at_once_that_it_was_replaced() {
     for route in [Route::Own, Route::Gateway] {
         let mut rig = Rig::new(LEVEL_5, Faults::default());
