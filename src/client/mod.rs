@@ -96,7 +96,9 @@ impl std::fmt::Display for Outcome {
         match self {
             Self::Applied => f.write_str("applied"),
             Self::Rejected { code } => f.write_str(&crate::service::Rejection(*code).explain(&[])),
-            Self::Forgotten => f.write_str("processed, but the reply is no longer stored"),
+            Self::Forgotten => f.write_str(
+                "a command with this number was processed earlier; its reply is no longer stored",
+            ),
             Self::TooLong => f.write_str("too long"),
             Self::Unknown => f.write_str("unknown"),
         }

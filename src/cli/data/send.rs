@@ -403,9 +403,7 @@ impl Replies {
                 ("rejected", Some(service.describe_rejection(Rejection(code), answer.reply)))
             }
             Outcome::TooLong => ("rejected", Some("too long".into())),
-            Outcome::Forgotten => {
-                ("forgotten", Some("processed earlier; the reply is no longer stored".into()))
-            }
+            Outcome::Forgotten => ("forgotten", Some(answer.outcome.to_string())),
             Outcome::Unknown => {
                 ("unknown", Some("no reply in time; it may or may not have been applied".into()))
             }
