@@ -2,7 +2,7 @@
 //!
 //! Both read the same orders on standard input. The order on line N is the session's command N.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -24,10 +24,15 @@ pub(crate) fn start_primary(mut config: ClientConfig, ticket_file: &Path) -> Res
     config.session_timeout = Duration::from_secs(30);
     let client = Client::connect_with(config).wait()?;
     let ticket = client.ticket().wait()?;
-    // An existing ticket means that the gateway has run before, and must start as a standby.
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(ticket_file)?;
+    let draft = ticket_file.with_extension(format!("{}.new", ticket.session().0));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
     writeln!(file, "{ticket}")?;
     file.sync_all()?;
+    // The link makes the whole ticket appear at once, and lets only one of two primaries start.
+    let linked = fs::hard_link(&draft, ticket_file);
+    fs::remove_file(&draft)?;
+    linked.map_err(|error| format!("{}: {error}", ticket_file.display()))?;
+    File::open(ticket_file.with_file_name("."))?.sync_all()?;
     Ok(client)
 }
 
