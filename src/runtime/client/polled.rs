@@ -46,6 +46,8 @@ struct Session {
     host: HostClient,
     answers: Answers,
     events: EventSender,
+    /// The program has yet to read the result of its takeover, so the session is not its to close.
+    is_taking_over: bool,
 }
 
 struct Answers {
@@ -140,7 +142,9 @@ impl PolledClient {
     pub fn new(config: &ClientConfig) -> Result<Self, ConnectError> {
         let host = config.polled_client()?;
         let created = host.now();
-        let session = Session { host, answers: Answers::new(), events: EventSender::new() };
+        let is_taking_over = config.take_over.is_some();
+        let session =
+            Session { host, answers: Answers::new(), events: EventSender::new(), is_taking_over };
         let events = session.events.receiver();
         let session = Background::start("quorate-client", session);
         Ok(Self {
@@ -160,6 +164,9 @@ impl PolledClient {
     /// [`Client::take_over`](crate::Client::take_over) does. Call
     /// [`wait_until_open`](Self::wait_until_open), and then [`takeover`](Self::takeover).
     ///
+    /// Until `takeover` has returned a result, dropping the client leaves the session open for another
+    /// attempt. Afterwards it closes the session, unless you [`detach`](Self::detach) first.
+    ///
     /// # Errors
     /// As for [`new`](Self::new).
     pub fn take_over(config: &ClientConfig, ticket: SessionTicket) -> Result<Self, ConnectError> {
@@ -171,7 +178,10 @@ impl PolledClient {
     /// Returns what the earlier clients had achieved, once a takeover has succeeded.
     #[must_use]
     pub fn takeover(&self) -> Option<Takeover> {
-        self.session.lock().host.client.takeover().cloned()
+        let mut session = self.session.lock();
+        let takeover = session.host.client.takeover().cloned();
+        session.is_taking_over &= takeover.is_none();
+        takeover
     }
 
     /// Waits up to `timeout` for the session to open, and returns whether it has.
@@ -342,9 +352,11 @@ impl PolledClient {
 impl Drop for PolledClient {
     fn drop(&mut self) {
         let mut session = self.session.lock_to_poll();
-        let now = session.host.now();
-        session.host.client.close(now);
-        session.poll_while(CLOSE_NS, |_| true);
+        if !session.is_taking_over {
+            let now = session.host.now();
+            session.host.client.close(now);
+            session.poll_while(CLOSE_NS, |_| true);
+        }
         session.give_up();
         session.answers.queue.clear();
     }

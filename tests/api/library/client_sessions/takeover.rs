@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate::Client;
 use quorate::client::ClientEvent::Replaced;
 use quorate::client::{
-    ClientError, CloseCause, Outcome, PolledClient, Request, SessionTicket, SharedGateway,
-    StopCause,
+    ClientError, ClientState, CloseCause, Outcome, PolledClient, Request, SessionTicket,
+    SharedGateway, StopCause,
 };
 use quorate::types::ClientSequence;
 
@@ -74,6 +74,19 @@ fn polled_client_takes_over_and_learns_that_it_was_replaced() {
     events_until(&old.events(), Replaced(ticket.session()));
     assert_eq!(old.poll(Duration::ZERO), Err(CloseCause::SessionLost));
     assert_eq!(old.stop_cause(), Some(StopCause::Replaced));
+}
+
+#[test]
+fn polled_takeover_that_the_program_gives_up_leaves_the_session_open() {
+    let node = Node::start();
+    let old: Client = Client::connect_with(node.direct()).wait().unwrap();
+    let ticket = old.ticket().wait().unwrap();
+    // It succeeds in the background, as it may just after the program's wait has timed out.
+    let given_up = PolledClient::take_over(&node.direct(), ticket).unwrap();
+    wait_until(|| given_up.state() == ClientState::Open);
+    drop(given_up);
+    let (new, _): (Client, _) = Client::take_over(node.direct(), ticket).wait().unwrap();
+    assert_eq!(new.execute(b"one").wait().unwrap(), b"one");
 }
 
 #[test]
