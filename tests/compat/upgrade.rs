@@ -597,6 +597,22 @@ fn older_edge_is_listed_reported_and_blocks_finalizing() {
 }
 
 #[test]
+fn upgrade_is_not_finalized_automatically_while_an_edge_is_away() {
+    let mut site = Location::of(RELEASE_0_1_2.found(1, "echo", &[]));
+    site.start_node(0, RELEASE_0_1_2.quorate());
+    site.wait_for_leader();
+    site.create_london();
+    site.group.stop(0);
+    // Without `edge.listen`, the new leader gives the edge no time to connect.
+    site.group.start_node_with(0, &["node.auto_finalize=true"]);
+    site.wait_for_leader();
+    site.done("system remove room");
+    assert_eq!(upgrade_status(&site.group, 0)["state"], "not_finalized");
+    site.done("remove london");
+    site.group.wait_for_event(0, "Q-1316");
+}
+
+#[test]
 fn older_edge_is_reported_only_by_a_leader_that_packs() {
     let release = &RELEASE_0_1_1;
     let mut site = Location::of(release.found(1, "echo", &[]));

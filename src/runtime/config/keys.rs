@@ -290,7 +290,7 @@ pub const KEYS: &[Key] = &[
         "node.auto_finalize",
         Takes::Flag,
         Default::Flag(false),
-        "While leading, finalize an upgrade as soon as every member and every connected edge runs the new release. The nodes then cannot go back to the previous release.",
+        "While leading, finalize an upgrade as soon as every member and the edge of every location is connected and runs the new release. The nodes then cannot go back to the previous release.",
     ),
     key(
         "node.stages_every",

@@ -87,10 +87,16 @@ impl View<'_> {
         }
     }
 
-    /// Whether this node leads an upgraded cluster that nothing keeps from being finalized.
+    /// Whether this node leads an upgraded cluster that it may finalize without an operator.
+    ///
+    /// An edge that is not connected may be an older one that restarts, so only an operator may
+    /// finalize without it.
     pub(super) fn is_ready(self) -> bool {
         let state = self.summary().state;
-        self.leads() && state == UpgradeState::NotFinalized && self.blockers(state).is_empty()
+        self.leads()
+            && state == UpgradeState::NotFinalized
+            && self.locations.edge_levels().all(|(_, level)| level.is_some())
+            && self.blockers(state).is_empty()
     }
 
     /// Whether an operator's request to finalize has anything to do; or else the refusal.
