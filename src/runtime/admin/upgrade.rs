@@ -144,19 +144,21 @@ impl AdminClient<'_> {
     /// leader and for members that do not respond.
     pub(crate) fn finalize_upgrade(self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
         let begin = Instant::now();
-        let (mut send_at, mut refusal) = (begin, None);
+        let (mut send_at, mut refusal, mut may_be_stored) = (begin, None, false);
         let mut own = self.own_upgrade_status()?;
         while own.state != UpgradeState::Finalized {
             if own.state == UpgradeState::Finalizing {
                 refusal = None;
             } else if Instant::now() >= send_at {
                 send_at = Instant::now() + RETRY_INTERVAL;
-                refusal = self.request_finalizing()?;
+                refusal = self.request_finalizing().map_err(|why| in_doubt(why, may_be_stored))?;
+                may_be_stored |= !matches!(refusal, Some(AdminError::Refused(_)));
             }
             sleep(POLL_INTERVAL);
             own = self.own_upgrade_status()?;
             if own.state != UpgradeState::Finalized && begin.elapsed() >= timeout {
-                return Err(refusal.unwrap_or_else(|| unfinished(&own, timeout)));
+                let why = refusal.unwrap_or_else(|| unfinished(&own, timeout));
+                return Err(in_doubt(why, may_be_stored));
             }
         }
         // Only the answer matters here, so a leader that has just failed is no error.
@@ -195,6 +197,17 @@ fn is_unknown_command(answer: &Value) -> bool {
     answer["refused"] != true && answer["error"].as_str().is_some_and(names_it)
 }
 
+/// A refusal is not final if an earlier leader has accepted the request, or has not answered it.
+fn in_doubt(error: AdminError, may_be_stored: bool) -> AdminError {
+    match error {
+        AdminError::Refused(why) if may_be_stored => AdminError::TimedOut(format!(
+            "{why}. A leader that failed may have stored the request, and the cluster then \
+             finalizes the upgrade when that node returns; check `quorate upgrade status`"
+        )),
+        other => other,
+    }
+}
+
 fn unfinished(status: &UpgradeStatus, timeout: Duration) -> AdminError {
     let why = if status.blockers.is_empty() {
         "this node lags, or the leader has no quorum or no log space".to_owned()
@@ -206,4 +219,49 @@ fn unfinished(status: &UpgradeStatus, timeout: Duration) -> AdminError {
          `quorate upgrade status`",
         timeout.as_secs()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::runtime::admin::channel::AdminChannel;
+    use crate::runtime::admin::commands::refused;
+
+    /// A follower whose leader may accept one request and then fails. The next leader refuses.
+    #[derive(Debug)]
+    struct Follower {
+        leader_accepts: AtomicBool,
+    }
+
+    impl AdminChannel for Follower {
+        fn ask(&self, line: &str) -> io::Result<Value> {
+            Ok(if line == "upgrade" {
+                json!({"state": "not_finalized"})
+            } else if self.leader_accepts.swap(false, Ordering::Relaxed) {
+                json!({"feature_level": LEVEL_5})
+            } else {
+                refused("node 0 is too old")
+            })
+        }
+
+        fn address(&self) -> &Path {
+            Path::new("admin.sock")
+        }
+    }
+
+    #[test]
+    fn refusal_after_an_accepted_request_leaves_the_outcome_open() {
+        let finalize = |leader_accepts: bool| {
+            let node = Follower { leader_accepts: AtomicBool::new(leader_accepts) };
+            AdminClient(&node).finalize_upgrade(30 * RETRY_INTERVAL).unwrap_err()
+        };
+        assert!(matches!(finalize(false), AdminError::Refused(_)));
+        assert!(matches!(finalize(true), AdminError::TimedOut(why) if why.contains("too old")));
+    }
 }
