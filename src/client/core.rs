@@ -74,6 +74,11 @@ impl<N: Network> Client<N> {
     pub fn mismatch(&self) -> Option<ClientSequence> {
         self.session.hold.mismatch
     }
+    /// Whether the log has recorded that this client took the session from an earlier one.
+    #[cfg(any(test, feature = "io"))]
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.session.hold.is_fenced()
+    }
     /// Authenticates the session. Call it before the first [`Client::poll`].
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn set_prover(&mut self, prover: crate::stream::proof::Prover) {

@@ -88,6 +88,12 @@ impl Hold {
         self.standing == Standing::Claims
     }
 
+    /// Whether a leader has said that the log names this client.
+    #[cfg(any(test, feature = "io"))]
+    pub(super) fn is_fenced(&self) -> bool {
+        self.standing == Standing::Holds
+    }
+
     #[inline(always)]
     pub(super) fn recalls(&self) -> bool {
         self.recalls

@@ -226,6 +226,12 @@ impl<N: Network> Gateway<N> {
         Some(self.sessions.get(key)?.hold.claimant().id)
     }
 
+    /// See [`Client::is_fenced`].
+    #[cfg(any(test, feature = "io"))]
+    pub(crate) fn is_fenced(&self, key: SessionKey) -> bool {
+        self.sessions.get(key).is_some_and(|session| session.hold.is_fenced())
+    }
+
     /// See [`Client::mismatch`].
     #[must_use]
     pub fn mismatch(&self, key: SessionKey) -> Option<ClientSequence> {

@@ -98,6 +98,13 @@ impl User {
         .unwrap()
     }
 
+    fn is_fenced(&self) -> bool {
+        match &self.library {
+            Library::Own(client) => client.is_fenced(),
+            Library::Gateway(gateway, key) => gateway.is_fenced(*key),
+        }
+    }
+
     fn takeover(&self) -> &Takeover {
         match &self.library {
             Library::Own(client) => client.takeover(),
@@ -494,11 +501,13 @@ fn below_level_5_a_takeover_disturbs_nobody_and_a_resume_logs_nothing() {
         let before = rig.world.nodes[0].core.log.tail();
         let resumed = rig.connect(Route::Own, Start::Resume(ticket));
         assert_eq!(rig.world.nodes[0].core.log.tail(), before);
+        assert!(!rig.users[resumed].is_fenced());
 
         // A command from before the switch has no digest, and is taken on trust.
         rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_5));
         rig.until(|rig| rig.world.nodes[0].core.state.feature_level() == LEVEL_5);
         let standby = rig.connect(route, Start::Resume(ticket));
+        assert!(rig.users[standby].is_fenced());
         assert_eq!(rig.execute(standby, &[b"a", b"b"]), [Outcome::Applied; 2]);
         rig.until(|rig| rig.users[resumed].replaced);
         assert_eq!(rig.applied(), 2);

@@ -130,6 +130,18 @@ extern "C" fn forget_parent() {
     }
 }
 
+/// Warns, once in a process, that a session was resumed below feature level 5.
+#[cold]
+pub(super) fn warn_of_unfenced_resume() {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if !HAS_WARNED.swap(true, Relaxed) {
+        warn(
+            "a session was resumed, but the cluster cannot stop its earlier client or compare resent \
+             commands until its upgrade is finalized; run `quorate upgrade status`",
+        );
+    }
+}
+
 fn warn(text: impl Display) {
     write_to_stderr(&format!("quorate: warning: {text}\n"));
 }

@@ -48,6 +48,8 @@ struct Session {
     events: EventSender,
     /// The program has yet to read the result of its takeover, so the session is not its to close.
     is_taking_over: bool,
+    /// It has a ticket to resume, and has not connected yet.
+    is_resuming: bool,
 }
 
 struct Answers {
@@ -91,6 +93,12 @@ impl Session {
             None => self.host.poll(store),
         };
         while let Some(event) = self.host.next_event() {
+            if matches!(event, ClientEvent::Connected(_))
+                && std::mem::take(&mut self.is_resuming)
+                && !self.host.client.is_fenced()
+            {
+                exit::warn_of_unfenced_resume();
+            }
             self.events.send(event);
         }
         work
@@ -142,9 +150,13 @@ impl PolledClient {
     pub fn new(config: &ClientConfig) -> Result<Self, ConnectError> {
         let host = config.polled_client()?;
         let created = host.now();
-        let is_taking_over = config.take_over.is_some();
-        let session =
-            Session { host, answers: Answers::new(), events: EventSender::new(), is_taking_over };
+        let session = Session {
+            host,
+            answers: Answers::new(),
+            events: EventSender::new(),
+            is_taking_over: config.take_over.is_some(),
+            is_resuming: config.resume.is_some(),
+        };
         let events = session.events.receiver();
         let session = Background::start("quorate-client", session);
         Ok(Self {

@@ -48,6 +48,8 @@ pub(super) trait Carrier: Send {
     fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
     fn ticket(&self, line: LineId) -> Option<SessionTicket>;
     fn takeover(&self, line: LineId) -> Option<&Takeover>;
+    /// Whether the log has recorded that the line took its session from an earlier client.
+    fn is_fenced(&self, line: LineId) -> bool;
     /// Starts to close the session.
     fn close(&mut self, line: LineId);
     /// Forgets the session without closing it.
@@ -106,6 +108,10 @@ impl Carrier for Direct {
 
     fn takeover(&self, _: LineId) -> Option<&Takeover> {
         self.host.as_ref()?.client.takeover()
+    }
+
+    fn is_fenced(&self, _: LineId) -> bool {
+        self.host.as_ref().is_some_and(|host| host.client.is_fenced())
     }
 
     fn close(&mut self, _: LineId) {

@@ -140,6 +140,11 @@ impl Carrier for Multiplexed {
         self.host.as_ref()?.gateway.takeover(*self.keys.get(&line)?)
     }
 
+    fn is_fenced(&self, line: LineId) -> bool {
+        let session = self.host.as_ref().zip(self.keys.get(&line));
+        session.is_some_and(|(host, key)| host.gateway.is_fenced(*key))
+    }
+
     fn close(&mut self, line: LineId) {
         if let Ok((host, key)) = self.session(line) {
             host.gateway.close(key);

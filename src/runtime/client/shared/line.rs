@@ -12,6 +12,7 @@ use super::pending::ClientError;
 use super::schema_gate::SchemaGate;
 use crate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use crate::runtime::client::events::{ClientEvent, EventSender, Observer, Status};
+use crate::runtime::client::exit;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::stop::StopCause;
 use crate::types::{ClientSequence, Nanos, SessionId};
@@ -272,7 +273,9 @@ impl Line {
         match carrier.state(self.id) {
             Some(ClientState::Open) => {
                 // Only now, so that commands are never resent in a new session.
-                self.config.resume = None;
+                if self.config.resume.take().is_some() && !carrier.is_fenced(self.id) {
+                    exit::warn_of_unfenced_resume();
+                }
                 return Poll::Ready(());
             }
             Some(_) => {}
