@@ -42,6 +42,7 @@ const CLOSE_NS: u64 = Nanos::SECOND;
 
 /// What the client does now.
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)] // a client has one, and must not allocate when it starts a search
 enum Phase {
     Searching(Search),
     Open,

@@ -379,9 +379,9 @@ fn go_back_and_forward(
             let taken = group.status(node).unwrap()["snapshot"]["newest"].clone();
             // One node leaves no clean-shutdown mark.
             if node == 1 {
-                group.kill(node)
+                group.kill(node);
             } else {
-                group.stop(node)
+                group.stop(node);
             }
             load.advance(group, 50);
             let program = if is_back { RELEASE_0_1_2.quorate() } else { quorate() };

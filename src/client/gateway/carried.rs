@@ -347,7 +347,7 @@ impl Carried {
         match refused {
             Refused::Replaced => self.ended = Some(SessionEvent::Closed(CloseCause::SessionLost)),
             Refused::NeedsUpgrade => {
-                self.ended = Some(SessionEvent::Refused(Obstacle::NeedsUpgrade))
+                self.ended = Some(SessionEvent::Refused(Obstacle::NeedsUpgrade));
             }
             Refused::LowEpoch(least) if self.ticket.epoch < least => {
                 self.ticket.epoch = SessionTicket::scattered(least, &mut self.random);

@@ -192,7 +192,9 @@ impl Rig {
     #[track_caller]
     fn execute(&mut self, user: usize, commands: &[&[u8]]) -> Vec<Outcome> {
         self.until(|rig| rig.users[user].state() == ClientState::Open);
-        commands.iter().for_each(|command| _ = self.users[user].send(command));
+        for command in commands {
+            self.users[user].send(command);
+        }
         self.outcomes(user, commands.len())
     }
 
@@ -388,7 +390,9 @@ fn takeover_returns_the_stored_replies_and_continues_the_numbers() {
         let ticket = rig.users[primary].ticket();
         rig.execute(primary, &[b"1", b"2"]);
         let commands: Vec<_> = (3..=40).map(|number| vec![number; 1500]).collect();
-        commands.iter().for_each(|command| _ = rig.users[primary].send(command));
+        for command in &commands {
+            rig.users[primary].send(command);
+        }
         rig.until(|rig| rig.applied() == 40);
         rig.users[primary].paused = true;
         let standby = rig.add(route, Start::TakeOver(ticket));
