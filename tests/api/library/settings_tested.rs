@@ -12,6 +12,7 @@ use quorate::runtime::config::KEYS;
 /// Keys whose effect a test proves that is named after something else.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("node.id", "listing_oneself_among_the_members_is_fine_and_being_absent_is_not"),
+    ("node.auto_finalize", "restored_backup_is_not_finalized_unless_the_setting_says_so"),
     ("group.id", "the_data_of_another_group_is_refused"),
     ("group.service", "numbers_are_the_logs_own_and_the_same_everywhere"),
     ("group.book.orders_max", "the_limits_of_a_book_are_those_of_the_configuration"),
