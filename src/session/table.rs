@@ -102,6 +102,8 @@ pub struct Sessions {
     sum: u64,
     /// The sum of the digests of the sessions' holders.
     holders_sum: u64,
+    /// Local, not replicated.
+    last_holders: takeovers::LastHolders,
     /// The slots whose `digest` is out of date.
     stale: Vec<u32>,
     /// The slot of the last command. The next one is usually of the same session.
@@ -157,6 +159,7 @@ impl Sessions {
             newest: NONE,
             sum: 0,
             holders_sum: 0,
+            last_holders: takeovers::LastHolders::new(),
             stale: Vec::with_capacity(limits.sessions_max),
             recent: 0,
 
@@ -222,6 +225,7 @@ impl Sessions {
         let Slot { info, digest, older, newer, .. } = self.slots[index];
         self.sum = self.sum.wrapping_sub(digest);
         self.holders_sum = self.holders_sum.wrapping_sub(self.slots[index].holder_digest());
+        self.last_holders.remember(&self.slots[index]);
         self.by_nonce.remove(info.nonce);
         match older {
             NONE => self.oldest = newer,
@@ -386,6 +390,7 @@ impl Sessions {
         self.vacant.extend((0..self.limits.sessions_max as u32).rev());
         (self.oldest, self.newest, self.cursor, self.sum) = (NONE, NONE, NONE, 0);
         self.holders_sum = 0;
+        self.last_holders.clear();
     }
     /// Adds a session as it stands, without replies: its slot.
     pub(super) fn insert(&mut self, info: SessionInfo) -> Result<(), SessionsFull> {

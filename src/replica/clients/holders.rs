@@ -220,15 +220,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         Admission::Handled
     }
 
-    /// Whether an applied record has replaced the sender of this hello. That is final, so even a
-    /// follower that lags may say so.
+    /// Whether an applied record has replaced the sender of this hello. That is final, so a follower
+    /// that lags may say so, and it still holds after the session has ended.
     pub(super) fn was_replaced(&self, hello: &HelloBody, claimant: Claimant) -> bool {
-        let (sessions, session) = (self.state.sessions(), SessionId(hello.session.get()));
+        let session = SessionId(hello.session.get());
+        let holder = self.state.sessions().last_holder(session, hello.nonce.get());
         let sender = Holder { client: claimant.id, epoch: hello.epoch.get() };
-        let decision = decide((sender, claimant.standing), sessions.holder(session), None);
         !claimant.is_old()
-            && decision == Decision::Replaced
-            && sessions.info(session).is_some_and(|info| info.nonce == hello.nonce.get())
+            && holder.is_some()
+            && decide((sender, claimant.standing), holder, None) == Decision::Replaced
     }
 
     fn channel_client(&self, lane: LaneIndex) -> Holder {

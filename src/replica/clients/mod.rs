@@ -62,7 +62,8 @@ use crate::session::{Outcome, SessionInfo};
 use crate::stream::claimant::{Claimant, SESSION_FENCED_ONLY};
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
-    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, RefuseBody, RefuseReason, WelcomeBody,
+    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, RefuseBody, RefuseReason,
+    WelcomeBody,
 };
 use crate::stream::endpoint::{EndSettings, LaneError};
 use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
@@ -364,6 +365,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.clients.early.keep(from, hello); // its session may be unapplied
         }
         if session.0 != 0 {
+            if self.was_replaced(&body, hello.claimant) {
+                let to = (from, pending.nonce);
+                return self.refuse_claim(now, to, (REFUSE_REPLACED, 0), hello.claimant.id);
+            }
             return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
         }
         if let Some(session) = self.state.sessions().find_nonce(pending.nonce) {

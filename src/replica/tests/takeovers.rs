@@ -238,6 +238,26 @@ fn erase_level_5(world: &World, client: u16) {
 const ROUTES: [Route; 3] = [Route::Own, Route::Gateway, Route::Old];
 
 #[test]
+fn replaced_client_is_told_so_after_its_session_has_ended() {
+    for route in [Route::Own, Route::Gateway] {
+        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let primary = rig.connect(route, Start::Open);
+        rig.execute(primary, &[b"first"]);
+        rig.users[primary].paused = true;
+        let ticket = rig.users[primary].ticket();
+        let standby = rig.connect(Route::Own, Start::TakeOver(ticket));
+        let Library::Own(client) = &mut rig.users[standby].library else { unreachable!() };
+        client.close(rig.world.now);
+        rig.until(|rig| rig.world.nodes[0].core.state.sessions().info(ticket.session()).is_none());
+        rig.fail_over();
+        rig.users[primary].paused = false;
+        rig.users[primary].send(b"late");
+        assert_eq!(rig.outcomes(primary, 1), [Outcome::Unknown], "{route:?}");
+        assert!(rig.users[primary].replaced, "{route:?}");
+    }
+}
+
+#[test]
 fn replaced_client_that_returns_after_a_failover_is_told_and_applies_nothing() {
     for (first, second) in ROUTES.into_iter().flat_map(|first| ROUTES.map(|next| (first, next))) {
         let mut rig = Rig::new(LEVEL_5, Faults::default());

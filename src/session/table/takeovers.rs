@@ -9,6 +9,7 @@
 //!
 //! A hash of all that follows, because the digests are not part of the state hash.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
 use super::kept::HISTORY_COMMANDS;
@@ -17,6 +18,41 @@ use crate::frame::holder::Holder;
 use crate::service::hash::Fingerprint;
 use crate::service::image::{ImageError, read_words, require, write_words};
 use crate::types::{ClientSequence, SessionId};
+
+/// How many ended sessions [`LastHolders`] keeps.
+const ENDED_MAX: usize = 4096;
+
+/// The last holders of the most recent sessions that ended after a takeover. A replaced client that
+/// heard only of an expiry would open a new session, which no takeover has fenced. Snapshots do not
+/// store this, so a node knows only the sessions whose end it has applied since it started.
+#[derive(Clone, Debug)]
+pub(super) struct LastHolders(VecDeque<Ended>);
+
+#[derive(Clone, Copy, Debug)]
+struct Ended {
+    session: SessionId,
+    nonce: u64,
+    holder: Holder,
+}
+
+impl LastHolders {
+    pub(super) fn new() -> Self {
+        Self(VecDeque::with_capacity(ENDED_MAX))
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Takes the slot of a session that is ending.
+    pub(super) fn remember(&mut self, slot: &Slot) {
+        let Some(holder) = slot.holder else { return };
+        if self.0.len() == ENDED_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(Ended { session: slot.info.id, nonce: slot.info.nonce, holder });
+    }
+}
 
 impl Slot {
     /// The last command whose digest is not known.
@@ -36,6 +72,16 @@ impl Sessions {
     /// The client that took the session over last, if any has.
     pub(crate) fn holder(&self, session: SessionId) -> Option<Holder> {
         self.slots[self.by_id.get(session.0)? as usize].holder
+    }
+
+    /// As [`Sessions::holder`], for a caller that knows the session's nonce. The session may have
+    /// ended recently.
+    pub(crate) fn last_holder(&self, session: SessionId, nonce: u64) -> Option<Holder> {
+        if let Some(info) = self.info(session) {
+            return self.holder(session).filter(|_| info.nonce == nonce);
+        }
+        let mut ended = self.last_holders.0.iter().rev();
+        ended.find(|it| it.session == session && it.nonce == nonce).map(|it| it.holder)
     }
 
     /// Records a takeover. Returns the session's nonce, or `None` if the session is not open.
