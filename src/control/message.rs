@@ -402,10 +402,11 @@ pub(crate) fn feature_level(bytes: &[u8]) -> Option<u64> {
 
 impl ControlDatagram {
     /// The field for the sender's wall clock. Announcements are periodic, and a candidate has
-    /// opinions from a majority before it leads. Version 0.1.0 sends 0 and ignores the field.
+    /// opinions from a majority before it leads. The target of a leadership transfer asks for none,
+    /// so it gets the old leader's clock. A release that does not know a field sends 0 and ignores it.
     fn clock_field(&mut self) -> Option<&mut U64> {
         match self.message()? {
-            Message::Announce(_) => Some(&mut self.second),
+            Message::Announce(_) | Message::Stand => Some(&mut self.second),
             Message::Opinion(_) => Some(&mut self.instance),
             _ => None,
         }
@@ -603,7 +604,8 @@ mod tests {
             let wall = crate::types::Timestamp(77);
             let timed = wire.with_clock(wall);
             assert_eq!(Envelope::decode(timed.as_bytes(), GroupId(5)), Ok((envelope, constants)));
-            let carries = matches!(message, Message::Announce(_) | Message::Opinion(_));
+            let carries =
+                matches!(message, Message::Announce(_) | Message::Opinion(_) | Message::Stand);
             assert_eq!(ControlDatagram::clock(timed.as_bytes()), carries.then_some(wall));
             let other = Envelope::decode(wire.as_bytes(), GroupId(6));
             assert_eq!(other, Err(ControlError::Group(GroupId(5))));

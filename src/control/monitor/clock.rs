@@ -79,7 +79,9 @@ impl ClockGuard {
     ) -> Option<i64> {
         self.hear(now, self.own, wall);
         let own = Reading::new(now, wall);
-        let Some((low, high)) = self.plausible(members) else { return self.update_alone(own) };
+        let Some((low, high)) = self.plausible(members) else {
+            return self.update_from_minority(own, members).or_else(|| self.update_alone(own));
+        };
         self.step = None;
         let disputed = [low, high].into_iter().find(|bound| !agree(own.offset, *bound));
         self.offset = match disputed {
@@ -104,6 +106,19 @@ impl ClockGuard {
         }
         offsets.sort_unstable();
         Some((offsets[offsets.len() - majority], offsets[majority - 1]))
+    }
+
+    /// Until a majority has been heard, any voter's earlier clock overrules this node's. The target
+    /// of a leadership transfer may have to lead before it has heard more than the old leader.
+    fn update_from_minority(&mut self, own: Reading, members: &[Member]) -> Option<i64> {
+        let votes = |node| members.iter().any(|member| member.voter && member.node == node);
+        let known = self.readings.iter().filter(|(node, _)| votes(*node));
+        let earliest = known.map(|(_, reading)| reading.offset).min()?;
+        if self.checked || earliest > own.offset || agree(earliest, own.offset) {
+            return None;
+        }
+        (self.offset, self.step) = (earliest, None);
+        Some(own.offset.saturating_sub(earliest))
     }
 
     /// With no clock to compare with, a step is accepted once it has lasted.
@@ -189,6 +204,16 @@ mod tests {
     fn a_node_that_starts_with_a_wrong_clock_takes_the_others() {
         assert_eq!(Rig::new(3, YEAR).run(1, &[YEAR, 0]), (0, true));
         assert_eq!(Rig::new(3, -YEAR).run(1, &[-YEAR, 0, 0]), (0, true));
+    }
+
+    #[test]
+    fn a_node_that_has_heard_only_a_minority_takes_the_earlier_clock() {
+        assert_eq!(Rig::new(5, YEAR).run(1, &[YEAR, 0]), (0, true));
+        assert_eq!(Rig::new(5, 0).run(1, &[0, YEAR]), (0, false));
+        // The earlier clock may be the wrong one. A majority corrects that.
+        let mut rig = Rig::new(5, 0);
+        assert_eq!(rig.run(1, &[0, -YEAR]), (-YEAR, true));
+        assert_eq!(rig.run(1, &[0, -YEAR, 0, 0]), (0, false));
     }
 
     #[test]
