@@ -17,7 +17,8 @@ impl Plan {
     pub(super) fn bursts(&self) -> bool {
         use Mutant::{HashAfterRun, MarkWholeRun, RepeatRunPrefix, SkipWholeRun};
         self.seed > 1
-            && Prng::new(self.seed ^ 0x5255_4E53).below(2) == 0
+            && (self.mutant == Some(MarkWholeRun)
+                || Prng::new(self.seed ^ 0x5255_4E53).below(2) == 0)
             && self.allows(&[HashAfterRun, MarkWholeRun, RepeatRunPrefix, SkipWholeRun])
     }
 

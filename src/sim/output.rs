@@ -57,9 +57,9 @@ impl Plan {
         use Mutant::{OverlookOutputHole, PublishRolledBack, RepeatOutput, SkipOutput};
         let of_output = |mutant| {
             matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack | OverlookOutputHole)
-                || mutant == Mutant::MarkWholeRun
         };
         self.streams
+            || self.mutant == Some(Mutant::MarkWholeRun)
             || (self.guest.is_none()
                 && self.seed % 4 == PUBLISHES_OF_FOUR
                 && self.mutant.is_none_or(of_output))
