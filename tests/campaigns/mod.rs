@@ -10,13 +10,13 @@ mod simulate;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
 use std::{env, fs, iter};
 
 use clap::Parser;
 
 use crate::error::EXIT_DONE;
 use crate::mutants::Mutant;
+use crate::sim::{Plan, run};
 
 /// One line for each planted bug: its name, and a seed in which a checker notices it.
 const SEEDS_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.ci/planted-bugs.seeds");
@@ -36,10 +36,15 @@ fn passes(flags: &str) {
     assert_eq!(simulate::run_campaign(&parse(flags)), EXIT_DONE, "quorate simulate {flags}");
 }
 
-/// Runs seeds that no earlier run has tried. They are too few to reach every coverage point.
+/// Runs seeds that no earlier version of the engine has tried. They are too few to reach every
+/// coverage point.
+///
+/// The first seed comes from the traces of a few runs. It therefore changes whenever the engine or
+/// the simulator behaves differently, and a failure repeats on every machine until it is fixed.
 fn passes_with_fresh_seeds(flags: &str) {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-    passes(&format!("--from {} --any-coverage {flags}", seconds * 1000));
+    let traces = (1..=4).map(|seed| run(&Plan::draw(seed, None), false).trace_hash);
+    let from = traces.fold(0, |all, hash| all ^ hash) >> 24;
+    passes(&format!("--from {from} --any-coverage {flags}"));
 }
 
 #[test]
