@@ -58,14 +58,14 @@ pub mod types;
 mod api;
 // As test programs of their own, the campaigns and the models would need a second optimised build
 // of the library.
-#[cfg(all(test, feature = "sim-program"))]
-#[path = "../tests/campaigns/mod.rs"]
-#[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
-mod campaigns;
 #[cfg(all(test, feature = "sim"))]
 #[path = "../tests/model/mod.rs"]
 #[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
 mod model;
+#[cfg(all(test, feature = "sim-program"))]
+#[path = "../tests/campaigns/mod.rs"]
+#[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
+mod seed_campaigns;
 
 // Internals. They stay public because released programs and the tools import them.
 #[cfg(feature = "cli")]

@@ -8,6 +8,15 @@
 //! A *world* is one run, a *strike* is one injected fault, and a *story* is a scripted sequence of
 //! faults. The *nemesis* is the fault injector.
 //!
+//! | Folder | Content |
+//! |---|---|
+//! | `world` | The plan, the event loop, the network and the trace |
+//! | `host` | One machine, and the steps of its node's threads |
+//! | `workload` | The service, clients and readers |
+//! | `faults` | The nemesis, and each kind of fault with its state |
+//! | `campaigns` | Runs with a subject of their own, and the operations that end a run |
+//! | `check` | The checkers |
+//!
 //! # Invariants
 //!
 //! * The same plan produces the same run, event for event. [`Outcome::trace_hash`] verifies this.
@@ -19,78 +28,32 @@
 // Without the feature only a few seeds are tested, and the helpers of the scenarios (`cargo test-sim`) are unused.
 #![cfg_attr(not(feature = "sim"), allow(dead_code))]
 
-mod acts;
-mod agenda;
-mod backlog;
-mod catch_up;
+mod campaigns;
 pub mod check;
-mod client;
-mod client_pauses;
-mod clock;
-mod closing;
-mod control;
-mod coverage;
-mod designated_primary;
-mod edges;
 mod faults;
-mod finalize;
-mod forced;
-mod foreign_disks;
-pub(crate) mod guest;
-mod hints;
-mod host_faults;
-mod identities;
-mod keyed;
-mod ledger;
-mod library;
-mod locations;
-mod machine;
-mod markers;
-mod members;
-mod nemesis;
-mod odd_network;
-mod output;
-mod paths;
-mod plan;
-mod reader;
-mod releases;
-mod repair;
-mod replay;
-mod restricted_clients;
-mod retention;
+mod host;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod scenarios;
-mod service;
-mod sites;
-mod skipping;
-mod startup_repair;
-mod steps;
-mod stories;
-mod streams;
-mod survivors;
-mod takeovers;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod tests;
-mod trace;
-mod upgrade;
-mod wire;
+pub(crate) mod workload;
 mod world;
 
+pub use campaigns::edges::{EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, run_edges};
+#[doc(hidden)]
+pub use campaigns::sites::SITE_STATES;
+#[doc(hidden)]
+pub use campaigns::streams::STREAM_STATES;
+#[doc(hidden)]
+pub use campaigns::upgrade::UPGRADE_STATES;
 pub use check::Violation;
-pub use coverage::{Coverage, STATES, TAKE_LONG};
-pub use edges::{EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, run_edges};
 pub use faults::Fault;
 #[doc(hidden)]
-pub use host_faults::HOST_STATES;
-pub use odd_network::OddNetwork;
-pub use plan::Plan;
-#[doc(hidden)]
-pub use sites::SITE_STATES;
-pub use stories::Story;
-#[doc(hidden)]
-pub use streams::STREAM_STATES;
-#[doc(hidden)]
-pub use upgrade::UPGRADE_STATES;
+pub use faults::host_faults::HOST_STATES;
+pub use faults::stories::Story;
+pub use world::coverage::{Coverage, STATES, TAKE_LONG};
+pub use world::odd_network::OddNetwork;
+pub use world::plan::Plan;
 pub use world::{Outcome, Pace, run};

@@ -7,7 +7,7 @@ use zerocopy::FromBytes;
 use super::{Checked, Violation};
 use crate::frame::Kind;
 use crate::frame::payload::CommandPrefix;
-use crate::sim::machine::SimCore;
+use crate::sim::host::machine::SimCore;
 use crate::types::{Position, Sequence};
 
 /// The commands of the committed log.

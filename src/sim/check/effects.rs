@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
-use crate::sim::coverage::Coverage;
-use crate::sim::machine::Process;
+use crate::sim::host::machine::Process;
+use crate::sim::world::coverage::Coverage;
 use crate::types::{Nanos, NodeId};
 
 /// The consumer acknowledges events during one millisecond in this many.

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Checked, Violation};
 use crate::link::Shared;
-use crate::sim::client::{ClientResult, Ended};
-use crate::sim::ledger::Ledger;
-use crate::sim::machine::HASH_INTERVAL;
+use crate::sim::host::machine::HASH_INTERVAL;
+use crate::sim::workload::client::{ClientResult, Ended};
+use crate::sim::workload::ledger::Ledger;
 use crate::types::{Nanos, NodeId, Sequence, Timestamp};
 
 /// By sequence: a node's own state hash, and the hashes that its peers reported.

@@ -20,9 +20,9 @@ use super::{Checked, Violation};
 use crate::control::message::Standing;
 use crate::link::Promise;
 use crate::replica::{Doing, Observation};
-use crate::sim::machine::Started;
-use crate::sim::members::Voters;
-use crate::sim::plan::Plan;
+use crate::sim::faults::members::Voters;
+use crate::sim::host::machine::Started;
+use crate::sim::world::plan::Plan;
 use crate::types::{Generation, Leadership, Nanos, NodeId};
 
 /// The leaders, votes and fences observed so far.

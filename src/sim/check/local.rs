@@ -14,7 +14,7 @@ use super::history::History;
 use super::{Checked, Violation};
 use crate::client::ReadOutcome;
 use crate::service::Rejection;
-use crate::sim::reader::Read;
+use crate::sim::workload::reader::Read;
 use crate::types::{Nanos, Sequence};
 
 /// Simulated clocks drift by less than one part in this many.
@@ -90,7 +90,7 @@ impl Locals {
 mod tests {
     use super::*;
     use crate::client::{Demand, Lag};
-    use crate::sim::reader::Asked;
+    use crate::sim::workload::reader::Asked;
     use crate::types::{Leadership, Position, Term};
 
     /// An answer with 0 commands, after the entry `sequence`.

@@ -29,9 +29,9 @@ use crate::journal::memory_disk::MemoryDisk;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::link::{Durability, Rung};
 use crate::replica::{Doing, Observation};
-use crate::sim::machine::{GROUP, SimCore, Started};
-use crate::sim::members::Voters;
-use crate::sim::plan::Plan;
+use crate::sim::faults::members::Voters;
+use crate::sim::host::machine::{GROUP, SimCore, Started};
+use crate::sim::world::plan::Plan;
 use crate::types::{Chain, CutEpoch, Incarnation, Leadership, Nanos, Position, Term};
 
 /// Shadow copies of all nodes' logs and of the committed log.

@@ -29,16 +29,10 @@ use history::History;
 use leadership::Leaderships;
 use local::Locals;
 use log::Logs;
-pub(super) use output::Subscribers;
+pub(crate) use output::Subscribers;
 use sessions::Sessions;
-pub(super) use sessions::{Note, Noted, command_hash};
+pub(crate) use sessions::{Note, Noted, command_hash};
 
-use super::client::Ended;
-use super::coverage::Coverage;
-use super::machine::{Process, SimCore, Started};
-use super::members::Voters;
-use super::plan::Plan;
-use super::reader::Read;
 use crate::client::ReadOutcome;
 use crate::control::message::Standing;
 use crate::frame::Predecessor;
@@ -46,6 +40,12 @@ use crate::frame::versions::ApplyStop;
 use crate::journal::memory_disk::MemoryDisk;
 use crate::link::{Promise, Shared};
 use crate::replica::Observation;
+use crate::sim::faults::members::Voters;
+use crate::sim::host::machine::{Process, SimCore, Started};
+use crate::sim::workload::client::Ended;
+use crate::sim::workload::reader::Read;
+use crate::sim::world::coverage::Coverage;
+use crate::sim::world::plan::Plan;
 use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
 /// A violated property.
@@ -58,27 +58,27 @@ pub struct Violation {
 }
 
 impl Violation {
-    pub(super) fn new(checker: &'static str, text: String) -> Self {
+    pub(crate) fn new(checker: &'static str, text: String) -> Self {
         Self { checker, text }
     }
 
     /// The cluster did not recover in time.
-    pub(super) fn liveness(text: String) -> Self {
+    pub(crate) fn liveness(text: String) -> Self {
         Self::new("liveness", text)
     }
 
     /// A follower abandoned a leader that it could still hear.
-    pub(super) fn deposed(text: String) -> Self {
+    pub(crate) fn deposed(text: String) -> Self {
         Self::new("heard_leader_deposed", text)
     }
 
     /// Fails if `wrong` describes a forged or replayed datagram that a node accepted.
-    pub(super) fn keyed(wrong: Option<String>) -> Result<(), Self> {
+    pub(crate) fn keyed(wrong: Option<String>) -> Result<(), Self> {
         wrong.map_or(Ok(()), |text| Err(Self::new("keyed", text)))
     }
 
     /// A node has met a version that it cannot run, or its replay contradicts its records.
-    pub(super) fn service_stopped(node: usize, why: ApplyStop) -> Self {
+    pub(crate) fn service_stopped(node: usize, why: ApplyStop) -> Self {
         let mismatch = matches!(why, ApplyStop::Mismatch { .. });
         Self::new(
             if mismatch { "replay_hash" } else { "service_version" },
@@ -87,7 +87,7 @@ impl Violation {
     }
 
     /// A node failed to restart.
-    pub(super) fn recovery(text: String) -> Self {
+    pub(crate) fn recovery(text: String) -> Self {
         Self::new("recovery", text)
     }
 }
@@ -154,7 +154,7 @@ pub const CHECKERS: &[&str] = &[
 ];
 
 /// All checkers of a run.
-pub(super) struct Checks {
+pub(crate) struct Checks {
     plan: Plan,
     logs: Logs,
     leaderships: Leaderships,
@@ -179,7 +179,7 @@ fn voters(plan: &Plan) -> Vec<NodeId> {
 }
 
 impl Checks {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             plan: plan.clone(),
             logs: Logs::new(plan),
@@ -196,7 +196,7 @@ impl Checks {
     }
 
     /// Runs the leadership, log and state checks after a step of the core of `node`.
-    pub(super) fn core_stepped(
+    pub(crate) fn core_stepped(
         &mut self,
         now: Nanos,
         node: usize,
@@ -225,7 +225,7 @@ impl Checks {
     }
 
     /// Checks timers and service events after a step of the core of `node`.
-    pub(super) fn effects(
+    pub(crate) fn effects(
         &mut self,
         node: usize,
         now: Nanos,
@@ -239,12 +239,12 @@ impl Checks {
     }
 
     /// Records that `node` received from `from` an echo of a timestamp that it sent at `now`.
-    pub(super) fn heard(&mut self, now: Nanos, node: usize, from: usize) {
+    pub(crate) fn heard(&mut self, now: Nanos, node: usize, from: usize) {
         self.leaderships.heard(now, node, from);
     }
 
     /// Checks the hard state that `node` has just persisted, with voter status `by`.
-    pub(super) fn promised(&mut self, node: usize, promise: &Promise, by: Standing) -> Checked {
+    pub(crate) fn promised(&mut self, node: usize, promise: &Promise, by: Standing) -> Checked {
         if self.rests {
             return Ok(());
         }
@@ -255,12 +255,12 @@ impl Checks {
     }
 
     /// Records that the control thread of `node` has asked its core to fence.
-    pub(super) fn fence_sent(&mut self, node: usize, to: Leadership) {
+    pub(crate) fn fence_sent(&mut self, node: usize, to: Leadership) {
         self.logs.fence_sent(node, to);
     }
 
     /// Checks the tail in a fence reply against the log at the end of the step that fenced.
-    pub(super) fn ended_at_fence(
+    pub(crate) fn ended_at_fence(
         &mut self,
         node: usize,
         at: Leadership,
@@ -273,7 +273,7 @@ impl Checks {
     }
 
     /// Checks the tail in a fence reply against `now`, the core's state when control reads the reply.
-    pub(super) fn fenced(
+    pub(crate) fn fenced(
         &self,
         node: usize,
         answer: (Leadership, Position),
@@ -286,17 +286,17 @@ impl Checks {
     }
 
     /// Records that the control thread of `node` has asked its core to start a log sync.
-    pub(super) fn take_over(&mut self, node: usize) {
+    pub(crate) fn take_over(&mut self, node: usize) {
         self.logs.take_over(node);
     }
 
     /// Records a truncation event from the core of `node`.
-    pub(super) fn truncation_reported(&mut self, node: usize, from: Position, to: Position) {
+    pub(crate) fn truncation_reported(&mut self, node: usize, from: Position, to: Position) {
         self.logs.truncation_reported(node, from, to);
     }
 
     /// Checks that every truncation on `node` was reported and saved in quarantine.
-    pub(super) fn truncations_are_saved(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
+    pub(crate) fn truncations_are_saved(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
         if self.rests {
             return Ok(());
         }
@@ -304,7 +304,7 @@ impl Checks {
     }
 
     /// Adopts a changed configuration for all nodes.
-    pub(super) fn configured(&mut self, plan: &Plan) {
+    pub(crate) fn configured(&mut self, plan: &Plan) {
         self.plan = plan.clone();
         self.leaderships.configured(plan);
         self.logs.configured(plan);
@@ -312,40 +312,40 @@ impl Checks {
     }
 
     /// Suspends the checks for a phase that has its own.
-    pub(super) const fn suspend(&mut self) {
+    pub(crate) const fn suspend(&mut self) {
         self.rests = true;
     }
 
     /// Suspends the checks after a permanent quorum loss. The log of `survivor` is authoritative.
-    pub(super) fn rest(&mut self, survivor: usize) {
+    pub(crate) fn rest(&mut self, survivor: usize) {
         (self.rests, self.survivor, self.commands) = (true, Some(survivor), Commands::default());
     }
 
     /// Whether `other` lacks entries that `node` knows to be committed.
-    pub(super) fn knows_more(&self, node: usize, other: usize) -> bool {
+    pub(crate) fn knows_more(&self, node: usize, other: usize) -> bool {
         self.logs.knows_more(node, other)
     }
 
     /// The frame boundary at `position` in the last observed log of `node`.
-    pub(super) fn end_at(&self, node: usize, position: Position) -> Option<Predecessor> {
+    pub(crate) fn end_at(&self, node: usize, position: Position) -> Option<Predecessor> {
         self.logs.end_at(node, position)
     }
 
     /// Records that `node` has been given an empty disk.
-    pub(super) fn wiped(&mut self, node: usize) {
+    pub(crate) fn wiped(&mut self, node: usize) {
         self.leaderships.wiped(node);
         self.logs.wiped(node);
         self.history.restarted(node);
     }
 
     /// Records that the service state of `node` has been made to diverge.
-    pub(super) fn diverged(&mut self, node: usize) {
+    pub(crate) fn diverged(&mut self, node: usize) {
         self.history.diverged(node);
         self.last_diverged = Some(node);
     }
 
     /// A node that reports a diverged state needs an operator, so the report must have a cause.
-    pub(super) fn halt_has_cause(
+    pub(crate) fn halt_has_cause(
         &self,
         node: usize,
         event: &crate::control::event::Event,
@@ -360,23 +360,23 @@ impl Checks {
     }
 
     /// Records a state hash that `node` received from a peer.
-    pub(super) fn hash_received(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
+    pub(crate) fn hash_received(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
         self.history.hash_received(node, from, after, hash);
     }
 
     /// Whether any node's service has been made to diverge.
-    pub(super) fn has_diverged(&self) -> bool {
+    pub(crate) fn has_diverged(&self) -> bool {
         self.history.has_diverged()
     }
 
     /// Whether a node has not restarted although a majority has reported a different state hash.
-    pub(super) fn is_contradicted(&self) -> bool {
+    pub(crate) fn is_contradicted(&self) -> bool {
         !self.rests && self.history.is_contradicted()
     }
 
     /// Checks a vote that `node` sends while its core is fenced at `fence`. Returns whether the vote
     /// had been reserved in advance.
-    pub(super) fn votes(
+    pub(crate) fn votes(
         &mut self,
         node: usize,
         of: Leadership,
@@ -391,7 +391,7 @@ impl Checks {
     }
 
     /// Checks the state that `node` recovered at start.
-    pub(super) fn started(&mut self, node: usize, started: &Started) -> Checked {
+    pub(crate) fn started(&mut self, node: usize, started: &Started) -> Checked {
         if self.rests {
             return Ok(());
         }
@@ -401,7 +401,7 @@ impl Checks {
     }
 
     /// Checks the result of a client request.
-    pub(super) fn ended(&mut self, now: Nanos, ended: &Ended) -> Checked {
+    pub(crate) fn ended(&mut self, now: Nanos, ended: &Ended) -> Checked {
         if self.rests {
             return Ok(());
         }
@@ -409,12 +409,12 @@ impl Checks {
     }
 
     /// Checks what a client has done or learnt in its session.
-    pub(super) fn note(&mut self, note: Note) -> Checked {
+    pub(crate) fn note(&mut self, note: Note) -> Checked {
         self.sessions.as_mut().filter(|_| !self.rests).map_or(Ok(()), |it| it.note(note))
     }
 
     /// Checks the result of a local read. `life` is the answering node's current process instance.
-    pub(super) fn read(
+    pub(crate) fn read(
         &mut self,
         now: Nanos,
         read: &Read,
@@ -432,18 +432,18 @@ impl Checks {
     }
 
     /// Checks at the end of a run that every member has applied every acknowledged command.
-    pub(super) fn finish(&self, belongs: impl Fn(usize) -> bool) -> Checked {
+    pub(crate) fn finish(&self, belongs: impl Fn(usize) -> bool) -> Checked {
         self.sessions.as_ref().filter(|_| !self.rests).map_or(Ok(()), Sessions::finish)?;
         self.history.finish(belongs)
     }
 
     /// The longest commit lag of an observer while it was following, in nanoseconds.
-    pub(super) fn observer_lag_ns(&self) -> u64 {
+    pub(crate) fn observer_lag_ns(&self) -> u64 {
         self.logs.observer_lag_ns
     }
 
     /// The numbers of applied commands and of committed entries.
-    pub(super) fn totals(&self) -> (u64, u64) {
+    pub(crate) fn totals(&self) -> (u64, u64) {
         (self.history.commands(), self.logs.committed())
     }
 }

@@ -12,10 +12,10 @@
 use super::{Checked, Violation};
 use crate::frame::output::StreamName;
 use crate::journal::output::{Cursor, OutputReader, ReadError};
-use crate::sim::coverage::Coverage;
-use crate::sim::ledger::Ledger;
-use crate::sim::machine::Machine;
-use crate::sim::plan::Plan;
+use crate::sim::host::machine::Machine;
+use crate::sim::workload::ledger::Ledger;
+use crate::sim::world::coverage::Coverage;
+use crate::sim::world::plan::Plan;
 use crate::stream::prng::Prng;
 use crate::subscription::login::stream_view;
 use crate::types::{Generation, Nanos};
@@ -38,7 +38,7 @@ struct Subscriber {
     waits: bool,
 }
 
-pub(in crate::sim) struct Subscribers {
+pub(crate) struct Subscribers {
     all: Vec<Subscriber>,
     random: Prng,
     stay_ns: u64,
@@ -49,7 +49,7 @@ pub(in crate::sim) struct Subscribers {
 }
 
 impl Subscribers {
-    pub(in crate::sim) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let subscriber = |stream| Subscriber {
             cursor: Cursor::new(stream, 1),
             node: 0,
@@ -72,7 +72,7 @@ impl Subscribers {
     }
 
     /// Lets the subscribers of `machine` read, after a step of its core.
-    pub(in crate::sim) fn follow(
+    pub(crate) fn follow(
         &mut self,
         now: Nanos,
         (machine, nodes): (&mut Machine, usize),

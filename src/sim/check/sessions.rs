@@ -22,7 +22,7 @@ use crate::frame::payload::CommandPrefix;
 use crate::frame::run::Items;
 use crate::service::Rejection;
 use crate::service::hash::Fingerprint;
-use crate::sim::machine::SimCore;
+use crate::sim::host::machine::SimCore;
 use crate::types::{Position, Sequence, SessionId};
 
 /// A command is compared at least while fewer than this many follow it.
@@ -30,15 +30,15 @@ const COMPARED: u64 = 1024;
 
 /// Something that one instance of a client has done or learnt.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Note {
-    pub(in crate::sim) session: SessionId,
+pub(crate) struct Note {
+    pub(crate) session: SessionId,
     /// The id in the client's hellos.
-    pub(in crate::sim) client: u64,
-    pub(in crate::sim) what: Noted,
+    pub(crate) client: u64,
+    pub(crate) what: Noted,
 }
 
 #[derive(Clone, Debug)]
-pub(in crate::sim) enum Noted {
+pub(crate) enum Noted {
     /// It accepts commands for the first time. `claimed`: it has a ticket.
     Opened {
         claimed: bool,
@@ -59,7 +59,7 @@ pub(in crate::sim) enum Noted {
 
 impl Noted {
     /// The name of the rare state that it shows, for the coverage.
-    pub(in crate::sim) fn state(&self) -> Option<&'static str> {
+    pub(crate) fn state(&self) -> Option<&'static str> {
         match self {
             Self::Opened { takeover: Some(_), .. } => Some("session-taken-over"),
             Self::Replaced => Some("client-replaced"),
@@ -74,7 +74,7 @@ impl Noted {
 }
 
 /// A hash of a command that is independent of the engine's digest.
-pub(in crate::sim) fn command_hash(command: &[u8]) -> u64 {
+pub(crate) fn command_hash(command: &[u8]) -> u64 {
     Fingerprint::new(1).bytes(command).finish()
 }
 

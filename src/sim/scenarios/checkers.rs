@@ -1,7 +1,5 @@
 //! Rare but legal histories that the checkers must accept.
 
-use super::super::check::{Checks, Violation};
-use super::super::machine::Part;
 use super::stage::Stage;
 use super::{Fault, Script};
 use crate::control::message::Standing::{self, Clean, Stateless};
@@ -10,6 +8,8 @@ use crate::journal::segment_name;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::link::{ControlToCore, Durability, Promise, Rung};
 use crate::replica::{Doing, Observation};
+use crate::sim::check::{Checks, Violation};
+use crate::sim::host::machine::Part;
 use crate::types::{Generation, Leadership, Nanos, NodeId, Term};
 
 const ELECTION: Leadership =

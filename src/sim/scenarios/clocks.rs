@@ -2,8 +2,8 @@
 
 use super::stage::Stage;
 use super::{MS, Script};
-use crate::sim::clock::Clock;
 use crate::sim::faults::Fault;
+use crate::sim::host::clock::Clock;
 use crate::types::Nanos;
 
 const YEAR_NS: i64 = 365 * 86_400 * 1_000_000_000;

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use super::super::check::Violation;
-use super::super::machine::GROUP;
-use super::super::world::Event;
 use super::rules::busy;
 use super::{Fault, MS, Played, Script, Strike};
 use crate::control::message::{Envelope, Message, Standing};
 use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::GROUP;
+use crate::sim::world::Event;
 
 /// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;

@@ -1,9 +1,9 @@
 //! Weaknesses known from another system: stale acknowledgements, slow failover and duplicate commands.
 
-use super::super::check::Violation;
 use super::rules::busy;
 use super::{Fault, MS, Played, Script};
 use crate::mutants::Mutant;
+use crate::sim::check::Violation;
 
 /// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;

@@ -2,11 +2,11 @@
 
 use zerocopy::FromZeros;
 
-use super::super::check::Violation;
-use super::super::machine::Part;
 use super::Script;
 use super::stage::Stage;
 use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
+use crate::sim::check::Violation;
+use crate::sim::host::machine::Part;
 
 impl Stage {
     /// Has the leader append `record`, and waits until its core has queued `queued` changes for the control thread.

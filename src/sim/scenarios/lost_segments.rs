@@ -1,10 +1,10 @@
 //! The leader loses its newest segment while one follower lags and the other is down.
 
-use super::super::world::Event;
 use super::{Fault, MS, Script};
 use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::{Disk, segment_name};
 use crate::link::Rung;
+use crate::sim::world::Event;
 use crate::types::Position;
 
 /// Node 0 leads, and node 1 is down from 300 ms on. At `at_ms` nodes 0 and 2 lose power, and `lose`

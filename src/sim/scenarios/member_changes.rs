@@ -1,12 +1,12 @@
 //! Member changes that leave a node outside the group, or the group with one voter.
 
-use super::super::check::Violation;
-use super::super::machine::Part;
-use super::super::world::Event;
 use super::nemesis::{corrupt_first_segment, long_log};
 use super::stage::Stage;
 use super::{Fault, MS, Script};
 use crate::replica::Doing;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::Part;
+use crate::sim::world::Event;
 
 // Values of `sides` that select what `Fault::Members` does to a voter.
 const DEMOTE: u64 = 0;

@@ -32,10 +32,10 @@ mod store;
 mod terms;
 
 use super::Plan;
-use super::faults::{Fault, Strike};
-use super::world::{Outcome, run_script};
 use crate::link::{Durability, Rung};
 use crate::mutants::Mutant;
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::world::{Outcome, run_script};
 use crate::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;

@@ -1,9 +1,5 @@
 //! Limits of the fault injector: a run must not demand progress that its own faults have made impossible.
 
-use super::super::check::Violation;
-use super::super::closing::CLOSE_NS;
-use super::super::machine::Part;
-use super::super::stories::Story;
 use super::retention::trimming;
 use super::stage::Stage;
 use super::{Fault, MS, Script};
@@ -12,6 +8,10 @@ use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME};
 use crate::journal::segment_name;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::link::ControlToCore;
+use crate::sim::campaigns::closing::CLOSE_NS;
+use crate::sim::check::Violation;
+use crate::sim::faults::stories::Story;
+use crate::sim::host::machine::Part;
 use crate::stream::prng::Prng;
 use crate::types::{Leadership, Position, Term};
 

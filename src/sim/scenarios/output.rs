@@ -1,7 +1,7 @@
 //! Subscribers see exactly the published messages, and the checker notices when they do not.
 
 use crate::mutants::Mutant;
-use crate::sim::plan::Plan;
+use crate::sim::world::plan::Plan;
 use crate::sim::{Coverage, run};
 
 fn publishing(worlds: usize) -> impl Iterator<Item = Plan> {

@@ -2,9 +2,9 @@
 //! detect the planted bug.
 
 use crate::mutants::Mutant;
-use crate::sim::plan::Plan;
+use crate::sim::faults::stories::Story;
 use crate::sim::run;
-use crate::sim::stories::Story;
+use crate::sim::world::plan::Plan;
 
 /// The number of seeds to try.
 const WORLDS: u64 = 60;

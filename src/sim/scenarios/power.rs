@@ -2,12 +2,12 @@
 //! durability policy. The run is identical up to that point, so it can reach every boundary between
 //! writes, syncs and directory changes.
 
-use super::super::check::Violation;
-use super::super::nemesis::Phase;
-use super::super::world::{Event, World};
 use super::{MS, Script};
 use crate::link::{Durability, Rung};
 use crate::sim::Plan;
+use crate::sim::check::Violation;
+use crate::sim::faults::nemesis::Phase;
+use crate::sim::world::{Event, World};
 
 const NODES: usize = 3;
 /// Power returns after this time, ms.

@@ -1,13 +1,13 @@
 //! Cuts the power after disk operations of a snapshot, retention, snapshot transfer, truncation or repair.
 //! A history runs once to find those operations, and is then replayed up to each of them.
 
-use super::super::check::Violation;
-use super::super::nemesis::Phase;
-use super::super::world::{Event, World};
 use super::retention::trimming;
 use super::{Fault, MS, Script};
 use crate::journal::{Disk, parse_segment_name};
 use crate::link::{Durability, Rung};
+use crate::sim::check::Violation;
+use crate::sim::faults::nemesis::Phase;
+use crate::sim::world::{Event, World};
 use crate::types::Nanos;
 
 /// Power returns after this time, ms.
@@ -117,7 +117,7 @@ impl History {
         while self.world.phase == Phase::Chaos {
             self.play().expect("nothing goes wrong by itself");
             let changed =
-                |(old, machine): (&(u64, Vec<String>), &super::super::machine::Machine)| {
+                |(old, machine): (&(u64, Vec<String>), &crate::sim::host::machine::Machine)| {
                     old.0 != machine.disk.changes()
                 };
             if !before.iter().zip(&self.world.machines).any(changed) {

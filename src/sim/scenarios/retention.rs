@@ -1,9 +1,9 @@
 //! Retention deletes segments while a node is unreachable.
 
-use super::super::faults::Fault;
-use super::super::world::run_script;
 use super::{MS, Script};
 use crate::mutants::Mutant;
+use crate::sim::faults::Fault;
+use crate::sim::world::run_script;
 
 /// A busy cluster with small segments and a small retention limit.
 pub(super) fn trimming(nodes: usize) -> Script {

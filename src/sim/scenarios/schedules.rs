@@ -5,15 +5,15 @@ use std::rc::Rc;
 
 use zerocopy::IntoBytes;
 
-use super::super::check::Violation;
-use super::super::machine::{GROUP, Part};
-use super::super::world::Event;
 use super::rules::busy;
 use super::stage::Stage;
 use super::{Fault, MS, Played, Script};
 use crate::control::constants::GroupConstants;
 use crate::control::message::{Envelope, Message};
 use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::{GROUP, Part};
+use crate::sim::world::Event;
 use crate::types::{Leadership, NodeId, Term};
 
 /// Node 0 leads, and only node 1 receives its last entries. Node 0 crashes and node 2 is elected. Node 1

@@ -1,10 +1,10 @@
 //! Site switches over a slow link. The operator asks for site b, nodes 3 to 5, after one second.
 
-use super::super::check::Violation;
-use super::super::nemesis::Phase;
 use super::stage::Stage;
 use super::{Fault, MS, Script};
 use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::faults::nemesis::Phase;
 use crate::types::NodeId;
 
 /// After each step: the voters, and whether site b leads.

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use super::super::check::Violation;
-use super::super::faults::{Fault, Strike};
-use super::super::machine::{Part, Process};
-use super::super::wire::Endpoint;
-use super::super::world::{Event, World, play_out};
 use super::{MS, Played, Script};
 use crate::link::ControlToCore;
 use crate::replica::{Doing, Observation};
+use crate::sim::check::Violation;
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::host::machine::{Part, Process};
+use crate::sim::world::wire::Endpoint;
+use crate::sim::world::{Event, World, play_out};
 use crate::types::Nanos;
 
 pub(super) struct Stage {

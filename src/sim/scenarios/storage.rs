@@ -1,12 +1,12 @@
 //! Long-term operation, compressed into seconds: retention while nodes are unreachable, dead, slow or
 //! damaged, and nodes that need log which every peer has deleted.
 
-use super::super::world::{Event, World};
 use super::retention::trimming;
 use super::{Fault, MS, Played, Script};
 use crate::journal::snapshot::{snapshot_name, snapshots};
 use crate::journal::{Disk, parse_segment_name};
 use crate::sim::Plan;
+use crate::sim::world::{Event, World};
 use crate::types::Nanos;
 
 /// Runs a script to its end, and calls `look` about once per millisecond.

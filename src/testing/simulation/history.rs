@@ -5,7 +5,7 @@ use super::report::{Cause, Failure, Finding, guarded};
 use crate::limits::REPLY_BYTES_MAX;
 use crate::service::MessageKind;
 use crate::session::StateLimits;
-use crate::sim::guest::Frame;
+use crate::sim::workload::guest::Frame;
 use crate::testing::instance::Instance;
 use crate::testing::step::{Entry, Rejected, list};
 use crate::types::{Sequence, SessionId};

@@ -5,7 +5,7 @@ use super::history::{History, Input};
 use super::report::{Cause, Failure, Finding, Summary, guarded};
 use super::{Build, Generator, Rng, Setup};
 use crate::service::{CloseReason, IdentityName};
-use crate::sim::guest::{self, COMMAND_BYTES_MAX, Cluster, Frame, Guest};
+use crate::sim::workload::guest::{self, COMMAND_BYTES_MAX, Cluster, Frame, Guest};
 use crate::testing::entries::{self, Draft};
 use crate::testing::step::Action;
 use crate::types::{Nanos, SessionId, Timestamp};

@@ -1,0 +1,123 @@
+//! The designated primary: two voters agree that one of them may continue alone, and it does so
+//! through the production code.
+
+use std::io;
+
+use super::survivors::survivors_list;
+use crate::control::changes::Wish;
+use crate::control::rejoin::next_generation;
+use crate::journal::hot::HotLog;
+use crate::journal::memory_disk::MemoryFile;
+use crate::journal::node_state::{CleanMark, NodeStateStore};
+use crate::journal::opening::Opening;
+use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
+use crate::journal::{HeapMemory, HeapView};
+use crate::replica::Doing;
+use crate::replica::alone::agreed;
+use crate::replica::members::in_force;
+use crate::sim::host::machine::{Alone, BroughtUp, Machine, Opened, hot_log, limits};
+use crate::sim::world::plan::Plan;
+use crate::sim::world::{Event, World};
+use crate::types::{Leadership, Nanos, NodeId, Term};
+
+/// The timeout of the request for that agreement, ns.
+const PATIENCE_NS: u64 = Nanos::SECOND;
+/// The other voter must have been absent for this many leader timeouts, which stand in for seconds.
+const WAIT_TIMEOUTS: u16 = 8;
+
+pub(crate) type Log = Recovered<HeapMemory, HeapView>;
+
+impl Machine {
+    /// Opens a new generation and records it in `opening`, if the node may continue alone. Returns the
+    /// result of a second recovery.
+    pub(crate) fn continue_alone(
+        &mut self,
+        plan: &Plan,
+        (store, settings, boot): (&NodeStateStore<MemoryFile>, &RecoverySettings, Boot),
+        mut recovered: Log,
+        why: Alone,
+    ) -> Result<Log, RecoveryError> {
+        let own = NodeId(self.node as u16);
+        let BroughtUp { state, start, .. } = self.bring_up(plan, &recovered, limits(plan), None)?;
+        let mut log: HotLog<HeapMemory> = hot_log(plan, &recovered);
+        for (base, memory, _) in recovered.segments.drain(..) {
+            assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
+        }
+        let applied = start.applied.0;
+        let able = recovered.state.founded && !recovered.state.provisional;
+        let list = match why {
+            Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),
+            Alone::Confirmed { tail, .. } if tail != recovered.tail.position => None,
+            _ => {
+                let list = in_force(&log, &state, applied).list;
+                let list = survivors_list(plan, own, &recovered, &list, why);
+                Some(list.map_err(|refusal| RecoveryError::Io {
+                    action: "going on alone".to_owned(),
+                    error: io::Error::other(refusal),
+                })?)
+            }
+        };
+        if let Some(list) = list {
+            let (promised, written) = (recovered.state.leadership, recovered.last);
+            let newest = promised.generation.max(written.generation);
+            let generation = next_generation(newest, 1 + self.node as u32 + self.life as u32 * 8);
+            let term = Term(promised.term.max(written.term).0 + 1);
+            let leadership = Leadership { generation, term };
+            let time = state.time();
+            let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
+            let opening = Opening { leadership, leader: own, service_version, list: &list, time };
+            self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });
+            let log = (log, (!matches!(why, Alone::Agreed)).then_some(recovered.known_commit));
+            opening.append_after(log, &self.disk, &mut self.tier, settings, store, boot)?;
+        } else {
+            let mark = CleanMark { tail: recovered.tail, commit: recovered.known_commit };
+            let stopped = store.update(|state| state.stop(mark, recovered.durable));
+            stopped.map_err(RecoveryError::NodeState)?;
+        }
+        recover(&self.disk, &mut self.tier, settings, store, boot)
+    }
+}
+
+impl World {
+    /// Acts as the operator of a node that cannot rejoin after the designated primary's takeover, and discards its log.
+    pub(crate) fn discard_stranded_logs(&mut self) {
+        for node in 0..self.plan.nodes {
+            let Some(process) = &self.machines[node].process else { continue };
+            let seen = process.core.observe();
+            let is_behind =
+                seen.doing == Doing::Follows { matched: false } && seen.tail.term < seen.fence.term;
+            if is_behind && core::mem::take(&mut self.stranded[node]) {
+                self.wipe(node);
+                self.schedule(self.now.plus(1), Event::Start(node));
+            }
+        }
+    }
+
+    /// Records the frames that opened the generation, which the node wrote before its core started.
+    pub(crate) fn see_opened(&mut self, node: usize, opened: &mut Opened) {
+        let log = self.process(node).core.log();
+        let mut end = opened.behind;
+        for (_, header, _) in log.frames(end.position, log.tail().position) {
+            end = end.after(&header);
+            opened.ends.push(end);
+        }
+    }
+
+    /// Makes the leader of two voters request a designated primary, until the member list names one.
+    pub(crate) fn agree_on_designated_primary(&mut self, node: usize, local: Nanos) {
+        let alone = NodeId((self.plan.seed / 2 % 2) as u16);
+        let solo = self.plan.solo && self.plan.voters().count() == 2;
+        let process = self.process(node);
+        if solo
+            && process.controller.election().leads()
+            && process.controller.members().list().pact().is_none()
+        {
+            // Refused while another change is in progress.
+            let _ = process.controller.members_mut().ask(
+                local,
+                Wish::Solo { node: alone, after_s: Some(WAIT_TIMEOUTS) },
+                PATIENCE_NS,
+            );
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Generations that running nodes force, within the forced-recovery phase (`survivors.rs`): an
+//! operator's `recover` on a running survivor, and the start-up overwrite.
+//!
+//! # Invariants
+//!
+//! * `forced_needlessly`: a node that merely gets no log offers no recovery plan while a quorum answers.
+//! * `overwrite`: a node overwrites only if it was asked to, and once for its data directory, even
+//!   if it crashes. No node discards entries by itself unless another has overwritten them.
+
+use super::survivors::{Lost, Parts, Stage};
+use crate::control::forced_recovery::online::{
+    Conflict, Order, Refusal, Request, Startup, startup,
+};
+use crate::control::forced_recovery::overwrite::Modes;
+use crate::control::forced_recovery::survivor;
+use crate::control::message::Standing;
+use crate::journal::files::{self, LogFiles};
+use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::faults::nemesis::{PROGRESS_NS, Phase};
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::host::machine::{Alone, GROUP, Machine, Part, Stopping};
+use crate::sim::world::World;
+use crate::sim::world::plan::Plan;
+use crate::types::Nanos;
+
+/// How long the operator tries a recovery that is not needed, ns.
+const DOUBT_NS: u64 = 4 * Nanos::SECOND;
+
+/// The start-up overwrite of a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Overwriting {
+    /// No node is asked to overwrite.
+    Off,
+    /// This node starts with the variable set.
+    Armed(usize),
+    /// The node has recorded the use.
+    Used(usize),
+    /// The node has opened its generation.
+    Opened(usize),
+}
+
+impl Plan {
+    /// Whether the planted bug shows only in a run with a permanent quorum loss.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_quorum_loss(&self) -> bool {
+        use Mutant::{OverwriteAgain, OverwriteUnmarked, RecoverUnasked};
+        matches!(self.mutant, Some(RecoverUnasked | OverwriteUnmarked | OverwriteAgain))
+    }
+}
+
+impl Machine {
+    /// The modes of a process that is starting.
+    pub(crate) fn start_modes(&mut self, plan: &Plan) -> Modes {
+        self.modes.take().unwrap_or_else(|| {
+            let used = self.files.0.has_overwrite() && !plan.mutants().has(Mutant::OverwriteAgain);
+            let mode = startup(self.wants_overwrite, used, plan.observers[self.node]);
+            Modes { armed: mode == Startup::Armed, supervised: true, ..Modes::default() }
+        })
+    }
+
+    /// Whether the node may still start an overwrite, or has started one.
+    pub(crate) fn is_overwriting(&self) -> bool {
+        self.wants_overwrite
+            && self.process.as_ref().is_none_or(|process| {
+                process.controller.overwrite().modes().armed || process.stopping != Stopping::No
+            })
+    }
+}
+
+impl World {
+    fn lost(&mut self) -> &mut Lost {
+        self.lost.as_mut().expect("the phase has begun")
+    }
+
+    /// Cuts the survivor off from the log, so that it sees no quorum although there is one. Returns
+    /// false if some voter cannot vote.
+    pub(crate) fn begin_doubt(&mut self) -> Result<bool, Violation> {
+        let votes = |node: usize| {
+            let process = self.machines[node].process.as_ref();
+            process.is_some_and(|it| it.controller.election().standing() == Standing::Clean)
+        };
+        if !self.plan.voters().all(votes) {
+            return Ok(false);
+        }
+        let (fault, node) = (Fault::DataCut, self.lost().survivor);
+        self.cut(&Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 }, true);
+        self.enter(Phase::Lost(Stage::Doubt { until: self.now.plus(DOUBT_NS) }))?;
+        Ok(true)
+    }
+
+    /// Asks for a plan, until the other members' answers have refused it.
+    pub(crate) fn see_doubt(&mut self, until: Nanos) -> Result<(), Violation> {
+        let survivor = self.lost().survivor;
+        let process = self.machines[survivor].process.as_ref();
+        let polls = process.is_some_and(|process| !process.controller.view().quorum());
+        match self.plan_recovery() {
+            Ok(Some(_)) => {
+                let text =
+                    format!("node {survivor} offers a forced recovery while a quorum answers");
+                return Err(Violation::new("forced_needlessly", text));
+            }
+            Err(_) if polls => self.coverage.hit("recovery-refused", 1),
+            _ if self.now < until => return self.look_again(until, self.phase),
+            _ => {}
+        }
+        self.paths.heal();
+        self.approach_loss();
+        Ok(())
+    }
+
+    /// The others are lost. Runs `quorate recover` against the survivor, which keeps running.
+    pub(crate) fn recover_online(&mut self) -> Result<(), Violation> {
+        let survivor = self.lost().survivor;
+        self.lost().down = !(1 << survivor);
+        (0..self.plan.nodes).filter(|node| *node != survivor).for_each(|node| self.crash(node));
+        self.enter(Phase::Lost(Stage::Confirm { until: self.now.plus(PROGRESS_NS) }))
+    }
+
+    /// Asks for a plan, and confirms it.
+    pub(crate) fn see_confirmation(&mut self, until: Nanos) -> Result<(), Violation> {
+        let survivor = self.lost().survivor;
+        let local = self.machines[survivor].clock.local(self.now);
+        if let Ok(Some(plan)) = self.plan_recovery()
+            && self.process(survivor).controller.confirm_recovery(local, &plan.token, "").is_ok()
+        {
+            self.coverage.hit("recovered-online", 1);
+            self.go_on_with(survivor, self.know_more_than(survivor));
+            return Ok(());
+        }
+        self.look_again(until, self.phase)
+    }
+
+    fn plan_recovery(&mut self) -> Result<Option<survivor::Plan>, Refusal> {
+        let (survivor, random) = (self.lost().survivor, self.fault_random.next_u64());
+        self.wake_soon(survivor, Part::Control);
+        let local = self.machines[survivor].clock.local(self.now);
+        let Some(process) = &mut self.machines[survivor].process else { return Ok(None) };
+        let request = Request { required: 1, overwrite: false };
+        let plan = process.controller.plan_recovery(local, request, false, random);
+        self.trace.line(self.now, || {
+            format!("node {survivor}: plan: {:?}", plan.as_ref().map(Option::is_some))
+        });
+        plan
+    }
+
+    /// Checks and records a use of the start-up overwrite.
+    pub(crate) fn use_overwrite(&mut self, node: usize) -> Result<(), Violation> {
+        let state = self.lost.as_ref().map(|lost| lost.overwriting);
+        if state != Some(Overwriting::Armed(node)) {
+            let text = format!("node {node} starts an overwrite in the state {state:?}");
+            return Err(Violation::new("overwrite", text));
+        }
+        self.lost().overwriting = Overwriting::Used(node);
+        self.machines[node].files.0.mark_overwrite();
+        Ok(())
+    }
+
+    /// Does the restart loop's work for a node that has stopped, after applying `entries`.
+    pub(crate) fn carry_out_order(
+        &mut self,
+        node: usize,
+        order: &Order,
+        entries: Vec<u64>,
+    ) -> Result<(), Violation> {
+        match *order {
+            Order::Recover { request, tail, .. } => {
+                self.machines[node].alone = Some(Alone::Confirmed { request, tail });
+            }
+            Order::Overwrite if self.fault_random.below(3) == 0 => {
+                self.coverage.hit("overwrite-interrupted", 1);
+                self.crash(node);
+                self.lost().keep[node] = None;
+            }
+            Order::Overwrite => {
+                self.coverage.hit("overwritten-at-start", 1);
+                self.machines[node].alone = Some(Alone::Overwrite);
+                self.checks.rest(node);
+                self.lost().overwritten_by(node, entries);
+            }
+            Order::Discard { conflict, .. } => return self.discard_overwritten(node, conflict),
+        }
+        Ok(())
+    }
+
+    fn discard_overwritten(&mut self, node: usize, conflict: Conflict) -> Result<(), Violation> {
+        let is_overwritten = |lost: &&mut Lost| matches!(lost.overwriting, Overwriting::Opened(_));
+        let Some(lost) = self.lost.as_mut().filter(is_overwritten) else {
+            let text = format!("node {node} discards entries that no node has overwritten");
+            return Err(Violation::new("overwrite", text));
+        };
+        self.coverage.hit("overwritten-log-discarded", 1);
+        let machine = &mut self.machines[node];
+        let at = match (lost.keep[node].take(), conflict) {
+            (Some(Parts::Behind(from)), Conflict::ExtraEntries) => {
+                match LogFiles::new(&machine.disk, machine.segment_bytes).look_at(GROUP, from) {
+                    Ok(files::Standing::Entry(at)) => Some(at),
+                    _ => None,
+                }
+            }
+            _ => None,
+        };
+        let discarded = machine.give_up(&self.plan, at);
+        discarded.map_err(|error| Violation::recovery(format!("node {node}: {error}")))
+    }
+}

@@ -1,0 +1,139 @@
+//! Two sites with a slow link between them. During the faults, the operator moves the votes back
+//! and forth, without waiting for a switch to end.
+//!
+//! # Invariants
+//!
+//! * `site_switch`: a voter is demoted only while a majority of the active site votes, and only a
+//!   member of the active site is promoted.
+//! * `liveness`: after the faults, exactly the members of the active site vote, without an operator.
+
+use crate::frame::members::MemberList;
+use crate::frame::members::sites::{SiteName, Sites};
+use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::faults::nemesis::Phase;
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::world::plan::Plan;
+use crate::sim::world::wire::Endpoint;
+use crate::sim::world::{Event, World};
+use crate::types::{Nanos, NodeId};
+
+/// The delay in each direction between the sites.
+const LINK_NS: u64 = 10 * Nanos::MILLISECOND;
+
+/// The states that a campaign with sites must reach.
+#[doc(hidden)]
+pub const SITE_STATES: &[&str] = &["site-switched", "site-switch-reversed", "site-step-crash"];
+
+fn name(is_second: bool) -> SiteName {
+    SiteName::new(if is_second { "b" } else { "a" }).expect("a valid name")
+}
+
+impl Plan {
+    /// The same plan with the second half of the nodes at a standby site.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sites(mut self) -> Self {
+        if self.nodes < 2 {
+            return self;
+        }
+        let second = self.nodes.div_ceil(2);
+        self.observers = (0..self.nodes).map(|node| node >= second).collect();
+        for first in [0, second] {
+            self.priorities[first] = self.priorities[first].max(1);
+        }
+        (self.sites, self.solo, self.stories) = (true, false, Vec::new());
+        self.chaos_ns = self.chaos_ns.min(10 * Nanos::SECOND);
+        self.allow_member_changes();
+        self
+    }
+
+    pub(crate) fn configured_sites(&self) -> Option<Sites> {
+        let first = self.sites.then(|| Sites::new(name(false)))?;
+        (0..self.nodes).try_fold(first, |sites, node| {
+            sites.with_member(NodeId(node as u16), name(self.observers[node]), true)
+        })
+    }
+
+    /// The extra delay of a path. Clients are near both sites.
+    pub(crate) fn site_link_ns(&self, from: Endpoint, to: Endpoint) -> u64 {
+        let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to) else { return 0 };
+        let crosses = self.sites && self.observers[from] != self.observers[to];
+        if crosses { LINK_NS / self.pace } else { 0 }
+    }
+}
+
+impl Mutant {
+    /// Whether the planted bug shows only in a run with sites.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn needs_sites(self) -> bool {
+        matches!(self, Self::ForgetSiteSwitch | Self::DemoteSiteEarly)
+    }
+}
+
+impl World {
+    /// Asks a leader for the site that the operator wants at this time.
+    pub(crate) fn switch_sites(&mut self, node: usize, local: Nanos) {
+        if !self.plan.sites || self.phase != Phase::Chaos {
+            return;
+        }
+        let period_ms = if self.plan.seed.is_multiple_of(2) { 400 } else { 1000 };
+        let period = self.now.0 * self.plan.pace / (period_ms * Nanos::MILLISECOND);
+        let wanted = name(!period.is_multiple_of(2));
+        let controller = &mut self.process(node).controller;
+        if controller.members().list().sites().is_some_and(|sites| sites.active() != wanted) {
+            // Only a leader accepts.
+            let _ = controller.switch_site(local, wanted);
+        }
+    }
+
+    /// Checks the list that `leader` is about to append, and sometimes crashes a node at that step.
+    pub(crate) fn see_site_step(
+        &mut self,
+        leader: usize,
+        after: &MemberList,
+    ) -> Result<(), Violation> {
+        let Some(sites) = after.sites() else { return Ok(()) };
+        let before = *self.process(leader).controller.members().list();
+        let is_active = |node: &usize| name(self.plan.observers[*node]) == sites.active();
+        let votes = |list: &MemberList, node: usize| list.votes(NodeId(node as u16));
+        let active = || (0..self.plan.nodes).filter(is_active);
+        let has_majority =
+            2 * active().filter(|node| votes(after, *node)).count() > active().count();
+        let is_wrong = |node: &usize| match (votes(&before, *node), votes(after, *node)) {
+            (false, true) => !is_active(node),
+            (true, false) => is_active(node) || !has_majority,
+            _ => false,
+        };
+        if let Some(node) = (0..self.plan.nodes).find(is_wrong) {
+            let text = format!("node {leader} changes the vote of node {node}: {after:?}");
+            return Err(Violation::new("site_switch", text));
+        }
+        let turns = before.sites().is_some_and(|old| old.active() != sites.active());
+        let reverses = turns && before.outgoing_voters().next().is_some();
+        self.coverage.hit("site-switch-reversed", u64::from(reverses));
+        let random = &mut self.fault_random;
+        if self.phase == Phase::Chaos && self.plan.has(Fault::Crash) && random.below(8) == 0 {
+            let other = random.below(self.plan.nodes as u64) as usize;
+            let node = if random.below(2) == 0 { leader } else { other };
+            let lasts_ns = random.below(Nanos::SECOND / self.plan.pace);
+            let crash =
+                Strike { fault: Fault::Crash, aimed: false, node, other, sides: 0, lasts_ns };
+            let at = self.now.plus(random.below(3 * LINK_NS));
+            self.schedule(at, Event::Strike(crash));
+            self.coverage.hit("site-step-crash", 1);
+        }
+        Ok(())
+    }
+
+    /// Whether, on every running node, the voters are the members of the active site.
+    pub(crate) fn sites_are_settled(&self) -> bool {
+        self.machines.iter().filter_map(|machine| machine.process.as_ref()).all(|process| {
+            let list = process.controller.members().list();
+            list.sites().is_none_or(|sites| {
+                list.members().all(|member| member.is_voter() != sites.is_standby(member.node()))
+            })
+        })
+    }
+}

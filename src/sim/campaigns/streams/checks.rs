@@ -1,0 +1,157 @@
+//! Judges what subscribers receive by the ledgers of the nodes, and never by the output store.
+//!
+//! # Invariants
+//!
+//! * `stream_resume`: a node serves a subscriber only if all its earlier messages are the node's. A cut
+//!   names a number up to which that holds, and needs a disaster that can lose committed entries.
+//! * `stream_history`: in the end every node reports a complete history, and has every message.
+//! * `stream_current`: a node that claims to have the newest message has what was applied anywhere
+//!   [`LAG_NS`] ago. A diverged node sends no message.
+//! * `stream_access`: a subscriber gets only its stream, and nothing from after its revocation.
+
+use std::collections::VecDeque;
+
+use super::{Checked, MS};
+use crate::frame::output::StreamName;
+use crate::journal::output::Cursor;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::Machine;
+use crate::sim::workload::ledger::Ledger;
+use crate::sim::world::World;
+use crate::types::Nanos;
+
+/// The documented 2 s, and the time in which a deposed leader notices, ns.
+const LAG_NS: u64 = 2300 * MS;
+
+/// What no single node knows.
+#[derive(Default)]
+pub(super) struct Truth {
+    /// The disasters so far that can lose committed entries.
+    pub(super) losses: u32,
+    /// The length of the longest ledger at recent times. Empty while there may be several histories.
+    lengths: VecDeque<(Nanos, usize)>,
+    /// That length [`LAG_NS`] ago.
+    due: usize,
+}
+
+impl Truth {
+    pub(super) fn observe(&mut self, world: &World, has_one_history: bool) {
+        if has_one_history || !self.lengths.is_empty() {
+            let longest = world.machines.iter().map(|machine| ledger(machine).len()).max();
+            self.lengths.push_back((world.now, longest.unwrap_or(0)));
+        }
+        while let Some(&(at, length)) = self.lengths.front()
+            && world.now.since(at) > LAG_NS
+        {
+            self.due = length;
+            self.lengths.pop_front();
+        }
+    }
+
+    pub(super) fn record_loss(&mut self) {
+        *self = Self { losses: self.losses + 1, ..Self::default() };
+    }
+
+    /// Checks a node that has sent a heartbeat, or accepted a library without a warning.
+    pub(super) fn claims_newest(&self, machine: &Machine) -> Checked {
+        let (has, due) = (ledger(machine).len(), self.due);
+        require(has >= due && !has_diverged(machine), "stream_current", machine, || {
+            format!("passes for current with {has} commands, long after command {due}")
+        })
+    }
+
+    /// Checks a cut after `kept`, the messages that the subscriber is told to keep.
+    pub(super) fn cut(&self, machine: &Machine, stream: StreamName, kept: &[u64]) -> Checked {
+        require(self.losses > 0, "stream_resume", machine, || {
+            format!("cuts {stream} although nothing was lost")
+        })?;
+        shares(machine, stream, kept)
+    }
+}
+
+fn require(
+    holds: bool,
+    checker: &'static str,
+    machine: &Machine,
+    text: impl FnOnce() -> String,
+) -> Checked {
+    if holds {
+        Ok(())
+    } else {
+        Err(Violation::new(checker, format!("node {} {}", machine.node, text())))
+    }
+}
+
+pub(super) fn ledger(machine: &Machine) -> &[u64] {
+    machine.process.as_ref().map_or(&[], |process| process.core.state().service().entries())
+}
+
+pub(super) fn has_diverged(machine: &Machine) -> bool {
+    machine.process.as_ref().is_some_and(|process| process.controller.histories().has_diverged())
+}
+
+fn belongs(stream: StreamName, command: u64) -> bool {
+    stream == Ledger::ALL || stream == Ledger::private(command)
+}
+
+/// The commands that a node has published on `stream`.
+pub(super) fn published(machine: &Machine, stream: StreamName) -> impl Iterator<Item = u64> {
+    ledger(machine).iter().copied().filter(move |&command| belongs(stream, command))
+}
+
+/// Checks that the commands in `read` are the start of the node's stream.
+pub(super) fn shares(machine: &Machine, stream: StreamName, read: &[u64]) -> Checked {
+    let shared =
+        published(machine, stream).zip(read).take_while(|(own, read)| own == *read).count();
+    require(shared == read.len(), "stream_resume", machine, || {
+        format!("vouches for {} messages of {stream}, and shares {shared}", read.len())
+    })
+}
+
+/// Checks a message, and returns its command. The commands from the index `revoked_from` on follow
+/// the subscriber's revocation.
+pub(super) fn message(
+    machine: &Machine,
+    stream: StreamName,
+    bytes: &[u8],
+    revoked_from: Option<usize>,
+) -> Result<u64, Violation> {
+    let (place, command) = Ledger::parse_message(bytes).ok_or_else(|| {
+        Violation::new("output", format!("node {} sends wrong bytes", machine.node))
+    })?;
+    require(!has_diverged(machine), "stream_current", machine, || {
+        format!("has diverged, and serves {stream}")
+    })?;
+    let allowed = belongs(stream, command) && revoked_from.is_none_or(|from| place < from);
+    require(allowed, "stream_access", machine, || {
+        format!("sends command {place} to a reader of {stream}, revoked from {revoked_from:?}")
+    })?;
+    Ok(command)
+}
+
+pub(super) fn reports_complete(machine: &Machine) -> bool {
+    let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
+    output.is_some_and(|output| output.store.history().completeness().missing == 0)
+}
+
+/// Reads every stream of a node from its first message.
+pub(super) fn history(machine: &Machine) -> Checked {
+    let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
+    let store = &output.expect("the cluster has converged").store;
+    require(reports_complete(machine), "stream_history", machine, || {
+        format!("does not fill its holes: {:?}", store.history().completeness())
+    })?;
+    let mut reader = store.reader();
+    reader.poll();
+    for stream in (0..5).map(Ledger::private).chain([Ledger::ALL]) {
+        let (mut cursor, mut stored) = (Cursor::new(stream, 1), Vec::new());
+        while let Ok(1..) = reader.read(&mut cursor, 4096, |_, bytes| {
+            stored.push(Ledger::parse_message(bytes).map(|(_, command)| command));
+        }) {}
+        let is_whole = published(machine, stream).map(Some).eq(stored.iter().copied());
+        require(is_whole, "stream_history", machine, || {
+            format!("reports no hole, and its {} messages are not those of {stream}", stored.len())
+        })?;
+    }
+    Ok(())
+}

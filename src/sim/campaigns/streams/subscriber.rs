@@ -1,0 +1,243 @@
+//! Subscribers: the library's state machine, and standard clients that know only a session name.
+
+use super::checks::{self, Truth};
+use super::server::{Link, Server, identity};
+use super::{Checked, MS};
+use crate::frame::output::StreamName;
+use crate::journal::output::OutputReader;
+use crate::sim::host::machine::Machine;
+use crate::sim::workload::ledger::Ledger;
+use crate::sim::world::World;
+use crate::stream::prng::Prng;
+use crate::subscription::client::{Follower, SubscribeError};
+use crate::subscription::history::{Claim, Start};
+use crate::subscription::notice::{Notice, Reason, Refusal};
+use crate::subscription::server::Phase;
+use crate::subscription::sessions;
+use crate::subscription::soup::{PAYLOAD_BYTES_MAX, Packet};
+use crate::types::{Generation, Nanos, NodeId};
+
+/// The mean number of turns until the connection of a roaming subscriber breaks.
+const STAY_TURNS: u64 = 80;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    /// It leaves a node only when it must.
+    Stays,
+    Roams,
+    /// It is away from the first loss of entries until the end.
+    Sleeps,
+}
+
+pub(super) struct Subscriber {
+    number: usize,
+    stream: StreamName,
+    nodes: Vec<NodeId>,
+    habit: Habit,
+    has_identity: bool,
+    /// `None` for a standard client.
+    library: Option<Follower>,
+    session: Vec<u8>,
+    /// The generation that `session` named, which only the checks know.
+    generation: Generation,
+    link: Option<Link>,
+    /// The command of each message so far.
+    read: Vec<u64>,
+    random: Prng,
+}
+
+impl Subscriber {
+    pub(super) fn all(seed: u64, nodes: usize) -> Vec<Self> {
+        let (public, private) = (Ledger::ALL, StreamName::private(identity()));
+        // Stream, habit, whether it has an identity, whether it uses the library.
+        let free = [
+            (public, Habit::Roams, true, true),
+            (public, Habit::Sleeps, false, true),
+            (private, Habit::Stays, true, true),
+            (public, Habit::Sleeps, false, false),
+            (private, Habit::Roams, true, false),
+        ];
+        let pinned = (0..nodes).map(|node| ((public, Habit::Stays, false, true), node..node + 1));
+        let mut all = Vec::new();
+        for (kind, nodes) in pinned.chain(free.map(|kind| (kind, 0..nodes))) {
+            let ((stream, habit, has_identity, is_library), number) = (kind, all.len());
+            let nodes: Vec<_> = nodes.map(|node| NodeId(node as u16)).collect();
+            all.push(Self {
+                number,
+                stream,
+                habit,
+                has_identity,
+                library: is_library.then(|| follower(stream, 1, &nodes)),
+                nodes,
+                session: stream.as_str().into(),
+                generation: Generation::default(),
+                link: None,
+                read: Vec::new(),
+                random: Prng::new(seed ^ (number as u64 + 1) << 48),
+            });
+        }
+        all
+    }
+
+    pub(super) const fn settle(&mut self) {
+        self.habit = Habit::Stays;
+    }
+
+    pub(super) fn has_all(&self, world: &World) -> bool {
+        checks::published(&world.machines[0], self.stream).eq(self.read.iter().copied())
+    }
+
+    pub(super) fn turn(
+        &mut self,
+        world: &mut World,
+        servers: &[Option<Server>],
+        truth: &Truth,
+        credential: u64,
+    ) -> Checked {
+        if self.habit == Habit::Sleeps && truth.losses > 0 {
+            return Ok(());
+        }
+        let (now, mut input) = (world.now, Vec::new());
+        if self.link.is_none() {
+            let Some(node) = self.log_in(credential, now, &mut input) else { return Ok(()) };
+            self.link = servers[node].as_ref().map(|server| server.accept(world, node));
+        }
+        let breaks = self.habit == Habit::Roams && self.random.below(STAY_TURNS) == 0;
+        if let Some(mut link) = self.link.take().filter(|_| !breaks)
+            && let Some(server) = servers[link.node].as_ref().filter(|it| it.life == link.life)
+        {
+            if let Some(library) = &mut self.library {
+                input.extend_from_slice(library.pending(now));
+                library.wrote(input.len());
+            } else if truth.losses > 1 && self.is_tag_reused(&world.machines[link.node]) {
+                (self.session, self.read) = (self.stream.as_str().into(), Vec::new());
+                return Ok(());
+            } else {
+                Packet::ClientHeartbeat.append(&mut input);
+            }
+            let (bytes, before) = (server.serve(world, &mut link, &input), self.read.len());
+            self.read_packets(world, &link, truth, &bytes)?;
+            self.run_library(world, &link, &bytes)?;
+            if self.read.len() > before {
+                checks::shares(&world.machines[link.node], self.stream, &self.read)?;
+            }
+            let is_wanted = self.library.as_ref().is_none_or(Follower::is_connected);
+            self.link = Some(link).filter(|it| is_wanted && it.connection.phase() != Phase::Closed);
+        }
+        if self.link.is_none()
+            && let Some(library) = self.library.as_mut().filter(|library| library.is_connected())
+        {
+            let _ = library.failed(Refusal::unavailable("disconnected"), now); // it tries again
+        }
+        Ok(())
+    }
+
+    /// Whether the session was lost without a trace, and its tag was drawn again. That is a documented
+    /// limit of standard clients.
+    fn is_tag_reused(&self, machine: &Machine) -> bool {
+        let ((current, cuts), (lineage, _)) =
+            (reader(machine).history(self.stream), reader(machine).lineage());
+        let mut known = cuts.iter().map(|&(generation, _)| generation).chain([current]);
+        known.clone().all(|other| other != self.generation)
+            && known.any(|other| self.session == sessions::name(self.stream, other, &lineage))
+    }
+
+    /// Returns the node to connect to, if an attempt is due.
+    fn log_in(&mut self, credential: u64, now: Nanos, input: &mut Vec<u8>) -> Option<usize> {
+        let password = if self.has_identity { credential.to_string() } else { String::new() };
+        let (user, password) = (&b"b"[..], password.as_bytes());
+        if let Some(library) = &mut self.library {
+            return library.connect(user, password, now).map(|node| node.0.into());
+        }
+        let next = self.read.len() as u64 + 1;
+        Packet::Login { user, password, session: &self.session, next }.append(input);
+        Some(self.random.below(self.nodes.len() as u64) as usize)
+    }
+
+    /// Checks what the node states, and acts as a standard client does.
+    fn read_packets(
+        &mut self,
+        world: &mut World,
+        link: &Link,
+        truth: &Truth,
+        mut bytes: &[u8],
+    ) -> Checked {
+        let (machine, number, node) = (&world.machines[link.node], self.number, link.node);
+        let (is_standard, mut warned) = (self.library.is_none(), false);
+        while let Ok(Some((packet, length))) = Packet::read(bytes, PAYLOAD_BYTES_MAX) {
+            bytes = &bytes[length..];
+            if let Packet::Debug(text) | Packet::Accepted { session: text, .. } = packet {
+                let (text, read) = (String::from_utf8_lossy(text), self.read.len());
+                world.trace.line(world.now, || {
+                    format!("subscriber {number} after {read}: node {node}: {text}")
+                });
+            }
+            match packet {
+                Packet::Accepted { session, .. } => {
+                    world.coverage.hit("subscriber-resumed", (!self.read.is_empty()).into());
+                    (self.session, self.generation) =
+                        (session.to_vec(), reader(machine).generation());
+                    checks::shares(machine, self.stream, &self.read)?;
+                }
+                Packet::Sequenced(message) if is_standard => {
+                    self.read.push(checks::message(
+                        machine,
+                        self.stream,
+                        message,
+                        link.revoked_from,
+                    )?);
+                }
+                Packet::ServerHeartbeat => truth.claims_newest(machine)?,
+                Packet::Debug(text) => match Notice::parse(text) {
+                    Some(Notice::NoLeader) => warned = true,
+                    Some(Notice::Accepted { .. }) if !warned => truth.claims_newest(machine)?,
+                    Some(Notice::Refused(Refusal { reason: Reason::Cut { last, .. }, .. })) => {
+                        world.coverage.hit("subscriber-cut", 1);
+                        self.read.truncate(last as usize);
+                        truth.cut(machine, self.stream, &self.read)?;
+                    }
+                    _ => {}
+                },
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn run_library(&mut self, world: &World, link: &Link, bytes: &[u8]) -> Checked {
+        let Some(library) = &mut self.library else { return Ok(()) };
+        if bytes.is_empty() {
+            let _ = library.idle(world.now); // it tries again
+            return Ok(());
+        }
+        library.space()[..bytes.len()].copy_from_slice(bytes);
+        library.received(bytes.len(), world.now);
+        loop {
+            match library.advance() {
+                Ok(true) => {
+                    let (machine, (_, message)) = (&world.machines[link.node], library.message());
+                    self.read.push(checks::message(
+                        machine,
+                        self.stream,
+                        message,
+                        link.revoked_from,
+                    )?);
+                }
+                Err(SubscribeError::Cut { last, generation, .. }) => {
+                    *library = follower(self.stream, last + 1, &self.nodes);
+                    library.set_claim(Claim::Generation(generation));
+                }
+                Ok(false) | Err(_) => return Ok(()),
+            }
+        }
+    }
+}
+
+fn reader(machine: &Machine) -> &OutputReader {
+    let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
+    &output.expect("the node has a server").reader
+}
+
+fn follower(stream: StreamName, first: u64, nodes: &[NodeId]) -> Follower {
+    Follower::new(stream, Start::At(first), nodes, 5000 * MS)
+}

@@ -1,0 +1,511 @@
+//! The forced-recovery phase, which some runs enter after they have converged. The quorum is lost
+//! permanently, and the operator forces one survivor to form a new cluster. The other nodes return
+//! later, some with a divergent log and some with an empty disk.
+//!
+//! A forced recovery may lose committed entries, so the ordinary checkers are suspended. Raft has no
+//! such procedure.
+//!
+//! # Invariants
+//!
+//! The `lost_in_silence` checker verifies at the end, once all members have the same log:
+//!
+//! * Every member has all commands that the survivor had applied.
+//! * Every member has all commands that were sent and acknowledged after the loss.
+//! * No command was applied twice.
+//! * No node dropped entries that it knew to be committed without reporting them first.
+
+use std::collections::BTreeSet;
+
+use super::designated_primary::Log;
+use super::forced::Overwriting;
+use crate::control::changes::Wish;
+use crate::control::disk::DiskState;
+use crate::control::forced_recovery::online::{
+    Refusal, Request, Survivor, overwrite_list, recovery_list,
+};
+use crate::control::message::{Opinion, Standing};
+use crate::control::rejoin::as_survivor;
+use crate::frame::Predecessor;
+use crate::frame::members::{ListedMember, MemberList, MemberRole};
+use crate::journal::node_state::{NodeState, NodeStateStore};
+use crate::journal::recovery::{CutError, RecoveryError, cut_by_hand, give_up_all, recover};
+use crate::link::Recency;
+use crate::replica::{Doing, Observation};
+use crate::sim::check::Violation;
+use crate::sim::faults::members::configured;
+use crate::sim::faults::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::host::machine::{Alone, GROUP, Machine, Part, standing};
+use crate::sim::workload::client::{ClientResult, Ended};
+use crate::sim::world::plan::Plan;
+use crate::sim::world::{Event, World};
+use crate::types::{Nanos, NodeId, Position, Tail};
+
+/// Additional commands that each client may send before the loss, and again after it.
+const COMMANDS: u64 = 20;
+/// The longest delay before the loss, and before each later step of the operator, ns.
+const SOON_NS: u64 = 250 * Nanos::MILLISECOND;
+/// How long a change of the member list may take, ns.
+const CHANGE_NS: u64 = Nanos::SECOND;
+
+/// The stages of the phase.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stage {
+    /// The operator tries to recover the survivor before anything is lost.
+    Doubt { until: Nanos },
+    /// All nodes but the survivor are lost.
+    Loss,
+    /// The running survivor must offer a plan before `until`.
+    Confirm { until: Nanos },
+    /// The survivor continues alone, and must answer every client before `until`.
+    Alone { until: Nanos },
+    /// All nodes have returned, and must converge before `until`.
+    Back { until: Nanos },
+}
+
+/// Where a node's log diverges from the cluster's.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Parts {
+    Behind(Position),
+    /// Unknown, because retention has deleted that part of the cluster's log.
+    Somewhere,
+}
+
+/// The state of the phase.
+pub(crate) struct Lost {
+    pub(crate) survivor: usize,
+    /// The survivor keeps running, and is recovered through its controller.
+    online: bool,
+    pub(crate) overwriting: Overwriting,
+    /// Bit mask of the nodes that stay down until the survivor serves clients.
+    pub(crate) down: u32,
+    /// Bit mask of the nodes that know committed entries which the survivor lacks. `keep` has the
+    /// divergence point of each node that has refused to truncate.
+    know_more: u32,
+    pub(crate) keep: Vec<Option<Parts>>,
+    /// The first node that refuses to truncate becomes the survivor of a second forced recovery.
+    overwrites: bool,
+    /// The time of the loss. `before` has the commands that the survivor had applied by then, and
+    /// `answered` those that were sent and acknowledged since.
+    since: Nanos,
+    before: Vec<u64>,
+    answered: BTreeSet<u64>,
+}
+
+impl Plan {
+    /// Whether the run includes this phase.
+    pub(crate) fn loses_its_quorum(&self) -> bool {
+        let ordinary = !self.solo && !self.members_change && self.far.0 == 0;
+        self.loses_quorum
+            && (self.mutant.is_none() || self.needs_quorum_loss())
+            && ordinary
+            && self.voters().count() > 1
+    }
+}
+
+/// The member list of a forced generation. No other member answers.
+pub(crate) fn survivors_list(
+    plan: &Plan,
+    own: NodeId,
+    recovered: &Log,
+    list: &MemberList,
+    why: Alone,
+) -> Result<MemberList, Refusal> {
+    let list = if list.is_empty() { configured(plan) } else { *list };
+    let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
+    let standing = as_survivor(standing(recovered), recovered.tail.position);
+    let (hears, seen_leader, disk) = (false, false, DiskState::Good);
+    let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
+    let survivor =
+        Survivor { node: own, opinion, astray: false, always_follower: false, has_marks: true };
+    match why {
+        Alone::Overwrite => Ok(overwrite_list(&list, &configured(plan), own)?),
+        Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, &[], request),
+        _ => recovery_list(&list, &survivor, &[], Request { required: 1, overwrite: false }),
+    }
+}
+
+impl Lost {
+    /// Records a reply to a client.
+    pub(crate) fn record_reply(&mut self, ended: &Ended) {
+        // Ignore earlier commands: replies from the lost nodes may still be in flight.
+        if let ClientResult::Placed { number, .. } = ended.told
+            && ended.sent_at > self.since
+        {
+            self.answered.insert(number);
+        }
+    }
+
+    /// The history of `node`, which has applied `entries`, replaces the cluster's. The old generation
+    /// may answer clients until all have left it, so no answer counts before then.
+    pub(crate) fn overwritten_by(&mut self, node: usize, entries: Vec<u64>) {
+        (self.overwriting, self.before) = (Overwriting::Opened(node), entries);
+        (self.know_more, self.since) = (0, Nanos(u64::MAX));
+        self.answered.clear();
+    }
+
+    pub(crate) fn is_down(&self, node: usize) -> bool {
+        self.down >> node & 1 != 0
+    }
+
+    /// Records that `node` refuses to truncate its log after `from`.
+    pub(crate) fn keeps(&mut self, node: usize, from: Position) {
+        self.keep[node] = Some(Parts::Behind(from));
+    }
+
+    /// Stops expecting `node` to report committed entries: its log was wiped or dealt with.
+    pub(crate) fn forgets(&mut self, node: usize) {
+        self.know_more &= !(1 << node);
+    }
+
+    /// Records that no peer can determine where the log of `node` diverges.
+    pub(crate) fn is_cut_off(&mut self, node: usize) {
+        self.keep[node] = Some(Parts::Somewhere);
+    }
+}
+
+impl World {
+    /// Begins the phase after convergence. Chooses the survivor, and how it is recovered.
+    pub(crate) fn begin_loss(&mut self) -> Result<(), Violation> {
+        self.paths.heal();
+        // A stateless node has nothing to continue from.
+        let able = |node: &usize| {
+            let process = self.machines[*node].process.as_ref();
+            process.is_some_and(|process| {
+                process.controller.election().standing() != Standing::Stateless
+            })
+        };
+        let mut able: Vec<usize> = self.plan.voters().filter(able).collect();
+        if let Some(observer) = self.plan.observers.iter().position(|observes| *observes)
+            && self.fault_random.below(2) == 0
+        {
+            able = vec![observer]; // the site of all voters is lost
+        }
+        // Exclude nodes that would refuse to start because of corruption.
+        able.retain(|node| self.rotten[*node].is_none());
+        if able.is_empty() {
+            return Ok(());
+        }
+        let survivor = able[self.fault_random.below(able.len() as u64) as usize];
+        let (down, know_more, keep) = (0, 0, vec![None; self.plan.nodes]);
+        let (since, before, answered) = (self.now, Vec::new(), BTreeSet::new());
+        let (overwrites, overwriting) = (self.fault_random.below(2) == 0, Overwriting::Off);
+        let online = !self.plan.observers[survivor] && self.fault_random.below(2) == 0;
+        self.lost = Some(Lost {
+            survivor,
+            online,
+            overwriting,
+            down,
+            know_more,
+            keep,
+            overwrites,
+            since,
+            before,
+            answered,
+        });
+        if !(online && self.fault_random.below(2) == 0 && self.begin_doubt()?) {
+            self.approach_loss();
+        }
+        Ok(())
+    }
+
+    /// Schedules the loss, and may isolate the survivor until then, so that it lags.
+    pub(crate) fn approach_loss(&mut self) {
+        let survivor = self.lost.as_ref().expect("it is being lost").survivor;
+        self.phase = Phase::Lost(Stage::Loss);
+        self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        if self.fault_random.below(2) == 0 {
+            let (fault, node) = (Fault::Isolate, survivor);
+            let strike = Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 };
+            self.cut(&strike, true);
+        }
+        let at = self.now.plus(self.fault_random.below(SOON_NS / self.plan.pace));
+        self.schedule(at, Event::Next(Phase::Lost(Stage::Loss)));
+    }
+
+    /// Enters a stage, or checks again whether it is complete.
+    pub(crate) fn enter_loss(&mut self, stage: Stage) -> Result<(), Violation> {
+        match stage {
+            Stage::Doubt { until } => self.see_doubt(until),
+            Stage::Loss => self.lose_the_others(),
+            Stage::Confirm { until } => self.see_confirmation(until),
+            Stage::Alone { until } => {
+                if !self.clients_are_answered() {
+                    return self.look_again(until, Phase::Lost(stage));
+                }
+                self.lost.as_mut().expect("it was lost").down = 0;
+                self.ask_for_overwrite();
+                for node in 0..self.plan.nodes {
+                    let at = self.now.plus(self.fault_random.below(SOON_NS / self.plan.pace) + 1);
+                    self.schedule(at, Event::Start(node));
+                }
+                let until = self.now.plus(2 * AGREE_NS);
+                self.look_again(until, Phase::Lost(Stage::Back { until }))
+            }
+            Stage::Back { until } => {
+                if !self.decide_who_keeps()? {
+                    return Ok(());
+                }
+                self.count_answers_after_overwrite();
+                if self.are_voters_again() && self.all_agree() {
+                    self.phase = Phase::Over;
+                    return self.nothing_else_was_lost();
+                }
+                self.look_again(until, Phase::Lost(stage))
+            }
+        }
+    }
+
+    fn lose_the_others(&mut self) -> Result<(), Violation> {
+        self.paths.heal();
+        let Lost { survivor, online, .. } = *self.lost.as_ref().expect("it is being lost");
+        for node in (0..self.plan.nodes).filter(|&node| node != survivor) {
+            if self.fault_random.below(3) == 0 {
+                self.wipe(node);
+            }
+        }
+        self.coverage.hit("quorum-lost-for-good", 1);
+        if online {
+            return self.recover_online();
+        }
+        self.recover_offline(survivor, self.know_more_than(survivor));
+        Ok(())
+    }
+
+    /// Bit mask of the nodes that know committed entries which `survivor` lacks.
+    pub(crate) fn know_more_than(&self, survivor: usize) -> u32 {
+        let nodes = (0..self.plan.nodes).filter(|node| self.checks.knows_more(*node, survivor));
+        nodes.map(|node| 1 << node).sum()
+    }
+
+    /// Stops all nodes, and forces `survivor` to continue alone.
+    fn recover_offline(&mut self, survivor: usize, know_more: u32) {
+        // An observer must first be configured as a voter.
+        let observed = core::mem::take(&mut self.plan.observers[survivor]);
+        self.coverage.hit("observer-survives", observed.into());
+        self.go_on_with(survivor, know_more);
+        (0..self.plan.nodes).for_each(|node| self.crash(node));
+        self.machines[survivor].alone = Some(Alone::Survivor);
+    }
+
+    /// In half of the runs with a second recovery, a returning node forces it by the start-up overwrite.
+    fn ask_for_overwrite(&mut self) {
+        let lost = self.lost.as_mut().expect("it was lost");
+        let node = self.plan.voters().find(|node| lost.know_more >> node & 1 == 1);
+        if let Some(node) = node.filter(|_| lost.overwrites && self.fault_random.below(2) == 0) {
+            (lost.overwrites, lost.overwriting) = (false, Overwriting::Armed(node));
+            self.machines[node].wants_overwrite = true;
+        }
+    }
+
+    /// Once all nodes are in the generation of an overwrite, every answer must stay true.
+    fn count_answers_after_overwrite(&mut self) {
+        let generation =
+            |machine: &Machine| Some(machine.process.as_ref()?.core.observe().fence.generation);
+        let lost = self.lost.as_mut().expect("it was lost");
+        if let Overwriting::Opened(node) = lost.overwriting
+            && lost.since > self.now
+            && let Some(opened) = generation(&self.machines[node])
+            && self.machines.iter().all(|machine| generation(machine) == Some(opened))
+        {
+            lost.since = self.now;
+            self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        }
+    }
+
+    /// Makes the log of `survivor` authoritative, and expects it to serve alone.
+    pub(crate) fn go_on_with(&mut self, survivor: usize, know_more: u32) {
+        self.checks.rest(survivor);
+        let process = self.machines[survivor].process.as_ref();
+        let entries = process.map(|process| process.core.state().service().entries().to_vec());
+        let lost = self.lost.as_mut().expect("it is lost");
+        lost.down = !(1 << survivor);
+        (lost.know_more, lost.before) = (know_more, entries.unwrap_or_default());
+        lost.answered.clear();
+        lost.since = self.now;
+        lost.keep.fill(None);
+        self.answered_before = self.clients.iter().map(|client| client.answered).collect();
+        self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        self.trace.line(self.now, || format!("node {survivor} is all that is left"));
+        let at = self.now.plus(self.fault_random.below(SOON_NS) + 1);
+        self.schedule(at, Event::Start(survivor));
+        let until = at.plus(PROGRESS_NS);
+        self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
+    }
+
+    /// Forces a second recovery from the log of `keeper`. The cluster's history after `from` is given up.
+    fn overwrite_with(&mut self, keeper: usize, from: Position) {
+        // Count only the leader and its followers: other divergent nodes may share the keeper's log.
+        let more = |machine: &&Machine| {
+            let seen = machine.process.as_ref().map(|process| process.core.observe());
+            let belongs = |seen: &Observation| {
+                matches!(seen.doing, Doing::Leads { .. } | Doing::Follows { matched: true })
+            };
+            machine.node != keeper
+                && seen.is_some_and(|seen| belongs(&seen) && seen.commit.0 > from)
+        };
+        let know_more = self.machines.iter().filter(more).map(|machine| 1 << machine.node).sum();
+        self.coverage.hit("log-overwrites", 1);
+        self.recover_offline(keeper, know_more);
+    }
+
+    /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or
+    /// makes one of them the new survivor. Returns false in the second case.
+    fn decide_who_keeps(&mut self) -> Result<bool, Violation> {
+        for node in 0..self.plan.nodes {
+            let standing =
+                self.machines[node].process.as_ref().map(|p| p.controller.election().standing());
+            let lost = self.lost.as_mut().expect("it was lost");
+            let overwrites = matches!(lost.keep[node], Some(Parts::Behind(_)))
+                && self.machines[node].is_overwriting();
+            if overwrites || matches!(lost.overwriting, Overwriting::Opened(_)) {
+                continue; // this needs no operator
+            }
+            let Some(parts) = lost.keep[node].take() else { continue };
+            if let Parts::Behind(from) = parts
+                && lost.overwrites
+                && standing != Some(Standing::Stateless)
+            {
+                lost.overwrites = false;
+                self.overwrite_with(node, from);
+                return Ok(false);
+            }
+            lost.forgets(node);
+            let at = match parts {
+                Parts::Behind(from) if self.fault_random.below(3) > 0 => {
+                    self.checks.end_at(node, from)
+                }
+                Parts::Behind(_) | Parts::Somewhere => None,
+            };
+            let what = if at.is_none() { "log-given-up" } else { "log-cut-by-hand" };
+            self.coverage.hit(what, 1);
+            self.trace.line(self.now, || format!("node {node}: gives up what is behind {at:?}"));
+            self.crash(node);
+            let given = self.machines[node].give_up(&self.plan, at);
+            given.map_err(|error| Violation::recovery(format!("node {node}: {error}")))?;
+            self.schedule(self.now.plus(1), Event::Start(node));
+        }
+        Ok(true)
+    }
+
+    /// Whether all configured voters vote again. If not, asks the leader to promote one.
+    pub(crate) fn are_voters_again(&mut self) -> bool {
+        let Some(leader) = self.leader() else { return false };
+        let voters: Vec<usize> = self.plan.voters().collect();
+        let local = self.machines[leader].clock.local(self.now);
+        let process = self.process(leader);
+        let role =
+            |list: &MemberList, node| list.find(NodeId(node as u16)).and_then(ListedMember::role);
+        let list = *process.controller.members().list();
+        let Some(node) = voters.into_iter().find(|&n| role(&list, n) != Some(MemberRole::Voter))
+        else {
+            return true;
+        };
+        let wish = Wish::Promote { node: NodeId(node as u16), priority: 1 };
+        // Refused while another change is in progress.
+        if process.controller.members_mut().ask(local, wish, CHANGE_NS).is_ok() {
+            self.wake_soon(leader, Part::Control);
+        }
+        false
+    }
+
+    fn nothing_else_was_lost(&self) -> Result<(), Violation> {
+        let lost = self.lost.as_ref().expect("it was lost");
+        let fail = |text| Err(Violation::new("lost_in_silence", text));
+        if lost.know_more != 0 {
+            let nodes = lost.know_more;
+            return fail(format!("nodes {nodes:b} gave up committed entries, and did not say so"));
+        }
+        for machine in self.machines.iter().filter(|machine| self.belongs(machine.node)) {
+            let process = machine.process.as_ref().expect("all agree");
+            let entries = process.core.state().service().entries();
+            let all: BTreeSet<u64> = entries.iter().copied().collect();
+            let node = machine.node;
+            if all.len() != entries.len() {
+                return fail(format!("a command took effect twice on node {node}"));
+            }
+            if !entries.starts_with(&lost.before) {
+                return fail(format!("node {node} lacks what the survivor had"));
+            }
+            if let Some(number) = lost.answered.iter().find(|number| !all.contains(number)) {
+                return fail(format!("node {node} lacks {number:x}, answered since"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Machine {
+    /// Discards a stopped node's log after `at`, or all of it, as an operator would.
+    pub(crate) fn give_up(
+        &mut self,
+        plan: &Plan,
+        at: Option<Predecessor>,
+    ) -> Result<(), RecoveryError> {
+        let store = NodeStateStore::open(&self.disk, GROUP, NodeId(self.node as u16));
+        let store = store.map_err(RecoveryError::NodeState)?;
+        let (boot, settings) = (self.boot(), self.recovery_settings(plan));
+        recover(&self.disk, &mut self.tier, &settings, &store, boot)?;
+        store.update(NodeState::renounce).map_err(RecoveryError::NodeState)?;
+        if let Some(at) = at {
+            match cut_by_hand(&self.disk, &mut self.tier, &settings, &store, boot, at) {
+                Ok(_) => return Ok(()),
+                // No snapshot is old enough, so the operator must discard everything.
+                Err(CutError::NoSnapshot { .. }) => {}
+                Err(error) => {
+                    let (action, error) = ("cutting by hand".to_owned(), error.to_string());
+                    return Err(RecoveryError::Io { action, error: std::io::Error::other(error) });
+                }
+            }
+        }
+        give_up_all(&self.disk, &mut self.tier, &settings, &store, boot).map(drop)
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use super::*;
+    use crate::sim::world::coverage::Coverage;
+    use crate::sim::world::run;
+
+    #[test]
+    fn forced_recovery_discards_no_history_silently() {
+        let mut total = Coverage::default();
+        let worlds: u64 = std::env::var("QUORATE_LOSSES").map_or(48, |n| n.parse().unwrap());
+        for seed in 0..worlds {
+            let plan = Plan { loses_quorum: true, ..Plan::draw_short(seed, None) };
+            let outcome = run(&plan, false);
+            if let Some(violation) = outcome.violation {
+                let lines = run(&plan, true).lines;
+                let last = lines[lines.len().saturating_sub(250)..].join("\n");
+                panic!("{seed}: {violation:?}\n{last}");
+            }
+            total.add(&outcome.coverage);
+        }
+        for what in [
+            "quorum-lost-for-good",
+            "log-cut-by-hand",
+            "log-given-up",
+            "log-overwrites",
+            "recovery-refused",
+            "recovered-online",
+        ] {
+            assert!(total.of(what) > 0, "{what}: {total:?}");
+        }
+    }
+
+    #[test]
+    fn observers_become_the_group_when_the_site_of_all_voters_is_lost() {
+        let mut total = Coverage::default();
+        for seed in 0..12 {
+            let mut plan = Plan { loses_quorum: true, ..Plan::draw_short(seed, Some(5)) };
+            (plan.observers, plan.priorities) = (vec![false, false, false, true, true], vec![1; 5]);
+            (plan.stories, plan.members_change, plan.solo) = (Vec::new(), false, false);
+            let outcome = run(&plan, false);
+            assert_eq!(outcome.violation, None, "seed {seed}");
+            total.add(&outcome.coverage);
+        }
+        assert!(total.of("observer-survives") > 2, "{total:?}");
+    }
+}

@@ -1,0 +1,56 @@
+//! Clients that pause for longer than their session timeout, so that the leader expires their
+//! sessions.
+
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::world::plan::Plan;
+use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
+use crate::types::Nanos;
+
+/// Mean time between two pauses, ns.
+const GAP_NS: u64 = 2 * Nanos::SECOND;
+/// A pause lasts one to two times this long, ns. That exceeds a new leader's grace period for sessions.
+const LASTS_NS: u64 = 3 * Nanos::SECOND;
+/// The session timeout of these runs, ns: the shortest that the nodes allow.
+const SESSION_TIMEOUT_NS: u64 = Nanos::SECOND;
+
+impl Plan {
+    /// Enables client pauses in a quarter of the runs, using a separate random generator.
+    pub(crate) fn draw_client_pauses(&mut self) {
+        let happens = Prng::new(self.seed ^ 0x4E41_5053).below(4) == 0;
+        let bit = Fault::Nap.bit();
+        self.faults = if happens { self.faults | bit } else { self.faults & !bit };
+        if happens {
+            self.session_timeout_ns = SESSION_TIMEOUT_NS;
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn draw_client_pause(&mut self) {
+        if !self.plan.has(Fault::Nap) {
+            return;
+        }
+        let random = &mut self.client_pause_random;
+        let at = self.now.plus(random.below(2 * GAP_NS) + 1);
+        let strike = Strike {
+            fault: Fault::Nap,
+            aimed: false,
+            node: 0,
+            other: 0,
+            sides: random.below(self.plan.clients as u64),
+            lasts_ns: LASTS_NS + random.below(LASTS_NS),
+        };
+        if at.0 < self.plan.chaos_ns {
+            self.schedule(at, Event::Nap(strike));
+        }
+    }
+
+    /// Pauses a client.
+    pub(crate) fn pause_client(&mut self, strike: &Strike) {
+        let client = strike.sides as usize;
+        let until = self.now.plus(strike.lasts_ns);
+        self.clients[client].asleep_until = until;
+        self.wake_client(client, until);
+    }
+}

@@ -1,0 +1,132 @@
+//! Crash hints, true and false, and the check that a hint alone never turns a voter against its leader.
+
+use crate::control::controller::Input;
+use crate::control::election::Glance;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::Part;
+use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
+use crate::types::{Nanos, NodeId};
+
+/// Mean time between two bursts of false hints, in leader timeouts.
+const GAP_TIMEOUTS: u64 = 2;
+/// One true hint in this many is lost.
+const LOST_ONE_IN: u64 = 8;
+
+/// The hints of a run. They have their own random numbers, so they do not change a seed's faults.
+pub(crate) struct Hints {
+    random: Prng,
+    nodes: Vec<Inbox>,
+}
+
+/// The hints and messages that one node received. Times are on that node's clock.
+#[derive(Clone, Default)]
+struct Inbox {
+    /// The nodes that undelivered hints are about.
+    waiting: Vec<usize>,
+    /// By node: the last hint that started a probe.
+    hinted_at: Vec<Option<Nanos>>,
+    /// By node: the last control message.
+    received_at: Vec<Nanos>,
+}
+
+impl Hints {
+    pub(crate) fn new(seed: u64, nodes: usize) -> Self {
+        let (hinted_at, received_at) = (vec![None; nodes], vec![Nanos(0); nodes]);
+        let inbox = Inbox { waiting: Vec::new(), hinted_at, received_at };
+        Self { random: Prng::new(seed ^ 0x4849_4E54), nodes: vec![inbox; nodes] }
+    }
+
+    /// Records a control message that `node` received.
+    pub(crate) fn heard(&mut self, node: usize, from: NodeId, local: Nanos) {
+        if let Some(at) = self.nodes[node].received_at.get_mut(usize::from(from.0)) {
+            *at = local;
+        }
+    }
+}
+
+impl World {
+    /// Stories depend on the order of their elections, so they run without hints.
+    fn has_hints(&self) -> bool {
+        self.plan.crash_hints && self.plan.stories.is_empty()
+    }
+
+    /// Sends hints about the crash of node `about` to most of the other nodes.
+    pub(crate) fn hint_at_crash(&mut self, about: usize) {
+        if !self.has_hints() {
+            return;
+        }
+        for node in 0..self.plan.nodes {
+            let random = &mut self.hints.random;
+            let at = self.now.plus(random.below(self.plan.heartbeat_ns));
+            if node != about && random.below(LOST_ONE_IN) > 0 {
+                self.schedule(at, Event::Hint { node, about });
+            }
+        }
+    }
+
+    pub(crate) fn draw_false_hints(&mut self) {
+        let gap_ns = GAP_TIMEOUTS * self.plan.leader_timeout_ns;
+        let at = self.now.plus(self.hints.random.below(2 * gap_ns) + 1);
+        if self.has_hints() && at.0 < self.plan.chaos_ns {
+            self.schedule(at, Event::FalseHints);
+        }
+    }
+
+    /// Gives most followers a hint about their leader at the same moment.
+    pub(crate) fn give_false_hints(&mut self) {
+        for node in 0..self.plan.nodes {
+            let process = self.machines[node].process.as_ref();
+            if let Some((leader, _)) =
+                process.and_then(|process| process.controller.watched_leader())
+                && self.hints.random.below(4) > 0
+            {
+                let about = usize::from(leader.0);
+                self.coverage.hit("false-hint", self.machines[about].process.is_some().into());
+                self.hint_arrives(node, about);
+            }
+        }
+    }
+
+    pub(crate) fn hint_arrives(&mut self, node: usize, about: usize) {
+        if self.machines[node].process.is_some() {
+            self.hints.nodes[node].waiting.push(about);
+            self.wake(node, Part::Control, self.now);
+        }
+    }
+
+    /// Delivers waiting hints and ticks the controller. A follower may give up its leader early only
+    /// one heartbeat interval after its own hint, and two after the leader's last message.
+    pub(crate) fn tick_controller(
+        &mut self,
+        node: usize,
+        local: Nanos,
+        glance: Glance,
+    ) -> Result<(), Violation> {
+        let control = &mut self.machines[node].process.as_mut().expect("it runs").controller;
+        let inbox = &mut self.hints.nodes[node];
+        let backed = control.watched_leader().filter(|_| control.election().backs_leader(local));
+        for about in inbox.waiting.drain(..) {
+            if control.crash_hint(local, NodeId(about as u16)) {
+                inbox.hinted_at[about] = Some(local);
+            }
+        }
+        control.handle(local, Input::Tick);
+        let Some((leader, _)) = backed.filter(|_| !control.election().backs_leader(local)) else {
+            return Ok(());
+        };
+        let index = usize::from(leader.0);
+        let silent_ns = local.since(glance.heard.max(inbox.received_at[index]));
+        let probed_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at));
+        if silent_ns < 2 * self.plan.heartbeat_ns || probed_ns < self.plan.heartbeat_ns {
+            let text = format!(
+                "node {node} gives up node {leader} after {silent_ns} ns of silence \
+                 and {probed_ns} ns of probing"
+            );
+            return Err(Violation::deposed(text));
+        }
+        self.coverage.hit("hint-confirmed", 1);
+        self.trace.line(self.now, || format!("node {node}: suspects node {leader}"));
+        Ok(())
+    }
+}

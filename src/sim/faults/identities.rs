@@ -1,0 +1,195 @@
+//! Issues, replaces and revokes the clients' credentials during the faults, in one run of seven.
+//! A client gets its new credential late, so it goes on using the revoked one for a while.
+//!
+//! # Invariants
+//!
+//! * `revoked`: once a leader has applied a revocation, no command that is sent afterwards with that
+//!   credential takes effect.
+
+use std::collections::BTreeMap;
+
+use crossbeam_channel::{Sender, bounded};
+
+use super::nemesis::Phase;
+use crate::frame::controls::Who;
+use crate::frame::identities::{Action, Change};
+use crate::frame::output::IdentityName;
+use crate::link::ControlToCore;
+use crate::mutants::Mutant;
+use crate::replica::Doing;
+use crate::replica::clients::identities::IdentityLink;
+use crate::service::hash::Fingerprint;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::{GROUP, Part, SimCore};
+use crate::sim::workload::client::{ClientResult, Ended};
+use crate::sim::world::World;
+use crate::sim::world::plan::Plan;
+use crate::stream::identity_keys::IdentityKeys;
+use crate::stream::prng::Prng;
+use crate::stream::proof::{Issuers, Prover, Secret};
+use crate::types::{Nanos, Sequence};
+
+/// The most changes in a run. Each can leave a session behind.
+const CHANGES_MAX: u64 = 8;
+/// How long a client keeps its old credential, ns.
+const DELIVERY_NS: u64 = 150 * Nanos::MILLISECOND;
+/// Additional commands that a client may send with each credential.
+const COMMANDS: u64 = 5;
+/// The id of the only credential of a guest's client.
+pub(crate) const FIRST_CREDENTIAL: u64 = 1;
+const KEY: [u8; 32] = [0x1D; 32];
+
+/// The operator's records.
+pub(crate) struct Credentials {
+    random: Prng,
+    requests: u64,
+    request_at: Nanos,
+    /// The newest change that a leader has applied.
+    changed: Sequence,
+    /// By client: the id of its credential after that change, and when it was first seen.
+    current: Vec<(Option<u64>, Nanos)>,
+    /// By credential id: when a leader had applied its revocation.
+    revoked_at: BTreeMap<u64, Nanos>,
+}
+
+impl Credentials {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        Self {
+            random: Prng::new(plan.seed ^ 0x4944_454E),
+            requests: 0,
+            request_at: Nanos(0),
+            changed: Sequence(0),
+            current: vec![(None, Nanos(0)); plan.clients],
+            revoked_at: BTreeMap::new(),
+        }
+    }
+
+    /// Checks the result of a request that was sent with `credential`.
+    pub(crate) fn check(&self, credential: Option<u64>, ended: &Ended) -> Result<(), Violation> {
+        let revoked_at = credential.and_then(|id| self.revoked_at.get(&id));
+        match ended.told {
+            ClientResult::Placed { number, .. }
+                if revoked_at.is_some_and(|at| ended.sent_at > *at) =>
+            {
+                let text = format!("command {number:x} took effect with a revoked credential");
+                Err(Violation::new("revoked", text))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Plan {
+    fn has_identities(&self) -> bool {
+        self.guest.is_some()
+            || (!self.streams && self.seed % 7 == 3 && self.allows(&[Mutant::KeepRevokedSessions]))
+    }
+}
+
+/// Stands in for HMAC-SHA256. No simulated party forges anything.
+fn keyed_hash(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
+    let hash = parts.iter().fold(Fingerprint::new(0).bytes(key), |hash, part| hash.bytes(part));
+    let bytes = hash.finish().to_le_bytes();
+    core::array::from_fn(|index| bytes[index % 8])
+}
+
+fn name(plan: &Plan, client: usize) -> IdentityName {
+    let given = plan.guest.as_ref().and_then(|guest| guest.clients[client]);
+    given.unwrap_or_else(|| IdentityName::parse(&[b'a' + client as u8]).expect("a letter"))
+}
+
+/// The change that issues [`FIRST_CREDENTIAL`] to a client.
+pub(crate) fn first_credential(plan: &Plan, client: usize) -> Change {
+    let action = Action::Issue { key: Secret::new(KEY, keyed_hash).fingerprint(), replaces: 0 };
+    Change { name: name(plan, client), id: FIRST_CREDENTIAL, action }
+}
+
+/// What a client needs to log in with the credential `id`.
+pub(crate) fn prover(plan: &Plan, client: usize, id: u64) -> Prover {
+    let secret = Secret::new(KEY, keyed_hash).session_secret(GROUP, name(plan, client), id);
+    Prover::new(name(plan, client), id, secret)
+}
+
+/// Gives a core the identity key, in a run with identities. Returns the channel for changes.
+pub(crate) fn link_identities(plan: &Plan, core: &mut SimCore) -> Option<Sender<(Change, Who)>> {
+    if !plan.has_identities() {
+        return None;
+    }
+    let (changes, keys, mut key_file) = (bounded(1), bounded(1), IdentityKeys::default());
+    key_file.add(1, KEY).expect("the first key");
+    keys.0.try_send(Issuers::new(&key_file, keyed_hash)).expect("the channel is empty");
+    // No subscription server needs a copy of the registry.
+    let (spare, copies) = (crossbeam_channel::never(), bounded(1).0);
+    let applied = std::sync::Arc::default();
+    core.link_identities(IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied });
+    Some(changes.0)
+}
+
+impl World {
+    /// Acts as the operator at `node`, if it serves as leader.
+    pub(crate) fn manage_identities(&mut self, node: usize) {
+        let process = self.machines[node].process.as_ref().expect("it runs");
+        if process.identity_changes.is_none()
+            || self.plan.guest.is_some()
+            || !matches!(process.core.observe().doing, Doing::Leads { open: true, .. })
+        {
+            return;
+        }
+        let (registry, known) =
+            (process.core.state().identities().registry(), &mut self.credentials);
+        // A deposed leader has an older registry.
+        let is_newer = registry.changed() > known.changed;
+        known.changed = known.changed.max(registry.changed());
+        for (number, client) in self.clients.iter_mut().enumerate() {
+            let (current, since) = &mut known.current[number];
+            let id = registry.find(name(&self.plan, number)).map(|issued| issued.id);
+            if is_newer && id != *current {
+                if let Some(revoked) = core::mem::replace(current, id) {
+                    known.revoked_at.insert(revoked, self.now);
+                    self.coverage.hit("credential-revoked", 1);
+                }
+                *since = self.now;
+            }
+            if client.credential != *current
+                && self.now.since(*since) >= DELIVERY_NS / self.plan.pace
+            {
+                client.credential = *current;
+                client.budget += COMMANDS;
+                client.restart(&self.plan);
+            }
+        }
+        if self.phase == Phase::Chaos
+            && known.requests < CHANGES_MAX
+            && self.now >= known.request_at
+        {
+            self.request_identity_change(node);
+        }
+    }
+
+    /// The leader may drop the request, or lose it with its leadership.
+    fn request_identity_change(&mut self, node: usize) {
+        let known = &mut self.credentials;
+        known.requests += 1;
+        known.request_at = self.now.plus(known.random.below(2 * self.plan.chaos_ns / CHANGES_MAX));
+        let client = known.random.below(self.plan.clients as u64) as usize;
+        let (name, key) = (name(&self.plan, client), Secret::new(KEY, keyed_hash).fingerprint());
+        let change = match known.current[client].0 {
+            Some(id) if known.random.below(2) == 0 => Change { name, id, action: Action::Revoke },
+            current => {
+                let action = Action::Issue { key, replaces: current.unwrap_or(0) };
+                Change { name, id: known.requests, action }
+            }
+        };
+        self.submit_identity_change(node, change);
+    }
+
+    pub(crate) fn submit_identity_change(&mut self, node: usize, change: Change) {
+        self.trace.line(self.now, || format!("node {node}: is to make {change:?}"));
+        let process = self.process(node);
+        if let Some(changes) = &process.identity_changes {
+            let _ = changes.try_send((change, Who::default()));
+            let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
+        }
+        self.wake_soon(node, Part::Core);
+    }
+}

@@ -1,0 +1,144 @@
+//! Changes the member list during the faults, through the production code: nodes are added, removed,
+//! promoted and demoted. A removed node keeps running, and may not know that it was removed.
+
+use crate::control::changes::{Changes, Fate, Wish};
+use crate::frame::members::{ListedMember, MemberList, MemberRole};
+use crate::link::ListInForce;
+use crate::sim::host::machine::{Part, SimCore};
+use crate::sim::world::World;
+use crate::sim::world::plan::Plan;
+use crate::sim::world::wire::Endpoint;
+use crate::types::{Nanos, NodeId};
+
+/// How long a change may take, ns.
+const PATIENCE_NS: u64 = Nanos::SECOND;
+
+/// Bit masks of the voters, and of the voters that may lead.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Voters {
+    pub(crate) all: u32,
+    pub(crate) electable: u32,
+}
+
+impl Voters {
+    /// The voters of the member list in force on `core`, or of the configuration if there is no list.
+    pub(crate) fn of(plan: &Plan, core: &SimCore) -> Self {
+        if core.list().list.is_empty() {
+            return Self::planned(plan);
+        }
+        let mut voters = Self::default();
+        for member in core.list().list.members() {
+            if member.role() == Some(MemberRole::Voter) {
+                voters.add(usize::from(member.node().0), member.priority);
+            }
+        }
+        voters
+    }
+
+    /// The configured voters.
+    fn planned(plan: &Plan) -> Self {
+        let mut voters = Self::default();
+        plan.voters().for_each(|node| voters.add(node, plan.priorities[node]));
+        voters
+    }
+
+    fn add(&mut self, node: usize, priority: u8) {
+        self.all |= 1 << node;
+        self.electable |= u32::from(priority > 0) << node;
+    }
+
+    pub(crate) fn has(self, node: usize) -> bool {
+        self.all >> node & 1 != 0
+    }
+
+    pub(crate) fn may_lead(self, node: usize) -> bool {
+        self.electable >> node & 1 != 0
+    }
+
+    pub(crate) fn count(self) -> usize {
+        self.all.count_ones() as usize
+    }
+
+    /// The number of votes or acknowledgements that form a quorum.
+    pub(crate) fn majority(self) -> usize {
+        self.count() / 2 + 1
+    }
+}
+
+fn record(plan: &Plan, node: usize) -> ListedMember {
+    let role = if plan.observers[node] { MemberRole::Observer } else { MemberRole::Voter };
+    let address = Endpoint::Node(node).address();
+    let name = format!("node-{node}");
+    let member = ListedMember::new(NodeId(node as u16), role, plan.priorities[node], &name);
+    member.at(address, address, address)
+}
+
+/// The configured member list.
+pub(crate) fn configured(plan: &Plan) -> MemberList {
+    let list = MemberList::of((0..plan.nodes).map(|node| record(plan, node)));
+    list.expect("a few nodes").with_sites(plan.configured_sites())
+}
+
+/// The membership state of a node's control thread at start.
+pub(crate) fn changes(plan: &Plan, node: usize, granted: bool) -> Changes {
+    let mut changes = Changes::new(NodeId(node as u16), configured(plan), ListInForce::default());
+    changes.plant(plan.mutants());
+    if granted {
+        changes.grant();
+    }
+    changes
+}
+
+impl World {
+    /// The voters of the newest member list on any running node.
+    pub(crate) fn voters(&self) -> Voters {
+        let cores =
+            self.machines.iter().filter_map(|machine| Some(&machine.process.as_ref()?.core));
+        let newest = cores.max_by_key(|core| core.list().sequence);
+        newest.map_or_else(|| Voters::planned(&self.plan), |core| Voters::of(&self.plan, core))
+    }
+
+    /// Asks the leader to change the membership of `node`. `bits` selects the change.
+    pub(crate) fn change_member(&mut self, node: usize, bits: u64) {
+        let Some(leader) = self.leader() else { return };
+        let member = record(&self.plan, node).with(MemberRole::Observer, 1);
+        let local = self.machines[leader].clock.local(self.now);
+        let Some(process) = &mut self.machines[leader].process else { return };
+        let id = NodeId(node as u16);
+        let listed = process.controller.members().list().find(id).and_then(ListedMember::role);
+        let priority = 1 + (bits >> 8 & 1) as u8;
+        let (name, wish) = match listed {
+            None | Some(MemberRole::Removed) => ("member-added", Wish::Add { member, again: true }),
+            Some(MemberRole::Observer) if bits.is_multiple_of(8) => {
+                ("member-removed", Wish::Remove(id))
+            }
+            Some(MemberRole::Observer) => ("member-promoted", Wish::Promote { node: id, priority }),
+            Some(MemberRole::Voter) => match bits & 3 {
+                0 => ("member-demoted", Wish::Demote(id)),
+                1 => ("member-ranked", Wish::Rank { node: id, priority }),
+                _ => ("member-removed", Wish::Remove(id)),
+            },
+        };
+        if process.controller.members_mut().ask(local, wish, PATIENCE_NS).is_ok() {
+            process.change = Some(name);
+            self.trace.line(self.now, || format!("node {leader}: is to change {wish:?}"));
+            self.wake_soon(leader, Part::Control);
+        }
+    }
+
+    /// Counts a node's requested member change in the coverage, once it is done.
+    pub(crate) fn count_member_change(&mut self, node: usize) {
+        let process = self.process(node);
+        let done = process.controller.members().fate().1 == Fate::Done;
+        if let Some(name) = process.change.take_if(|_| done) {
+            self.coverage.hit(name, 1);
+        }
+    }
+
+    /// Whether `node` is in the leader's member list. True for all nodes if there is no leader.
+    pub(crate) fn belongs(&self, node: usize) -> bool {
+        let leader = self.leader().and_then(|leader| self.machines[leader].process.as_ref());
+        let list = leader.map(|process| process.controller.members().list());
+        list.is_none_or(|list| list.members().any(|member| usize::from(member.node().0) == node))
+    }
+}

@@ -1,0 +1,94 @@
+//! Mixed releases. A node with an older release runs this code, but reports feature level 2, 3 or 4.
+//!
+//! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In half of the other
+//! runs, a node whose disk is replaced comes back with one for a while.
+//!
+//! # Invariants
+//!
+//! * `feature_level`: no leader switches to a level that a member's release lacks, and a node with
+//!   an older release than the log needs never becomes a voter.
+
+use super::nemesis::Phase;
+use crate::control::cluster::feature_level::SERVICE_LEVEL;
+use crate::control::message::FEATURE_LEVEL;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::mutants::Mutant;
+use crate::sim::campaigns::upgrade::NEW_VERSION;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::Machine;
+use crate::sim::world::World;
+use crate::sim::world::plan::Plan;
+use crate::types::Nanos;
+
+/// How long a node keeps the older release, ns.
+const OLD_NS: u64 = 1500 * Nanos::MILLISECOND;
+
+impl Machine {
+    /// The feature level of the node's release.
+    pub(crate) fn feature_level(&self, plan: &Plan) -> u64 {
+        let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
+        match (plan.seed % 3, self.node) {
+            _ if self.finalizing.is_rolled_back() => LEVEL_4,
+            _ if !is_old || plan.guest.is_some() => FEATURE_LEVEL,
+            _ if plan.seed % 5 == 2 => LEVEL_4,
+            // Some runs mix two older releases, and may switch twice.
+            (1, _) | (2, 0) => OUTPUT_LEVEL,
+            _ => SERVICE_LEVEL,
+        }
+    }
+}
+
+impl World {
+    /// May install the older release on a wiped node, which starts at `at`.
+    pub(crate) fn install_old_release(&mut self, node: usize, at: Nanos) {
+        let chosen = self.plan.seed.is_multiple_of(2)
+            && self.plan.guest.is_none()
+            && self.plan.allows(&[Mutant::AdmitOldRelease]);
+        let mut others = self.machines.iter().filter(|machine| machine.node != node);
+        if chosen && others.all(|machine| machine.files.0.has_level(FEATURE_LEVEL)) {
+            self.machines[node].old_release_until = Some(at.plus(OLD_NS / self.plan.pace));
+        }
+    }
+
+    /// Restarts the node with the current release, once the operator has noticed its exclusion.
+    pub(crate) fn replace_old_release(&mut self, node: usize) {
+        let is_due = |until: &mut Nanos| self.now >= *until || self.phase != Phase::Chaos;
+        let replaced = self.machines[node].old_release_until.take_if(is_due).is_some();
+        if replaced {
+            self.stop(node);
+        }
+    }
+
+    /// Whether the log uses a level that the release of `node` lacks.
+    pub(crate) fn is_release_too_old(&self, node: usize) -> bool {
+        let next = self.machines[node].feature_level(&self.plan) + 1;
+        self.machines.iter().any(|machine| machine.files.0.has_level(next))
+    }
+
+    /// Checks a leader's request to switch to `level`.
+    pub(crate) fn check_switch(&mut self, leader: usize, level: u64) -> Result<(), Violation> {
+        self.coverage.hit("level-switch-requested", 1);
+        if level >= LEVEL_5 {
+            self.check_finalized(leader)?;
+        }
+        let list = *self.process(leader).controller.members().list();
+        let mut members = list.members().map(|member| &self.machines[usize::from(member.node().0)]);
+        // A node can be given an older release only after the switch, which a new leader may repeat.
+        let is_old = |machine: &&Machine| {
+            machine.feature_level(&self.plan) < level && machine.old_release_until.is_none()
+        };
+        let Some(Machine { node, .. }) = members.find(is_old) else { return Ok(()) };
+        let text = format!("node {leader} switches to level {level}, which node {node} lacks");
+        Err(Violation::new("feature_level", text))
+    }
+
+    /// Checks a node that has become a voter.
+    pub(crate) fn check_release_of_voter(&self, node: usize) -> Result<(), Violation> {
+        if self.machines[node].old_release_until.is_none() {
+            return Ok(());
+        }
+        let text = format!("node {node} votes, and its release cannot apply the log");
+        Err(Violation::new("feature_level", text))
+    }
+}

@@ -1,0 +1,110 @@
+//! Clients that can reach only one node. Whatever its role, that node must serve them
+//! or forward their traffic.
+
+use super::nemesis::Phase;
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::workload::client::SimClient;
+use crate::sim::world::plan::Plan;
+use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
+use crate::types::Nanos;
+
+/// Mean time between two such restrictions, ns.
+const GAP_NS: u64 = Nanos::SECOND;
+/// The longest duration of a restriction, ns.
+const LASTS_NS: u64 = 2 * Nanos::SECOND;
+/// Replies that a restricted client must get in the convergence phase.
+const THROUGH: u64 = 3;
+
+impl Plan {
+    /// Enables the restrictions in a third of the runs, using a separate random generator.
+    pub(crate) fn draw_restrictions(&mut self) {
+        let happens = Prng::new(self.seed ^ 0x444F_4F52).below(3) == 0 && self.nodes > 1;
+        let bit = Fault::OneDoor.bit();
+        self.faults = if happens { self.faults | bit } else { self.faults & !bit };
+    }
+}
+
+impl World {
+    pub(crate) fn draw_restriction(&mut self) {
+        if !self.plan.has(Fault::OneDoor) {
+            return;
+        }
+        let random = &mut self.restriction_random;
+        let at = self.now.plus(random.below(2 * GAP_NS) + 1);
+        let strike = Strike {
+            fault: Fault::OneDoor,
+            aimed: false,
+            node: 0,
+            other: random.below(self.plan.nodes as u64) as usize,
+            sides: random.below(self.plan.clients as u64),
+            lasts_ns: random.below(LASTS_NS) + 1,
+        };
+        if at.0 < self.plan.chaos_ns {
+            self.schedule(at, Event::Door(strike));
+        }
+    }
+
+    /// Restricts a client to the node `door`, or lifts the restriction if `cut` is false.
+    pub(crate) fn shut(&mut self, client: usize, door: usize, cut: bool) {
+        for node in (0..self.plan.nodes).filter(|&node| node != door) {
+            self.paths.cut_client(client, node, cut);
+        }
+    }
+
+    /// Restricts one client to one node for the convergence phase.
+    pub(crate) fn restrict_one_client(&mut self) {
+        if !self.plan.has(Fault::OneDoor) || self.plan.far.0 > 0 {
+            return;
+        }
+        let client = self.restriction_random.below(self.plan.clients as u64) as usize;
+        let door = self.restriction_random.below(self.plan.nodes as u64) as usize;
+        self.trace.line(self.now, || format!("client {client} reaches node {door} alone"));
+        self.shut(client, door, true);
+        let behind = &mut self.clients[client];
+        behind.budget += 2 * THROUGH;
+        self.restricted_client = Some((client, behind.answered + THROUGH));
+    }
+
+    /// Whether the restricted client, if there is one, has had enough replies.
+    pub(crate) fn restricted_client_is_served(&self) -> bool {
+        assert!(matches!(self.phase, Phase::Whole { .. }), "there is none before");
+        self.restricted_client
+            .is_none_or(|(client, enough)| self.clients[client].answered >= enough)
+    }
+}
+
+impl SimClient {
+    /// How many forwarded channels the current client instance has used.
+    pub(crate) fn forwarded(&self) -> u64 {
+        self.library.counters().forwarded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::run;
+
+    /// Runs a quiet cluster whose only fault restricts clients to one node.
+    fn with_restricted_clients(forward: bool) -> crate::sim::Outcome {
+        let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.far.0 == 0;
+        let mut plan =
+            (0..100).map(|seed| Plan::draw(seed, Some(3))).find(ordinary).expect("many are");
+        plan.only(&[Fault::OneDoor]);
+        plan.forward = forward;
+        (plan.clients, plan.readers, plan.fault_gap_ns) = (2, 0, 1_000 * Nanos::SECOND);
+        (plan.think_ns, plan.chaos_ns) = (3 * Nanos::MILLISECOND, 20 * Nanos::SECOND);
+        run(&plan, false)
+    }
+
+    #[test]
+    fn clients_that_reach_one_node_alone_are_served_through_it() {
+        let outcome = with_restricted_clients(true);
+        assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+        assert!(outcome.coverage.of("forwarded") > 0 && outcome.coverage.of("one-door") > 5);
+        // Without forwarding, the same run must fail the liveness check.
+        let violation = with_restricted_clients(false).violation.expect("a client waits for ever");
+        assert_eq!(violation.1.checker, "liveness", "{violation:?}");
+    }
+}

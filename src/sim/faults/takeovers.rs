@@ -1,0 +1,95 @@
+//! Lets clients claim each other's sessions during the faults, in one run of four.
+//!
+//! The client that loses its session stays alive. It may be paused, so that it returns after a failover.
+//! The claim is often followed at once by a crash of the leader or of the claiming client, or by a second
+//! claim with the same ticket. `check/sessions.rs` has the invariants.
+
+use super::nemesis::Phase;
+use crate::mutants::Mutant;
+use crate::sim::faults::{Fault, Strike};
+use crate::sim::host::machine::SESSIONS_MAX;
+use crate::sim::workload::client::Claim;
+use crate::sim::world::plan::Plan;
+use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
+use crate::types::Nanos;
+
+/// The mean number of claims in a run, apart from those that follow another at once.
+const CLAIMS: u64 = 10;
+
+impl Plan {
+    /// Whether clients claim each other's sessions, which needs feature level 5.
+    pub(crate) fn has_takeovers(&self) -> bool {
+        use Mutant::{KeepReplacedChannel, OverlookTakeover, ReplyUncompared, WelcomeReplaced};
+        self.seed > 1
+            && !self.upgrade
+            && !self.streams
+            && self.guest.is_none()
+            && (self.mutant.is_some() || Prng::new(self.seed ^ 0x5441_4B45).below(4) == 0)
+            && self.allows(&[
+                KeepReplacedChannel,
+                OverlookTakeover,
+                ReplyUncompared,
+                WelcomeReplaced,
+            ])
+    }
+}
+
+impl World {
+    pub(crate) fn draw_takeover(&mut self) {
+        if self.plan.has_takeovers() {
+            let at = self.now.plus(self.takeover_random.below(2 * self.plan.chaos_ns / CLAIMS) + 1);
+            self.schedule(at, Event::Takeover(None));
+        }
+    }
+
+    /// Lets a client claim the session of `owner`, or of a random client.
+    pub(crate) fn claim_session(&mut self, owner: Option<usize>) {
+        if self.phase != Phase::Chaos {
+            return;
+        }
+        if owner.is_none() {
+            self.draw_takeover();
+        }
+        let random = &mut self.takeover_random;
+        let [other, mut claimer] =
+            [(); 2].map(|()| random.below(self.clients.len() as u64) as usize);
+        let owner = owner.unwrap_or(other);
+        let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(3) as usize];
+        // The session that the claimer abandons stays until it times out; leave room for new ones.
+        let lives: u64 = self.clients.iter().map(|client| client.lives).sum();
+        if lives >= SESSIONS_MAX as u64 / 2
+            || self.clients[owner].credential != self.clients[claimer].credential
+        {
+            claimer = owner;
+        }
+        let Some(handover) = self.clients[owner].hand_over(how) else { return };
+        self.trace
+            .line(self.now, || format!("client {claimer}: {how:?} of client {owner}'s session"));
+        self.clients[claimer].claim(&self.plan, handover);
+        self.wake_client(claimer, self.now);
+        self.disturb_claim(owner, claimer);
+    }
+
+    /// Schedules a fault at some step of the claim that has just begun.
+    fn disturb_claim(&mut self, owner: usize, claimer: usize) {
+        let random = &mut self.takeover_random;
+        let steps_ns = 6 * (self.plan.delay_ns.0 + self.plan.delay_ns.1) + self.plan.sync_ns;
+        let soon = self.now.plus(random.below(steps_ns));
+        let lasts_ns = random.below(Nanos::SECOND / self.plan.pace) + 1;
+        let strike =
+            |fault, aimed, node, sides| Strike { fault, aimed, node, other: 0, sides, lasts_ns };
+        let (pauses, fault) = (owner != claimer && random.below(3) == 0, random.below(6));
+        if pauses {
+            self.pause_client(&strike(Fault::Nap, false, 0, owner as u64));
+        }
+        match fault {
+            0 | 1 if self.plan.has(Fault::Crash) => {
+                self.schedule(soon, Event::Strike(strike(Fault::Crash, true, 0, 0)));
+            }
+            2 => self.schedule(soon, Event::Takeover(Some(claimer))),
+            3 => self.schedule(soon, Event::Takeover(Some(owner))),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,489 @@
+//! Drives a node's controller, as the runtime's control thread does, with a simulated socket and
+//! disk. The checkers and the simulated operator look on between the inputs.
+
+use core::net::SocketAddr;
+use core::sync::atomic::Ordering::Acquire;
+use std::rc::Rc;
+
+use zerocopy::IntoBytes;
+
+use super::catch_up::CatchUpMessage;
+use super::machine::{GROUP, Part, Process, Stopping};
+use super::steps::SUPERVISOR_NS;
+use crate::control::controller::{Admission, Input};
+use crate::control::datagram::Datagram;
+use crate::control::election::Glance;
+use crate::control::event::{self, CatchUpFailure};
+use crate::control::message::{ControlDatagram, Envelope, Message, is_ours};
+use crate::control::output::{Output, Record, Report, Restart, Stop};
+use crate::frame::members::ListedMember;
+use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise, mail};
+use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::faults::nemesis::Phase;
+use crate::sim::world::wire::Endpoint;
+use crate::sim::world::{Event, World};
+use crate::types::{Durable, Nanos, NodeId, Position};
+
+/// Shortest sleep of the control thread, ns.
+const SLEEP_NS_MIN: u64 = Nanos::MILLISECOND;
+
+impl Process {
+    /// Passes an input to the controller, at the time of the current cycle.
+    pub(crate) fn handle(&mut self, input: Input<'_>) {
+        self.controller.handle(self.cycle_at, input);
+    }
+
+    /// Passes on the member lists that the core has sent.
+    fn receive_lists(&mut self) {
+        while let Some(list) = mail(&self.control_link.from_lists) {
+            self.handle(Input::Members(&list));
+            let members = self.controller.members();
+            let nodes = || members.list().members().map(ListedMember::node);
+            self.repairs.set_nodes(members.own(), nodes());
+            if let Some(worker) = &mut self.worker {
+                worker.holdings.set_nodes(members.own(), nodes());
+            }
+        }
+    }
+}
+
+impl World {
+    /// Queues a control datagram in the node's socket, or drops it if the node is down or the queue full.
+    pub(crate) fn control_arrives(&mut self, to: usize, bytes: Rc<[u8]>) {
+        const WAITING_MAX: usize = 512;
+        self.captured[to].control(&bytes);
+        if self.machines[to].process.is_none()
+            || self.machines[to].control_datagrams.len() >= WAITING_MAX
+        {
+            return;
+        }
+        self.machines[to].control_datagrams.push_back(bytes);
+        let at = self.now.plus(self.random.below(50_000));
+        self.wake(to, Part::Control, at);
+    }
+
+    pub(crate) fn step_control(&mut self, node: usize) -> Result<(), Violation> {
+        let local = self.machines[node].clock.local(self.now);
+        if !self.finish_write(node, local)? || self.is_held_up(node, local) {
+            return Ok(());
+        }
+        let datagrams = core::mem::take(&mut self.machines[node].control_datagrams);
+        if self.process(node).stopping != Stopping::No {
+            return self.step_stopping(node);
+        }
+        self.see_locations(node, local)?;
+        let process = self.process(node);
+        // After a delay, the cycle continues with the stale sample and its time.
+        let fresh = (Glance::of(process.shared.words()), local);
+        let (sample, local) = process.looked.take().unwrap_or(fresh);
+        process.cycle_at = local;
+        process.receive_lists();
+        process.handle(Input::Sample(sample));
+        for bytes in datagrams {
+            self.receive_datagram(node, local, &bytes)?;
+        }
+        self.check_clock(node);
+        self.receive_notifications(node, local)?;
+        self.checks.truncations_are_saved(node, &self.machines[node].disk)?;
+        self.receive_catch_up(node);
+        self.drive_repairs(node);
+        let process = self.process(node);
+        if let Some(tail) = process.controller.recovered_tail() {
+            process.unapplied.caught_up(tail);
+        }
+        let limit = process.backlog_limit();
+        process.handle(Input::Backlog(limit));
+        self.operate(node, local)?;
+        self.tick_controller(node, local, sample)?;
+        self.drive_location_ownership(node, local)?;
+        if self.carry_out(node)? {
+            let process = self.process(node);
+            let deadline = process.controller.deadline().min(process.masters.deadline());
+            let at = self.machines[node].clock.world(deadline).max(self.now.plus(SLEEP_NS_MIN));
+            self.wake(node, Part::Control, at);
+        }
+        Ok(())
+    }
+
+    /// The operator's requests that depend on the state of this node.
+    fn operate(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
+        self.upgrade_service(node)?;
+        self.replace_old_release(node);
+        self.finalize_upgrade(node);
+        self.agree_on_designated_primary(node, local);
+        self.count_member_change(node);
+        self.switch_sites(node, local);
+        self.manage_identities(node);
+        Ok(())
+    }
+
+    /// Ends a pending write of the hard state if it is due, and carries out what follows from it.
+    /// Returns whether the thread can begin a cycle.
+    fn finish_write(&mut self, node: usize, local: Nanos) -> Result<bool, Violation> {
+        let Some((state, until)) = self.process(node).persisting else { return Ok(true) };
+        if self.now < until {
+            self.wake(node, Part::Control, until);
+            return Ok(false);
+        }
+        let durable = self.store_hard_state(node, state)?;
+        let process = self.process(node);
+        (process.persisting, process.cycle_at) = (None, local);
+        process.handle(Input::Stored { record: Record::HardState(state), durable });
+        self.carry_out(node)
+    }
+
+    /// Randomly delays control after it has sampled the core status, so that it later acts on a stale
+    /// sample. Returns whether it did.
+    fn is_held_up(&mut self, node: usize, local: Nanos) -> bool {
+        const ONE_IN: u64 = 2;
+        let (held_ns, calm) = (self.plan.look_ns, self.phase != Phase::Chaos);
+        let process = self.process(node);
+        if process.looked.is_some() || held_ns == 0 || calm || process.stopping != Stopping::No {
+            return false;
+        }
+        let sample = Glance::of(process.shared.words());
+        if self.random.below(ONE_IN) > 0 {
+            return false;
+        }
+        self.process(node).looked = Some((sample, local));
+        let until = self.now.plus(1 + self.random.below(held_ns));
+        self.machines[node].paused_until[Part::Control as usize] = until;
+        self.wake(node, Part::Control, until);
+        true
+    }
+
+    /// Authenticates, decodes and delivers a datagram. Checks that a follower that hears its leader
+    /// does not help to depose it.
+    fn receive_datagram(
+        &mut self,
+        node: usize,
+        local: Nanos,
+        received: &[u8],
+    ) -> Result<(), Violation> {
+        let process = self.process(node);
+        let ours = |bytes: &[u8]| is_ours(bytes, GROUP);
+        let Some(bytes) = process.guard.strip(received, ours, |_| false) else { return Ok(()) };
+        if process.guard.is_keyed() && ours(bytes) {
+            process.witness.control_datagram(received);
+            Violation::keyed(process.witness.wrong())?;
+        }
+        let Ok(datagram) = Datagram::decode(bytes, GROUP) else { return Ok(()) };
+        let (from, election) = (datagram.sender(), process.controller.election());
+        // Leaders are exempt: one that learns of a newer term campaigns again, in a higher term.
+        let backed_another =
+            election.backs_leader(local) && !election.leads() && !election.is_led_by(from);
+        let address = Endpoint::Node(usize::from(from.0)).address();
+        let admission = process.controller.receive(local, address, &datagram);
+        let (Admission::Admitted, Datagram::Election(envelope, _)) = (admission, datagram) else {
+            self.trace.line(self.now, || format!("node {node}: {admission:?}: from node {from}"));
+            return Ok(());
+        };
+        self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
+        self.hints.heard(node, from, local);
+        if let Message::StateHash { sequence, hash } = envelope.message {
+            self.checks.hash_received(node, from, sequence, hash);
+        }
+        let now = self.now;
+        let process = self.process(node);
+        if let Some(wall) = ControlDatagram::clock(bytes) {
+            process.clock_guard.hear(now, from, wall);
+        }
+        if let Some(worker) = &mut process.worker {
+            worker.holdings.hear(&envelope);
+        }
+        let asked = matches!(envelope.message, Message::VoteRequest { transfer: false, .. });
+        if asked && backed_another && !process.controller.election().backs_leader(local) {
+            let text = format!("node {node} hears its leader, and gives it up for {envelope:?}");
+            return Err(Violation::deposed(text));
+        }
+        Ok(())
+    }
+
+    fn check_clock(&mut self, node: usize) {
+        let (now, wall) = (self.now, self.machines[node].clock.wall(self.now));
+        let process = self.process(node);
+        process.clock_guard.update(now, wall, &process.controller.members().members());
+    }
+
+    fn receive_notifications(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
+        while let Some(notification) = mail(&self.process(node).control_link.from_core) {
+            self.check_notification(node, &notification)?;
+            if let CoreToControl::Opened(leadership) = notification {
+                self.lead_locations(node, local, leadership)?;
+            }
+            let process = self.process(node);
+            process.receive_lists();
+            process.handle(Input::Core(notification));
+        }
+        Ok(())
+    }
+
+    fn check_notification(
+        &mut self,
+        node: usize,
+        notification: &CoreToControl,
+    ) -> Result<(), Violation> {
+        self.trace.line(self.now, || format!("node {node}: {notification:?}"));
+        match *notification {
+            CoreToControl::Event(CoreEvent::Cut { from, to, .. }) => {
+                self.coverage.hit("cut", 1);
+                self.checks.truncation_reported(node, from, to);
+            }
+            CoreToControl::Fenced { leadership, recency, .. } => {
+                let now = self.process(node).core.observe();
+                self.checks.fenced(node, (leadership, recency.tail.0), &now)?;
+                self.checks.ended_at_fence(node, leadership, recency.tail.0)?;
+            }
+            CoreToControl::Event(CoreEvent::KeepsLog { position, .. }) => {
+                if let Some(lost) = &mut self.lost {
+                    lost.keeps(node, position);
+                }
+            }
+            CoreToControl::Event(CoreEvent::DiskFailed) => {
+                self.coverage.hit("disk-failed", 1);
+                // The supervisor restarts the process, and recovery rewrites the range into a new file.
+                let at = self.now.plus(self.random.below(SUPERVISOR_NS));
+                let life = self.machines[node].life;
+                self.schedule(at, Event::Replace { node, life });
+            }
+            CoreToControl::ServiceVersion { entry, .. } => {
+                self.coverage.hit("version-raised", u64::from(entry.0 > 1));
+            }
+            CoreToControl::ApplyStopped(why) => return Err(Violation::service_stopped(node, why)),
+            CoreToControl::Event(CoreEvent::RangeGone { .. }) => self.coverage.hit("range-gone", 1),
+            CoreToControl::Event(CoreEvent::OutOfSegments { .. }) => {
+                self.coverage.hit("out-of-segments", 1);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Drains the controller. Returns false if the thread blocks on a write, or the process has ended.
+    pub(crate) fn carry_out(&mut self, node: usize) -> Result<bool, Violation> {
+        while let Some(output) = self.process(node).controller.poll() {
+            match output {
+                Output::ToCore(request) => {
+                    self.check_request(node, &request)?;
+                    // The core drains its channel every duty cycle, so a full channel means that it is stuck.
+                    if self.process(node).control_link.to_core.try_send(request).is_err() {
+                        self.end(node, "halted");
+                        return Ok(false);
+                    }
+                    self.wake_soon(node, Part::Core);
+                }
+                Output::AppendMembers(list) => {
+                    self.see_site_step(node, &list.list)?;
+                    let _ = self.process(node).control_link.to_lists.try_send(list);
+                    self.wake_soon(node, Part::Core);
+                }
+                Output::Chunk(chunk) => self.pass_chunk(node, chunk),
+                Output::Send(to, datagram) => self.send_datagram(node, to, &datagram)?,
+                Output::Ask(to, request) => {
+                    self.send_catch_up(node, to, &CatchUpMessage::Request(request));
+                }
+                Output::Answer(to, answer) => self.answer_divergence_query(node, to, answer),
+                Output::ResumeSnapshot(number) => self.resume_snapshot(node, number),
+                Output::DiscardSnapshot => self.discard_snapshot(node),
+                Output::Store(Record::HardState(state)) => {
+                    self.begin_write(node, state);
+                    return Ok(false);
+                }
+                Output::Store(record) => {
+                    let durable = self.store_marker(node, record)?;
+                    self.process(node).handle(Input::Stored { record, durable });
+                }
+                Output::Report(report) => {
+                    if let Report::Event(event) = &report
+                        && self.plan.guest.is_none()
+                    {
+                        self.checks.halt_has_cause(node, event)?;
+                    }
+                    self.count_report(node, &report);
+                }
+                Output::Stop(Stop::Halt | Stop::CannotApply) => {
+                    self.end(node, "halted");
+                    return Ok(false);
+                }
+                Output::Stop(Stop::Cluster(position, sequence)) => {
+                    self.stop_with_cluster(node, (position, sequence));
+                }
+                Output::Stop(Stop::Restart(reason)) => {
+                    self.process(node).restart = Some(reason);
+                    if reason == Restart::Solo {
+                        self.machines[node].alone = Some(super::machine::Alone::Agreed);
+                    }
+                    self.stop(node);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn check_request(&mut self, node: usize, request: &ControlToCore) -> Result<(), Violation> {
+        self.trace.line(self.now, || format!("node {node}: core is told {request:?}"));
+        match *request {
+            ControlToCore::Fence(to) => self.checks.fence_sent(node, to),
+            ControlToCore::TakeOver { .. } => self.checks.take_over(node),
+            ControlToCore::RaiseLevel(level) => return self.check_switch(node, level),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn send_datagram(
+        &mut self,
+        node: usize,
+        to: SocketAddr,
+        datagram: &Datagram,
+    ) -> Result<(), Violation> {
+        let Endpoint::Node(to) = Endpoint::at(to) else { unreachable!("members are nodes") };
+        match datagram {
+            Datagram::Election(envelope, _) => {
+                self.trace.line(self.now, || format!("node {node}: to {to} {envelope:?}"));
+                self.check_vote(node, envelope, NodeId(to as u16))?;
+            }
+            other => self.trace.line(self.now, || format!("node {node}: to {to} {other:?}")),
+        }
+        let wall = self.machines[node].clock.wall(self.now);
+        let mut bytes = datagram.encode(GROUP, wall).as_bytes().to_vec();
+        self.process(node).guard.append(datagram.sender(), &mut bytes);
+        let bytes: Rc<[u8]> = bytes.into();
+        let ends = (Endpoint::Node(node), Endpoint::Node(to));
+        for fate in self.paths.fates(&mut self.random, &self.plan, ends, true).into_iter().flatten()
+        {
+            let changed = fate.corrupt && self.plan.is_keyed();
+            let bytes = if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
+            self.schedule(self.now.plus(fate.after_ns), Event::Control { to, bytes });
+        }
+        Ok(())
+    }
+
+    fn check_vote(
+        &mut self,
+        node: usize,
+        envelope: &Envelope,
+        to: NodeId,
+    ) -> Result<(), Violation> {
+        if let Message::Vote { granted: true, .. } = envelope.message {
+            let process = self.process(node);
+            let (fence, by) =
+                (process.core.observe().fence, process.controller.election().standing());
+            let kept = self.checks.votes(node, envelope.leadership, to, fence, by)?;
+            self.coverage.hit("kept-vote-given", u64::from(kept));
+        }
+        Ok(())
+    }
+
+    /// Blocks the thread until the write completes. Schedules a pending `VoteCrash` near that time.
+    fn begin_write(&mut self, node: usize, state: Promise) {
+        self.trace.line(self.now, || format!("node {node}: persists {state:?}"));
+        let took = 1_000 + self.plan.slow_state_ns + self.random.below(self.plan.sync_ns);
+        let until = self.now.max(self.machines[node].disk_stalls_until).plus(took);
+        if let Some((before, down_ns)) = self.dies_voting[node].take_if(|_| state.vote.is_some())
+            && self.now < before
+            && self.phase == Phase::Chaos
+        {
+            let at = self.now.plus(self.random.below(2 * took + 400_000));
+            let life = self.machines[node].life;
+            self.doom(node, at);
+            self.schedule(at, Event::Die { node, life, down_ns });
+        }
+        self.process(node).persisting = Some((state, until));
+        self.wake(node, Part::Control, until);
+    }
+
+    /// Returns whether the state is durable.
+    fn store_hard_state(&mut self, node: usize, promise: Promise) -> Result<bool, Violation> {
+        use Mutant::{ForgetVote, ReadmitAnyLife, ReservedVoteTwice, VoteTwice};
+        let forced = matches!(
+            self.plan.mutant,
+            Some(VoteTwice | ReservedVoteTwice | ForgetVote | ReadmitAnyLife)
+        );
+        let process = self.process(node);
+        let durable = Durable(Position(process.shared.words().durable.load(Acquire)));
+        let update = process.store.update(|state| {
+            let kept = state.keep(&promise, durable);
+            if kept.is_err() && forced && promise.leadership >= state.leadership {
+                // The node state is a second defence that would mask this planted bug, so bypass it.
+                (state.leadership, state.vote) = (promise.leadership, promise.vote);
+                state.provisional &= promise.readmitted.is_none();
+                return Ok(());
+            }
+            kept
+        });
+        if update.is_ok() {
+            let standing = process.controller.election().standing();
+            self.checks.promised(node, &promise, standing)?;
+            if promise.admitted || promise.readmitted.is_some() {
+                self.check_release_of_voter(node)?;
+                self.blank &= !(1 << node);
+            }
+        }
+        Ok(update.is_ok())
+    }
+
+    /// Stores a record that has a small file of its own. Returns whether it is durable.
+    fn store_marker(&mut self, node: usize, record: Record) -> Result<bool, Violation> {
+        self.trace.line(self.now, || format!("node {node}: stores {record:?}"));
+        if self.machines[node].is_failing() {
+            return Ok(false);
+        }
+        let files = self.machines[node].files.clone();
+        match record {
+            Record::HardState(_) => unreachable!("its write takes time"),
+            Record::FeatureLevel(level) => files.0.mark_level(level),
+            Record::Finalizing => self.store_finalizing_marker(node)?,
+            Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),
+            Record::Resolution { resolution, is_new_skip, ends_pause } => {
+                if resolution.skip {
+                    let skipped = &self.process(node).skipped;
+                    skipped.lock().expect("one thread").insert(resolution.entry);
+                }
+                return Ok(files.resolve(resolution.entry, is_new_skip, ends_pause).is_ok());
+            }
+            Record::OverwriteUsed { .. } => self.use_overwrite(node)?,
+        }
+        Ok(true)
+    }
+
+    fn count_report(&mut self, node: usize, report: &Report) {
+        self.trace.line(self.now, || match report {
+            Report::Event(event) => format!("node {node}: {event:?}"),
+            other => format!("node {node}: {other:?}"),
+        });
+        let state = match report {
+            Report::LogSynced => "leader-sync",
+            Report::PeerExcluded { .. } => "old-release-excluded",
+            Report::EntrySkipped(_) => "entry-skipped",
+            Report::ApplyResumed(_) => "apply-resumed",
+            Report::SiteSwitchDone(_) => "site-switched",
+            Report::IntakeSlowed { .. } => "intake-slowed",
+            Report::ClusterStopFailed { .. } => "group-not-stopped",
+            Report::Event(event::Event::Founded { .. }) => {
+                self.founders |= 1 << node;
+                "founded"
+            }
+            Report::Event(event::Event::Transferred { .. }) => "handed-over",
+            Report::Event(event::Event::TransferFailed { .. }) => "hand-over-failed",
+            Report::Event(event::Event::Updated { .. }) => "durability-changed",
+            Report::Event(event::Event::Intruder { .. }) => "intruder",
+            Report::Event(event::Event::GaveUpLead { .. }) => "lead-given-up",
+            Report::Event(event::Event::DiskStalled { .. }) => "disk-stall-told",
+            Report::Event(event::Event::LeaderSync { .. }) => "pull",
+            Report::Event(event::Event::CaughtUp { .. }) => "caught-up",
+            Report::Event(event::Event::CatchUpFailed {
+                why: CatchUpFailure::OtherGeneration,
+                ..
+            }) => {
+                return match &mut self.lost {
+                    Some(lost) => lost.is_cut_off(node),
+                    None => self.stranded[node] = self.plan.solo,
+                };
+            }
+            _ => return,
+        };
+        self.coverage.hit(state, 1);
+    }
+}

@@ -1,0 +1,57 @@
+//! The small files of a simulated data directory: markers, and the files about skipped entries.
+//! The runtime syncs each change before it goes on, so they survive every crash.
+
+use core::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+
+use crate::replica::maintenance::skip_files::TextFiles;
+
+const OVERWRITE_USED: &str = "overwrite-used";
+const FINALIZING: &str = "finalizing";
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Markers(Rc<RefCell<BTreeMap<String, String>>>);
+
+impl Markers {
+    pub(crate) fn mark_level(&self, level: u64) {
+        self.0.borrow_mut().insert(level.to_string(), String::new());
+    }
+
+    pub(crate) fn has_level(&self, level: u64) -> bool {
+        self.0.borrow().contains_key(&level.to_string())
+    }
+
+    pub(crate) fn mark_finalizing(&self) {
+        self.0.borrow_mut().insert(FINALIZING.to_owned(), String::new());
+    }
+
+    pub(crate) fn is_finalizing(&self) -> bool {
+        self.0.borrow().contains_key(FINALIZING)
+    }
+
+    pub(crate) fn mark_overwrite(&self) {
+        self.0.borrow_mut().insert(OVERWRITE_USED.to_owned(), String::new());
+    }
+
+    pub(crate) fn has_overwrite(&self) -> bool {
+        self.0.borrow().contains_key(OVERWRITE_USED)
+    }
+}
+
+impl TextFiles for Markers {
+    fn read(&self, name: &str) -> io::Result<String> {
+        Ok(self.0.borrow().get(name).cloned().unwrap_or_default())
+    }
+
+    fn append(&self, name: &str, line: &str) -> io::Result<()> {
+        self.0.borrow_mut().entry(name.to_owned()).or_default().extend([line, "\n"]);
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.borrow_mut().remove(name);
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Snapshots, log retention and snapshot transfer on simulated nodes.
+
+use std::sync::{Arc, Mutex};
+
+use super::machine::{GROUP, Machine, limits};
+use crate::control::holdings::Holdings;
+use crate::control::lane::{Fetched, LaneAnswer, LaneInput, SnapshotRequest};
+use crate::control::output::Restart;
+use crate::frame::skip::Skipped;
+use crate::frame::versions::ApplyStop;
+use crate::journal::incoming::{IncomingSettings, Piece, adopt, read_piece};
+use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::output::OutputFloor;
+use crate::journal::retention::RetentionLimits;
+use crate::limits::LANE_PIECE_BYTES;
+use crate::link::Shared;
+use crate::replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
+use crate::replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
+use crate::sim::campaigns::backlog::SlowReplay;
+use crate::sim::workload::ledger::Ledger;
+use crate::sim::workload::service::SimService;
+use crate::sim::world::World;
+use crate::sim::world::plan::Plan;
+use crate::types::{Nanos, NodeId, Position, Timestamp};
+
+/// The replay worker: it takes snapshots and deletes old segments.
+pub(crate) struct Worker {
+    pub(crate) snapshotter: Snapshotter<MemoryDisk, SimService>,
+    retainer: Retainer<MemoryDisk>,
+    /// The durable positions that the peers have reported.
+    pub(crate) holdings: Holdings,
+    /// Why the replay stopped, if it did.
+    pub(crate) stopped: Option<ApplyStop>,
+    pub(crate) has_failed: bool,
+    /// Set on one node in the overload phase. Any other replay takes no time.
+    pub(crate) slow: Option<SlowReplay>,
+}
+
+impl Worker {
+    /// Creates a node's worker, or returns `None` if the run has no retention.
+    pub(crate) fn of(
+        plan: &Plan,
+        machine: &Machine,
+        shared: &Shared,
+        output: &OutputFloor,
+        skipped: &Arc<Mutex<Skipped>>,
+    ) -> Option<Self> {
+        let Machine { node, disk, build, .. } = machine;
+        let bytes = Some(plan.retention_bytes).filter(|&bytes| bytes > 0)?;
+        let settings = SnapshotSettings {
+            group: GROUP,
+            segment_bytes: plan.segment_bytes,
+            limits: limits(plan),
+            interval_bytes: bytes,
+            kept: 2,
+        };
+        let first = SimService::of(plan, *build, Ledger::of(plan, Arc::default(), *build));
+        let (disk, shared) = (disk.clone(), Arc::clone(shared));
+        let snapshotter = Snapshotter::new(disk.clone(), Arc::clone(&shared), settings, first);
+        let settings = RetainerSettings {
+            group: GROUP,
+            segment_bytes: plan.segment_bytes,
+            limits: RetentionLimits { size_bytes: bytes, age_ns: 0, member_bytes: 2 * bytes },
+            mutants: plan.mutants(),
+        };
+        let nodes = (0..plan.nodes as u16).map(NodeId);
+        let mut snapshotter = snapshotter.ok()?;
+        let mut retainer = Retainer::new(disk, shared, settings, None);
+        snapshotter.follow_core(Arc::clone(skipped));
+        snapshotter.wait_for(output.clone());
+        retainer.wait_for(output.clone());
+        Some(Self {
+            snapshotter,
+            retainer,
+            stopped: None,
+            has_failed: false,
+            slow: None,
+            holdings: Holdings::new(NodeId(*node as u16), nodes),
+        })
+    }
+}
+
+impl Worker {
+    /// Notifies the snapshotter that a peer's snapshot has been added to the snapshot directory.
+    pub(crate) fn brought(&mut self) {
+        let _ = self.snapshotter.brought(); // a disk error is retried later
+    }
+}
+
+impl World {
+    /// Runs one step of the replay worker.
+    pub(crate) fn step_worker(&mut self, node: usize, local: Nanos) {
+        let Some(worker) = self.process(node).worker.as_mut() else { return };
+        let (mut taken, mut left, mut damaged) = (0, 0, 0);
+        if worker.slow.as_mut().is_none_or(|slow| slow.is_ready(local)) {
+            worker.snapshotter.step(local, &mut |_| Ok(()));
+            if let Some(slow) = &mut worker.slow {
+                slow.goal = worker.snapshotter.replayed();
+            }
+        }
+        while let Some(event) = worker.snapshotter.poll_event() {
+            taken += u64::from(matches!(event, SnapshotEvent::Taken { .. }));
+            if let SnapshotEvent::Failed { error, .. } = event {
+                worker.has_failed = true;
+                let why = error.get_ref().and_then(|why| why.downcast_ref().copied());
+                worker.stopped = worker.stopped.or(why);
+            }
+        }
+        let members: Vec<_> = worker.holdings.iter().collect();
+        worker.retainer.step(local, Timestamp(local.0), &members, &mut |_| Ok(()));
+        while let Some(event) = worker.retainer.poll_event() {
+            match event {
+                RetentionEvent::Left { segments, .. } => left += segments,
+                RetentionEvent::Damaged { .. } => damaged += 1,
+                RetentionEvent::NotArchived { .. } | RetentionEvent::NotRemoved { .. } => {}
+            }
+        }
+        if damaged > 0 {
+            let _ = worker.snapshotter.look_again(); // a disk error is retried later
+        }
+        self.coverage.hit("snapshot-taken", taken);
+        self.coverage.hit("segment-left", left);
+    }
+
+    fn incoming_settings(&self, node: usize) -> IncomingSettings {
+        let segment_bytes = self.machines[node].segment_bytes;
+        IncomingSettings { group: GROUP, segment_bytes, mutants: self.plan.mutants() }
+    }
+
+    /// Answers a request for a piece of a snapshot. An unreadable disk gives an empty answer.
+    pub(crate) fn serve_snapshot(&mut self, node: usize, request: &SnapshotRequest) -> LaneAnswer {
+        let SnapshotRequest { number, at_most, from } = *request;
+        let settings = self.incoming_settings(node);
+        let disk = &self.machines[node].disk;
+        let piece = read_piece(disk, &settings, at_most, from, LANE_PIECE_BYTES);
+        LaneAnswer::Part { number, piece: piece.unwrap_or_default() }
+    }
+
+    /// Stores a received piece of a snapshot.
+    pub(crate) fn take_snapshot(&mut self, node: usize, number: u64, piece: &Piece) {
+        let disk = self.machines[node].disk.clone();
+        let what = if piece.position == Position(0) {
+            Fetched::Nothing
+        } else {
+            let taken = self.process(node).incoming.take(&disk, piece);
+            taken.map_or(Fetched::Failed, Fetched::from)
+        };
+        self.handle_catch_up_input(node, LaneInput::Fetched { number, what });
+    }
+
+    pub(crate) fn resume_snapshot(&mut self, node: usize, number: u64) {
+        let disk = self.machines[node].disk.clone();
+        let taken = self.process(node).incoming.resume(&disk);
+        let what = taken.map_or(Fetched::Failed, Fetched::from);
+        self.handle_catch_up_input(node, LaneInput::Fetched { number, what });
+    }
+
+    pub(crate) fn discard_snapshot(&mut self, node: usize) {
+        let disk = self.machines[node].disk.clone();
+        let _ = self.process(node).incoming.discard(&disk); // leftovers are discarded again later
+    }
+
+    /// After a clean stop, adopts the received snapshot in place of the log if it lies after `tail`.
+    pub(crate) fn renew(&mut self, node: usize, tail: Position) {
+        let Some(Restart::Snapshot(position)) = self.process(node).restart else { return };
+        let machine = &self.machines[node];
+        if position > tail && adopt(&machine.disk, machine.segment_bytes, position).is_ok() {
+            self.coverage.hit("snapshot-installed", 1);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Runs in which a user's service, the *guest*, replaces the ledger.
+//!
+//! The log, leadership and event checkers run as usual. `testing::Simulation` supplies the commands
+//! and checks the service's results.
+
+mod cluster;
+mod requests;
+
+use core::fmt;
+use core::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+#[cfg(feature = "sim")]
+pub(crate) use self::cluster::{Cluster, Frame};
+#[cfg(feature = "sim")]
+pub(crate) use self::requests::COMMAND_BYTES_MAX;
+pub(crate) use self::requests::{Requests, unpadded};
+use crate::limits::TERM_STARTS_MAX;
+use crate::service::{IdentityName, Service};
+use crate::sim::campaigns::upgrade::NEW_VERSION;
+use crate::sim::faults::Fault;
+use crate::sim::world::plan::Plan;
+use crate::types::Nanos;
+
+/// The duration of the fault phase, ns. It leaves time for sessions to expire.
+const CHAOS_NS: u64 = 3 * Nanos::SECOND;
+/// The mean time between two requests of all clients together, ns.
+const REQUEST_GAP_NS: u64 = 5 * Nanos::MILLISECOND;
+/// The faults that change what a service sees, or how a node rebuilds its state.
+const FAULTS: [Fault; 11] = [
+    Fault::Crash,
+    Fault::PowerLoss,
+    Fault::Restart,
+    Fault::Wipe,
+    Fault::Pause,
+    Fault::Partition,
+    Fault::Isolate,
+    Fault::OneWay,
+    Fault::ClockStep,
+    Fault::ClientDies,
+    Fault::HandOver,
+];
+
+/// Creates a service in its initial state.
+pub(crate) type Build = Box<dyn Fn() -> Box<dyn Service> + Send + Sync>;
+
+/// A user's service and its clients.
+#[derive(Clone)]
+pub struct Guest {
+    /// The new build, and in a run with an upgrade the old one.
+    builds: Arc<AssertUnwindSafe<(Build, Option<Build>)>>,
+    /// The newest version of the new build.
+    pub(crate) version: u32,
+    /// The identity of each client.
+    pub(crate) clients: Vec<Option<IdentityName>>,
+}
+
+impl Guest {
+    pub(crate) fn new(new: Build, old: Option<Build>, clients: Vec<Option<IdentityName>>) -> Self {
+        Self { version: new().version(), builds: Arc::new(AssertUnwindSafe((new, old))), clients }
+    }
+
+    pub(crate) fn instance(&self, build: u32) -> Box<dyn Service> {
+        let (new, old) = &self.builds.0;
+        old.as_ref().filter(|_| build < NEW_VERSION).unwrap_or(new)()
+    }
+
+    /// The timing of a short run, with frequent snapshots and the shortest session timeout.
+    fn plan(self, seed: u64) -> Plan {
+        let (nodes, clients) = (if seed % 5 == 4 { 5 } else { 3 }, self.clients.len());
+        let drawn = Plan::draw_short(seed, Some(nodes));
+        let mut plan = Plan {
+            clients,
+            commands: u32::MAX.into(),
+            think_ns: REQUEST_GAP_NS * clients as u64,
+            in_flight: 4,
+            command_bytes_max: requests::PADDING_BYTES_MAX,
+            readers: 0,
+            askers: 0,
+            priorities: vec![1; nodes],
+            observers: vec![false; nodes],
+            loss: drawn.loss.min(20_000),
+            session_timeout_ns: Nanos::SECOND,
+            chaos_ns: CHAOS_NS,
+            fault_gap_ns: 200 * Nanos::MILLISECOND,
+            hand_over_gap_ns: 2 * Nanos::SECOND,
+            terms_max: TERM_STARTS_MAX,
+            stories: Vec::new(),
+            retention_bytes: 32 * 1024,
+            members_change: false,
+            stops: false,
+            upgrade: self.builds.0.1.is_some(),
+            guest: Some(self),
+            ..drawn
+        };
+        plan.only(&FAULTS);
+        plan
+    }
+}
+
+impl PartialEq for Guest {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.builds, &other.builds)
+    }
+}
+
+impl Eq for Guest {}
+
+impl fmt::Debug for Guest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Guest").field("clients", &self.clients).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,249 @@
+//! The simulated service: a list of the applied commands, in order.
+//!
+//! Its replies give the checkers all they need. A command returns its index in the list. A query
+//! returns the list's length and last command.
+
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use crate::frame::entry_id::EntryId;
+use crate::frame::output::{IdentityName, StreamName};
+use crate::replica::apply::current_entry;
+use crate::service::hash::Fingerprint;
+use crate::service::image::{read_start, read_words, write_start, write_words};
+use crate::service::{Context, Rejection, Reply, Service};
+use crate::sim::campaigns::skipping::Poison;
+use crate::sim::world::plan::Plan;
+use crate::types::{Nanos, Timestamp};
+
+const MAGIC: [u8; 4] = *b"QSIM";
+const VERSION: u32 = 2;
+/// Commands whose number is a multiple of this change the state and are then refused, to test rollback.
+const REFUSED_EVERY: u64 = 13;
+/// The rejection code of those commands.
+pub(crate) const REFUSED: Rejection = Rejection(13);
+
+/// The service state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Ledger {
+    entries: Vec<u64>,
+    hash: u64,
+    before: (usize, u64),
+    /// Pending timers and their due times.
+    pending: BTreeMap<u64, Timestamp>,
+    pending_before: BTreeMap<u64, Timestamp>,
+    /// The number of fired timers. `wrong` is the first that fired when not pending or not due.
+    fired: u64,
+    wrong: Option<(u64, Timestamp)>,
+    /// Whether the service uses timers and events.
+    effects: bool,
+    /// Whether it publishes each command on [`Ledger::ALL`] and on a private stream.
+    publishes: bool,
+    /// Mixed into the state hash. A nonzero value simulates divergence.
+    twist: Arc<AtomicU64>,
+    /// The newest version that this build runs, and the one in force. Version 2 hashes commands
+    /// differently, and its snapshots have one more word.
+    build: u32,
+    in_force: u32,
+    /// The number of applied commands at the upgrade to version 2.
+    inherited: u64,
+    poison: Arc<Poison>,
+    /// The entry of the poisoned command, once it is applied. The caller turns that into a panic.
+    met_poison: Option<EntryId>,
+}
+
+impl Ledger {
+    /// The public stream of all commands.
+    pub(crate) const ALL: StreamName = StreamName::public("all");
+
+    /// An empty ledger, whose state hash diverges once `twist` is nonzero.
+    pub(crate) fn of(plan: &Plan, twist: Arc<AtomicU64>, build: u32) -> Self {
+        let (effects, publishes) = (plan.effects(), plan.publishes());
+        Self { effects, publishes, twist, build, in_force: build, ..Self::default() }
+    }
+
+    /// The same ledger in a build that has a defect.
+    pub(crate) fn poisoned(self, poison: &Arc<Poison>) -> Self {
+        Self { poison: Arc::clone(poison), ..self }
+    }
+
+    pub(crate) const fn met_poison(&self) -> Option<EntryId> {
+        self.met_poison
+    }
+
+    /// The private stream of the command with this number.
+    pub(crate) fn private(number: u64) -> StreamName {
+        StreamName::private(IdentityName::parse(&[b'a' + (number % 5) as u8]).expect("a letter"))
+    }
+
+    /// Encodes a command's index and number, with padding whose length depends on the number.
+    fn message(place: usize, number: u64) -> Vec<u8> {
+        let mut message = [(place as u64).to_le_bytes(), number.to_le_bytes()].concat();
+        message.resize(message.len() + (number % 61) as usize, number as u8);
+        message
+    }
+
+    /// Decodes the index and number of a message, if all its bytes are right.
+    pub(crate) fn parse_message(message: &[u8]) -> Option<(usize, u64)> {
+        let (place, number) = (Self::number(message)? as usize, Self::number(message.get(8..)?)?);
+        (message == Self::message(place, number)).then_some((place, number))
+    }
+
+    /// The applied commands, in order.
+    pub(crate) fn entries(&self) -> &[u64] {
+        &self.entries
+    }
+
+    /// The first timer that fired when it was not pending or not due, and the time.
+    pub(crate) fn wrong(&self) -> Option<(u64, Timestamp)> {
+        self.wrong
+    }
+
+    /// The number of fired timers.
+    pub(crate) fn fired(&self) -> u64 {
+        self.fired
+    }
+
+    /// Depending on the command's number: schedules a timer, moves or cancels one, or emits an event.
+    fn use_effects(&mut self, context: &Context<'_>, number: u64) -> Result<(), Rejection> {
+        let after = Nanos::MILLISECOND * (1 + number * 7 % 300);
+        let due = Timestamp(context.time.0 + after);
+        let last = self.pending.last_key_value().map(|(id, _)| *id);
+        match (number % 4, last) {
+            (0, _) => {
+                context.schedule(number, due)?;
+                self.pending.insert(number, due);
+            }
+            (1, Some(id)) => {
+                context.schedule(id, due)?;
+                self.pending.insert(id, due);
+            }
+            (2, Some(id)) => {
+                context.cancel(id)?;
+                self.pending.remove(&id);
+            }
+            _ => {
+                context.emit(&number.to_le_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the command with this number is one that the service refuses.
+    pub(crate) fn refuses(number: u64) -> bool {
+        (number & 0xFFFF_FFFF).is_multiple_of(REFUSED_EVERY)
+    }
+
+    /// The number of a command, in its first bytes.
+    pub(crate) fn number(command: &[u8]) -> Option<u64> {
+        command.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
+    }
+}
+
+impl Service for Ledger {
+    fn name(&self) -> &'static str {
+        "ledger"
+    }
+    fn version(&self) -> u32 {
+        self.build
+    }
+    fn versions(&self) -> core::ops::RangeInclusive<u32> {
+        1..=self.build
+    }
+    fn set_version(&mut self, version: u32) {
+        self.in_force = version;
+    }
+    fn upgrade(&mut self, context: &Context<'_>, _from: u32) {
+        self.inherited = self.entries.len() as u64;
+        self.hash = Fingerprint::new(self.hash).word(context.sequence.0).finish();
+    }
+    fn begin(&mut self) {
+        self.before = (self.entries.len(), self.hash);
+        self.pending_before.clone_from(&self.pending);
+    }
+    fn keep(&mut self) {
+        self.begin();
+    }
+    fn roll_back(&mut self) {
+        let (length, hash) = self.before;
+        self.entries.truncate(length);
+        self.hash = hash;
+        self.pending.clone_from(&self.pending_before);
+    }
+    fn apply(
+        &mut self,
+        context: &Context<'_>,
+        command: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        let number = Self::number(command).ok_or(REFUSED)?;
+        if self.poison.is(self.entries.len(), number) {
+            self.met_poison = current_entry::get();
+        }
+        reply.write(&(self.entries.len() as u64).to_le_bytes())?;
+        if self.publishes {
+            let message = Self::message(self.entries.len(), number);
+            context.publish(Self::ALL, &message)?;
+            context.publish(Self::private(number), &message)?;
+        }
+        self.entries.push(number);
+        let hashed = if context.version() > 1 { !number } else { number };
+        self.hash = Fingerprint::new(self.hash).word(hashed).finish();
+        if self.effects {
+            self.use_effects(context, number)?;
+        }
+        if Self::refuses(number) { Err(REFUSED) } else { Ok(()) }
+    }
+    /// Emits an event, and records a violation unless the timer is pending and due.
+    fn timer(&mut self, context: &Context<'_>, id: u64) -> Result<(), Rejection> {
+        context.emit(&id.to_le_bytes())?;
+        match self.pending.remove(&id) {
+            Some(due) if due <= context.time => {}
+            _ => self.wrong = self.wrong.or(Some((id, context.time))),
+        }
+        self.fired += 1;
+        self.hash = Fingerprint::new(self.hash).word(id).word(context.time.0).finish();
+        Ok(())
+    }
+    fn query(&self, _request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+        reply.write(&(self.entries.len() as u64).to_le_bytes())?;
+        reply.write(&self.entries.last().copied().unwrap_or(0).to_le_bytes())
+    }
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        write_start(writer, MAGIC, VERSION)?;
+        if self.in_force > 1 {
+            write_words(writer, &[self.inherited])?;
+        }
+        write_words(writer, &[self.entries.len() as u64, self.hash])?;
+        write_words(writer, &self.entries)?;
+        write_words(writer, &[self.fired, self.pending.len() as u64])?;
+        self.pending.iter().try_for_each(|(id, due)| write_words(writer, &[*id, due.0]))
+    }
+    fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
+        read_start(reader, MAGIC, VERSION)?;
+        let [inherited] = if self.in_force > 1 { read_words(reader)? } else { [0] };
+        let [count, hash] = read_words(reader)?;
+        let mut entries = Vec::new();
+        for _ in 0..count {
+            let [number] = read_words(reader)?;
+            entries.push(number);
+        }
+        let [fired, pending_count] = read_words(reader)?;
+        let mut pending = BTreeMap::new();
+        for _ in 0..pending_count {
+            let [id, due] = read_words(reader)?;
+            pending.insert(id, Timestamp(due));
+        }
+        let (wrong, before) = (None, core::mem::take(self));
+        *self = Self { entries, hash, pending, fired, wrong, inherited, ..before };
+        self.begin();
+        Ok(())
+    }
+    fn state_hash(&self) -> u64 {
+        Fingerprint::new(self.hash ^ self.inherited ^ self.twist.load(Relaxed))
+            .word(self.entries.len() as u64)
+            .finish()
+    }
+}

@@ -1,0 +1,232 @@
+//! The client library of a simulated client: a session on its own channel, or one that a gateway carries.
+
+use super::ledger::REFUSED;
+use crate::client::{
+    Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
+    Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
+};
+use crate::mutants::Mutant;
+use crate::sim::world::plan::Plan;
+use crate::sim::world::wire::SimNetwork;
+use crate::stream::prng::Prng;
+use crate::stream::proof::Prover;
+use crate::types::{ClientSequence, Nanos};
+
+impl Plan {
+    /// Whether clients queue several commands at once, which makes runs. Scenarios have seed 1.
+    pub(crate) fn bursts(&self) -> bool {
+        use Mutant::{HashAfterRun, MarkWholeRun, RepeatRunPrefix, SkipWholeRun};
+        self.seed > 1
+            && (self.mutant == Some(MarkWholeRun)
+                || Prng::new(self.seed ^ 0x5255_4E53).below(2) == 0)
+            && self.allows(&[HashAfterRun, MarkWholeRun, RepeatRunPrefix, SkipWholeRun])
+    }
+
+    /// Whether this client's session goes through a gateway, which needs feature level 4.
+    pub(crate) fn has_gateway(&self, client: usize) -> bool {
+        self.seed > 1
+            && client + 1 == self.clients
+            && !self.upgrade
+            && self.guest.is_none()
+            && Prng::new(self.seed ^ 0x4741_5445).below(4) == 0
+            && self.allows(&[Mutant::ForgetCarriedCommands])
+    }
+}
+
+/// How a client instance comes by its session.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Entry {
+    Open,
+    Resume(SessionTicket),
+    TakeOver(SessionTicket),
+}
+
+pub(crate) enum Library {
+    Direct(Box<Client<SimNetwork>>),
+    Carried(Box<Carried>),
+}
+
+/// The checked session, and a neighbour that sends a command for each of its commands.
+pub(crate) struct Carried {
+    gateway: Gateway<SimNetwork>,
+    options: SessionOptions,
+    own: SessionKey,
+    neighbour: SessionKey,
+    /// The neighbour's last answered command.
+    answered: u64,
+    /// Another client has taken the checked session.
+    replaced: bool,
+}
+
+impl Carried {
+    /// Abandons the checked session, and opens or resumes one on the same channel.
+    pub(crate) fn replace(&mut self, entry: Entry, prover: Option<Prover>) {
+        self.gateway.abandon(self.own);
+        self.replaced = false;
+        let mut options = self.options.clone();
+        match entry {
+            Entry::Open => {}
+            Entry::Resume(ticket) => options.resume = Some(ticket),
+            Entry::TakeOver(ticket) => options.take_over = Some(ticket),
+        }
+        self.own = self.gateway.open_with(options, prover).expect("the name is empty");
+    }
+
+    fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) {
+        self.gateway.poll(now, |key, event| match event {
+            SessionEvent::Answer(answer) if key == self.own => handler(answer),
+            SessionEvent::Answer(Answer { request, outcome, .. }) => {
+                self.answered += 1;
+                assert_eq!(
+                    (key, request),
+                    (self.neighbour, Request::Command(ClientSequence(self.answered)))
+                );
+                let expected = [Outcome::Rejected { code: REFUSED.0 }, Outcome::Unknown];
+                assert!(expected.contains(&outcome), "the neighbour's command was {outcome}");
+            }
+            SessionEvent::Replaced => self.replaced = true,
+            _ => {}
+        });
+        if self.gateway.state(self.neighbour).is_none() {
+            self.neighbour = self.gateway.open(self.options.clone()).expect("the name is empty");
+            self.answered = 0;
+        } else if self.answered >= 50 {
+            self.gateway.close(self.neighbour);
+        }
+    }
+}
+
+impl Library {
+    pub(crate) fn new(
+        (settings, entry): (ClientSettings, Entry),
+        network: SimNetwork,
+        prover: Option<Prover>,
+        carried: bool,
+    ) -> Self {
+        let options =
+            SessionOptions { timeout_ns: settings.session_timeout_ns, ..SessionOptions::default() };
+        let mut client = match entry {
+            Entry::Open => Client::new(settings, network),
+            Entry::Resume(ticket) => {
+                Client::new(ClientSettings { resume: Some(ticket), ..settings }, network)
+            }
+            Entry::TakeOver(ticket) => Client::take_over(settings, ticket, network),
+        }
+        .expect("the defaults work");
+        if carried {
+            let mut gateway = Gateway::over(client);
+            let [own, neighbour] = [prover, None].map(|prover| {
+                gateway.open_with(options.clone(), prover).expect("the name is empty")
+            });
+            return Self::Carried(Box::new(Carried {
+                gateway,
+                options,
+                own,
+                neighbour,
+                answered: 0,
+                replaced: false,
+            }));
+        }
+        if let Some(prover) = prover {
+            client.set_prover(prover);
+        }
+        Self::Direct(Box::new(client))
+    }
+
+    pub(crate) fn poll(&mut self, now: Nanos, handler: impl FnMut(Answer<'_>)) {
+        match self {
+            Self::Direct(client) => _ = client.poll(now, handler),
+            Self::Carried(it) => it.poll(now, handler),
+        }
+    }
+
+    pub(crate) fn send(&mut self, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        match self {
+            Self::Direct(client) => client.send(command),
+            // The service refuses an empty command, so it leaves no trace in the checked history.
+            Self::Carried(it) => {
+                it.gateway.send(it.own, command).inspect(|_| _ = it.gateway.send(it.neighbour, &[]))
+            }
+        }
+    }
+
+    pub(crate) fn send_batch(&mut self, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
+        match self {
+            Self::Direct(client) => client.send_batch(commands),
+            Self::Carried(it) => it.gateway.send_batch(it.own, commands),
+        }
+    }
+
+    pub(crate) fn query(&mut self, question: &[u8]) -> Result<Request, Refusal> {
+        match self {
+            Self::Direct(client) => client.query(question),
+            Self::Carried(it) => it.gateway.query(it.own, question),
+        }
+    }
+
+    pub(crate) fn flush(&mut self, now: Nanos) {
+        match self {
+            Self::Direct(client) => client.flush(now),
+            Self::Carried(it) => it.gateway.flush(now),
+        }
+    }
+
+    pub(crate) fn close(&mut self, now: Nanos) {
+        match self {
+            Self::Direct(client) => client.close(now),
+            Self::Carried(it) => it.gateway.close(it.own),
+        }
+    }
+
+    pub(crate) fn state(&self) -> ClientState {
+        match self {
+            Self::Direct(client) => client.state(),
+            Self::Carried(it) => {
+                it.gateway.state(it.own).unwrap_or(ClientState::Closed(CloseCause::SessionLost))
+            }
+        }
+    }
+
+    pub(crate) fn ticket(&self) -> Option<SessionTicket> {
+        match self {
+            Self::Direct(client) => client.ticket(),
+            Self::Carried(it) => it.gateway.ticket(it.own),
+        }
+    }
+
+    /// The id in the session's hellos, until the session ends.
+    pub(crate) fn id(&self) -> Option<u64> {
+        match self {
+            Self::Direct(client) => Some(client.id()),
+            Self::Carried(it) => it.gateway.id(it.own),
+        }
+    }
+
+    pub(crate) fn takeover(&self) -> Option<&Takeover> {
+        match self {
+            Self::Direct(client) => client.takeover(),
+            Self::Carried(it) => it.gateway.takeover(it.own),
+        }
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        match self {
+            Self::Direct(client) => client.is_replaced(),
+            Self::Carried(it) => it.replaced,
+        }
+    }
+
+    pub(crate) fn counters(&self) -> &ClientCounters {
+        match self {
+            Self::Direct(client) => client.counters(),
+            Self::Carried(it) => it.gateway.counters(),
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Nanos {
+        match self {
+            Self::Direct(client) => client.deadline(),
+            Self::Carried(it) => it.gateway.deadline(),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! What the simulated cluster serves: the service, its clients and its readers.
+
+pub(super) mod client;
+pub(crate) mod guest;
+pub(super) mod ledger;
+pub(super) mod library;
+pub(super) mod reader;
+pub(super) mod service;

@@ -1,0 +1,136 @@
+//! Datagram authentication in the simulator: the keys, and an independent audit of accepted datagrams.
+//!
+//! # Invariants
+//!
+//! * `keyed`: no process accepts a datagram with a wrong MAC. It never accepts a peer's datagram twice,
+//!   or one from an older process instance than it has already heard.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use zerocopy::FromBytes;
+
+use super::plan::Plan;
+use crate::sim::host::machine::GROUP;
+use crate::stream::datagram::{DatagramHeader, parse};
+use crate::stream::guard::{ControlTag, Guard};
+use crate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
+
+/// Log2 of the datagram counter range that each process instance gets.
+const INSTANCE_DATAGRAMS_LOG2: u32 = 40;
+
+/// Whether a datagram parses, belongs to this group, and has a valid MAC or none.
+pub(crate) fn is_whole(bytes: &[u8]) -> bool {
+    parse(bytes, GROUP).is_ok_and(|(header, ..)| {
+        header.key_id == 0 || vouches(&keys(), KeyKind::of(header), header.key_id, bytes)
+    })
+}
+
+fn vouches(keys: &Keyring, kind: KeyKind, id: u8, bytes: &[u8]) -> bool {
+    let (signed, tag) = bytes.split_at(bytes.len() - TAG_BYTES);
+    keys.find(kind, id).is_some_and(|key| key.tag(&[signed]).to_le_bytes() == tag)
+}
+
+fn keys() -> Keyring {
+    let mut keys = Keyring::default();
+    for (kind, secret) in KeyKind::ALL.into_iter().zip(1..) {
+        let added = keys.add(Key::new(kind, 1, [secret; SECRET_BYTES]));
+        assert!(added.is_ok(), "one of each kind");
+    }
+    keys
+}
+
+/// The authenticator for a socket of process instance `life`.
+pub(crate) fn guard(plan: &Plan, life: u64) -> Guard {
+    let keys = plan.is_keyed().then(keys);
+    Guard::new(GROUP, keys, life << INSTANCE_DATAGRAMS_LOG2, None).plant(plan.mutants())
+}
+
+/// Records every datagram that one process accepts, and detects forgeries and replays among them.
+#[derive(Debug, Default)]
+pub(crate) struct Witness {
+    keys: Option<Keyring>,
+    believed: BTreeSet<(u16, u64)>,
+    lives: BTreeMap<u16, u64>,
+    wrong: Option<String>,
+}
+
+impl Witness {
+    /// Audits an accepted data datagram.
+    pub(crate) fn datagram(&mut self, bytes: &[u8]) {
+        let Ok((header, ..)) = parse(bytes, GROUP) else { return };
+        if header.key_id == 0 {
+            return;
+        }
+        let kind = KeyKind::of(header);
+        self.tag(kind, header.key_id, bytes);
+        if kind == KeyKind::Group {
+            let DatagramHeader { node, counter, .. } = *header;
+            self.number(node.get(), counter.get());
+        }
+    }
+
+    /// Audits an accepted control datagram.
+    pub(crate) fn control_datagram(&mut self, bytes: &[u8]) {
+        let Ok((_, behind)) = ControlTag::ref_from_suffix(bytes) else { return };
+        self.tag(KeyKind::Group, behind.key_id, bytes);
+        self.number(behind.node.get(), behind.counter.get());
+    }
+
+    /// Takes the description of a wrongly accepted datagram, if there was one.
+    pub(crate) fn wrong(&mut self) -> Option<String> {
+        self.wrong.take()
+    }
+
+    fn tag(&mut self, kind: KeyKind, id: u8, bytes: &[u8]) {
+        if !vouches(self.keys.get_or_insert_with(keys), kind, id, bytes) {
+            self.wrong = Some(format!("{kind:?} key {id} does not vouch for {bytes:02x?}"));
+        }
+    }
+
+    fn number(&mut self, node: u16, number: u64) {
+        let newest = self.lives.entry(node).or_default();
+        let life = number >> INSTANCE_DATAGRAMS_LOG2;
+        if life < *newest {
+            self.wrong = Some(format!("{number} of node {node} is of life {life}, not {newest}"));
+        }
+        *newest = life.max(*newest);
+        if !self.believed.insert((node, number)) {
+            self.wrong = Some(format!("{number} of node {node} was believed twice"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::mutants::Mutant;
+    use crate::sim::world::plan::KEYED_EVERY;
+    use crate::sim::{Plan, run};
+
+    /// A plan with frequent corruption and duplication.
+    fn rough(seed: u64, mutant: Option<Mutant>) -> Plan {
+        let mut plan = Plan::draw(KEYED_EVERY * seed, Some(3));
+        (plan.corrupt, plan.duplicate) = (5_000, 10_000);
+        (plan.chaos_ns, plan.mutant) = (2_000_000_000, mutant);
+        plan
+    }
+
+    #[test]
+    fn corrupted_authenticated_datagrams_cause_no_violation() {
+        // A run with a story may end before any datagram is corrupted.
+        let worlds = (0..).map(|seed| rough(seed, None)).filter(|plan| plan.stories.is_empty());
+        for plan in worlds.take(6) {
+            let outcome = run(&plan, false);
+            assert!(outcome.violation.is_none(), "{}: {:?}", plan.seed, outcome.violation);
+            assert!(outcome.coverage.of("corrupted") > 0, "{}", plan.seed);
+        }
+    }
+
+    #[test]
+    fn disabled_mac_or_replay_check_is_detected() {
+        for mutant in [Mutant::AnyTag, Mutant::TakeReplays] {
+            let outcome = run(&rough(1, Some(mutant)), false);
+            let (_, violation) = outcome.violation.expect("it is noticed");
+            assert_eq!(violation.checker, "keyed", "{mutant:?}: {violation:?}");
+        }
+    }
+}

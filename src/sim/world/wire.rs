@@ -1,0 +1,198 @@
+//! Simulated sockets with bounded buffers. `paths.rs` decides what happens to a datagram in transit.
+
+use core::net::{Ipv4Addr, SocketAddr};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use zerocopy::IntoBytes;
+
+use super::keyed::Witness;
+use super::plan::Plan;
+use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
+use crate::stream::guard::Guard;
+use crate::stream::network::{Destination, Network, PathOptions, Recipients};
+use crate::types::NodeId;
+
+/// The size of a socket's receive buffer, in bytes.
+const INBOX_BYTES_MAX: usize = 1024 * 1024;
+/// The most datagrams that one poll returns.
+const BATCH_MAX: usize = 32;
+/// The largest datagram, including its header and MAC, in bytes.
+const DATAGRAM_BYTES: usize = 1408;
+
+const DATA_PORTS: u16 = 1000;
+const CLIENT_PORTS: u16 = 3000;
+
+/// The owner of a socket address.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Endpoint {
+    /// A node's core.
+    Node(usize),
+    /// A client.
+    Client(usize),
+}
+
+impl Endpoint {
+    pub(crate) fn address(self) -> SocketAddr {
+        let port = match self {
+            Self::Node(node) => DATA_PORTS + node as u16,
+            Self::Client(client) => CLIENT_PORTS + client as u16,
+        };
+        SocketAddr::from((Ipv4Addr::LOCALHOST, port))
+    }
+
+    /// The inverse of `address`.
+    pub(crate) fn at(address: SocketAddr) -> Self {
+        match address.port() {
+            port if port >= CLIENT_PORTS => Self::Client(usize::from(port - CLIENT_PORTS)),
+            port => Self::Node(usize::from(port - DATA_PORTS)),
+        }
+    }
+}
+
+/// A datagram that its sender has given to the network.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    pub(crate) to: Endpoint,
+    pub(crate) bytes: Rc<[u8]>,
+}
+
+/// One socket: its received datagrams, and those sent since the last `World::transmit`.
+#[derive(Debug, Default)]
+pub(crate) struct Port {
+    inbox: VecDeque<(SocketAddr, Rc<[u8]>)>,
+    inbox_bytes: usize,
+    pub(crate) outbox: Vec<Sent>,
+    pub(crate) overflowed: u64,
+    /// Audits the datagrams that the owner accepts.
+    pub(crate) witness: Witness,
+}
+
+/// A socket that its owner shares with the simulator.
+pub(crate) type SharedPort = Rc<RefCell<Port>>;
+
+impl Port {
+    /// A datagram arrives; a full buffer drops it.
+    pub(crate) fn arrive(&mut self, from: Endpoint, bytes: Rc<[u8]>) {
+        if self.inbox_bytes + bytes.len() > INBOX_BYTES_MAX {
+            self.overflowed += 1;
+            return;
+        }
+        self.inbox_bytes += bytes.len();
+        self.inbox.push_back((from.address(), bytes));
+    }
+
+    /// Resets the socket after its owner has crashed.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { overflowed: self.overflowed, ..Self::default() };
+    }
+}
+
+/// Implements `Network` on a simulated socket.
+#[derive(Debug)]
+pub(crate) struct SimNetwork {
+    own: Endpoint,
+    members: Vec<Endpoint>,
+    port: SharedPort,
+    guard: Guard,
+    options: Option<PathOptions>,
+    /// The last polled datagrams: sender, bytes, and length without the MAC.
+    batch: Vec<(SocketAddr, Rc<[u8]>, usize)>,
+    /// Scratch buffer for assembling a datagram.
+    joined: Vec<u8>,
+}
+
+impl SimNetwork {
+    /// The network of the endpoint `own`.
+    pub(crate) fn new(own: Endpoint, plan: &Plan, port: SharedPort, guard: Guard) -> Self {
+        let members = (0..plan.nodes).map(Endpoint::Node).collect();
+        let options = PathOptions::new(DATAGRAM_BYTES, matches!(own, Endpoint::Node(_)));
+        let options = plan.odd_network.is_some().then_some(options);
+        Self { own, members, port, guard, options, batch: Vec::new(), joined: Vec::new() }
+    }
+}
+
+impl Network for SimNetwork {
+    fn poll(&mut self) -> usize {
+        let mut port = self.port.borrow_mut();
+        self.batch.clear();
+        while self.batch.len() < BATCH_MAX
+            && let Some((from, bytes)) = port.inbox.pop_front()
+        {
+            port.inbox_bytes -= bytes.len();
+            if let Some(length) = self.guard.admit(&bytes, |_| false) {
+                port.witness.datagram(&bytes);
+                self.batch.push((from, bytes, length));
+            }
+        }
+        self.batch.len()
+    }
+
+    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
+        let (from, bytes, length) = &self.batch[index];
+        (*from, &bytes[..*length])
+    }
+
+    fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
+        self.send_on_path((Recipients::Destination(to), DATAGRAM_BYTES), header, prefix, bytes);
+    }
+
+    fn path_options(&self) -> Option<PathOptions> {
+        self.options
+    }
+
+    fn send_on_path(
+        &mut self,
+        (to, datagram_bytes): (Recipients<'_>, usize),
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) {
+        let spared = self.options.map_or(0, |_| DATAGRAM_BYTES.saturating_sub(datagram_bytes));
+        let room = self.body_bytes(prefix.len()) - spared;
+        let count = bytes.len().div_ceil(room).max(1);
+        for piece in 0..count {
+            let part = &bytes[piece * room..bytes.len().min((piece + 1) * room)];
+            let mut header = *header;
+            header.position = (header.position.get() + (piece * room) as u64).into();
+            if piece + 1 < count {
+                header.flags &= !FLAG_PADS;
+            }
+            self.guard.number(&mut header);
+            let tag = self.guard.tag(&header, [prefix, part]);
+            let tag = &tag.as_bytes()[..self.guard.tag_bytes()];
+            self.joined.clear();
+            for bytes in [header.as_bytes(), prefix, part, tag] {
+                self.joined.extend_from_slice(bytes);
+            }
+            let datagram: Rc<[u8]> = self.joined[..].into();
+            let mut mailbox = self.port.borrow_mut();
+            let mut send = |to| mailbox.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
+            let members = self.members.iter().copied();
+            let among = |nodes: &[NodeId], member: &Endpoint| {
+                nodes.iter().any(|node| *member == Endpoint::Node(node.0.into()))
+            };
+            match to {
+                Recipients::Group | Recipients::Destination(Destination::Members) => {
+                    members.filter(|node| *node != self.own).for_each(send);
+                }
+                Recipients::Destination(Destination::Node(node)) => {
+                    members.filter(|member| among(&[node], member)).for_each(send);
+                }
+                Recipients::Nodes(nodes) => {
+                    members.filter(|member| among(nodes, member)).for_each(send);
+                }
+                Recipients::Destination(Destination::Address(to)) => send(Endpoint::at(to)),
+            }
+        }
+    }
+
+    fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
+        self.members = members.map(|(node, _)| Endpoint::Node(usize::from(node.0))).collect();
+    }
+
+    fn body_bytes(&self, prefix: usize) -> usize {
+        DATAGRAM_BYTES - size_of::<DatagramHeader>() - prefix - self.guard.tag_bytes()
+    }
+}
