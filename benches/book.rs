@@ -9,9 +9,11 @@ use std::time::Instant;
 
 use quorate::frame::payload::{CommandPrefix, SessionOpen};
 use quorate::frame::{FrameHeader, Kind};
-use quorate::service::book::command::{Cancel, Delete, FLAG_CANCEL_ON_CLOSE, New, Replace};
-use quorate::service::book::{Book, BookLimits, Side};
-use quorate::service::generator::Generator;
+use quorate::service::built_in::book::command::{
+    Cancel, Delete, FLAG_CANCEL_ON_CLOSE, New, Replace,
+};
+use quorate::service::built_in::book::{Book, BookLimits, Side};
+use quorate::service::built_in::generator::Generator;
 use quorate::service::{CloseReason, Context, Reply, Service};
 use quorate::session::{Outcome, State, StateLimits};
 use quorate::types::{ClientSequence, Sequence, SessionId, Term, Timestamp};

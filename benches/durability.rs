@@ -18,8 +18,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use quorate::io::hot_tier::{HostHotTier, HotTierSettings, MEMORY_DIRECTORY};
-use quorate::io::mapping::{MappedMemory, MappedView};
+use quorate::io::memory::hot_tier::{HostHotTier, HotTierSettings, MEMORY_DIRECTORY};
+use quorate::io::memory::mapping::{MappedMemory, MappedView};
 use quorate::journal::{HotTier, SegmentMemory, SegmentView, segment_name};
 use quorate::types::Position;
 

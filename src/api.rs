@@ -30,15 +30,15 @@ pub mod config {
 /// [`conformance`]: crate::conformance
 pub mod environment {
     pub use crate::io::HostHotTier;
-    pub use crate::io::bus_error::exit_on_mapping_fault;
-    pub use crate::io::files::{HostDisk, HostFile};
+    pub use crate::io::disk::files::{HostDisk, HostFile};
+    pub use crate::io::memory::bus_error::exit_on_mapping_fault;
     pub use crate::io::wake::WAITS_MAX;
     pub use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
     pub use crate::runtime::environment::{
         ControlNetwork, Environment, Host, InMemory, InProcess, LaneNet, LaneStream, LiveNetwork,
         SharedMemoryCounters, Storage, Transport,
     };
-    pub use crate::stream::network::{Destination, Network};
+    pub use crate::stream::transport::network::{Destination, Network};
 }
 
 /// Events that a node reports, and events that a service emits.
@@ -64,7 +64,7 @@ pub mod log {
     pub use crate::io::log_reader::{
         Ignored, IgnoredCommands, LogReader, OpenError, ReadOptions, Repeats, Target, Tiers,
     };
-    pub use crate::journal::reader::{Found, Trouble};
+    pub use crate::journal::segment::reader::{Found, Trouble};
 }
 
 /// Reading output streams and the committed log over the network. Start with [`Subscriber`](subscribe::Subscriber).

@@ -114,7 +114,7 @@ pub enum Mutant {
     /// A replayed datagram is accepted: a duplicate, or one from an earlier process instance.
     TakeReplays,
     // The simulator does not plant the next one.
-    /// A snapshot from a peer is used without verifying its blocks (`journal/incoming/tests.rs`).
+    /// A snapshot from a peer is used without verifying its blocks (`journal/snapshot/incoming/tests.rs`).
     TakeUnverified,
     // Only the model checker plants the next ones, because it finds them more reliably or sooner.
     /// A frame is accepted although its checksum chain does not continue the log.

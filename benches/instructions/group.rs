@@ -19,8 +19,8 @@ use quorate::link::{
 use quorate::mutants::Mutants;
 use quorate::replica::{Core, CoreSettings, Now, Peer, Start};
 use quorate::session::{State, StateLimits};
-use quorate::stream::datagram::{DatagramHeader, FLAG_PADS};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{
     Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Term, Timestamp,
 };

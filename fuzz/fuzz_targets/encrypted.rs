@@ -4,8 +4,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::io::cipher::{Cipher, Port};
-use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::io::net::cipher::{Cipher, Port};
+use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::types::{GroupId, Nanos};
 
 fn cipher(secret: u8) -> Cipher {

@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::payload::batch_items;
 use quorate::frame::{FrameError, Kind, Predecessor, check_frame, crc};
-use quorate::journal::reader::{SliceBytes, Walker};
+use quorate::journal::segment::reader::{SliceBytes, Walker};
 use quorate::types::{Chain, GroupId, Position, Sequence, Term};
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use quorate::client::Credential;
 use quorate::frame::identities::{Change, SessionCredential};
 use quorate::service::identities::Identities;
-use quorate::stream::proof::HelloProof;
+use quorate::stream::auth::proof::HelloProof;
 use quorate::types::{Sequence, SessionId, Timestamp};
 use zerocopy::IntoBytes;
 

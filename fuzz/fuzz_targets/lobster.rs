@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::service::book::command::{Command, KIND_LOBSTER_DROP_STALE, Lobster};
-use quorate::service::book::{BookLimits, Side};
-use quorate::service::lobster::{parse_book_row, parse_message};
+use quorate::service::built_in::book::command::{Command, KIND_LOBSTER_DROP_STALE, Lobster};
+use quorate::service::built_in::book::{BookLimits, Side};
+use quorate::service::built_in::lobster::{parse_book_row, parse_message};
 use quorate::service::{Book, Context, Reply, Service, ServiceKind};
 use quorate::types::{ClientSequence, Sequence, SessionId, Timestamp};
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::crc::crc32c;
-use quorate::journal::memory_disk::MemoryDisk;
 use quorate::journal::output::inspect::inspect;
 use quorate::journal::output::{
     Cursor, OutputRetention, OutputSettings, OutputStore, QueueWakers, output_segment_name,
 };
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::limits::SEGMENT_BYTES_MIN;
 use quorate::link::NoWake;
 use quorate::types::{GroupId, Position};

@@ -8,11 +8,11 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::{FrameHeader, Predecessor, crc};
-use quorate::journal::memory_disk::MemoryDisk;
-use quorate::journal::node_state::{BootId, NodeStateStore};
 use quorate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::journal::segment::header::{Content, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
+use quorate::journal::state::node_state::{BootId, NodeStateStore};
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::journal::{Disk, HeapHotTier, HeapMemory, HeapView, segment_name};
 use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_BYTES_MIN};
 use quorate::types::{

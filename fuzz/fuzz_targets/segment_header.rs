@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{SEAL_OFFSETS, SegmentHeader};
+use quorate::journal::segment::header::{SEAL_OFFSETS, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
 use quorate::limits::SEAL_BYTES;
 
 fuzz_target!(|page: &[u8]| {

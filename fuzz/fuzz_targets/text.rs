@@ -6,8 +6,8 @@ use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::runtime::config::{read_members, write_members};
-use quorate::service::book::command::Command;
-use quorate::service::book::file::{OrderFile, Row};
+use quorate::service::built_in::book::command::Command;
+use quorate::service::built_in::book::file::{OrderFile, Row};
 use quorate::text::{Lines, escape, read_to_string_lossy};
 
 const LINE_BYTES_MAX: usize = 512;

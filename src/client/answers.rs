@@ -1,8 +1,8 @@
 //! What a node's answers mean.
 
 use super::{Answer, Outcome, Request};
-use crate::stream::message::{AnswerHeader, AnswerKind};
-use crate::stream::packed::{ANSWER_RUN, Replies};
+use crate::stream::channel::message::{AnswerHeader, AnswerKind};
+use crate::stream::channel::packed::{ANSWER_RUN, Replies};
 use crate::types::{ClientSequence, Sequence};
 
 /// What an answer means for its request.

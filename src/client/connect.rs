@@ -8,7 +8,7 @@
 use core::net::SocketAddr;
 
 use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
-use crate::stream::round_trip;
+use crate::stream::transport::round_trip;
 use crate::types::Nanos;
 
 /// First wait for an answer to a hello, in nanoseconds; it doubles with each round.

@@ -9,8 +9,8 @@ use super::ticket::SessionTicket;
 use super::{
     Answer, ClientCounters, ClientState, CloseCause, Obstacle, Refusal, Request, Takeover,
 };
-use crate::stream::message::RequestKind;
-use crate::stream::network::Network;
+use crate::stream::channel::message::RequestKind;
+use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Nanos, SessionId};
 
 /// Batches of datagrams taken in one poll.
@@ -81,7 +81,7 @@ impl<N: Network> Client<N> {
     }
     /// Authenticates the session. Call it before the first [`Client::poll`].
     #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn set_prover(&mut self, prover: crate::stream::proof::Prover) {
+    pub(crate) fn set_prover(&mut self, prover: crate::stream::auth::proof::Prover) {
         self.session.set_prover(prover);
     }
     /// The id in this client's hellos.

@@ -3,7 +3,7 @@
 use core::fmt;
 
 use crate::limits::NODES_MAX;
-use crate::stream::datagram::{
+use crate::stream::transport::datagram::{
     REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NO_IDENTITY_KEY,
     RefuseBody, RefuseReason,
 };

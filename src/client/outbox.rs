@@ -10,10 +10,10 @@ use crate::frame::run::LENGTH_BYTES;
 use crate::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
 use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
 use crate::limits::RUN_COMMANDS_MAX;
-use crate::stream::endpoint::Outgoing;
-use crate::stream::message::{RequestHeader, message_span};
-use crate::stream::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
-use crate::stream::room::Room;
+use crate::stream::channel::endpoint::Outgoing;
+use crate::stream::channel::lazy_buffer::Room;
+use crate::stream::channel::message::{RequestHeader, message_span};
+use crate::stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::types::{ClientSequence, Position};
 
 /// There is no room for a message now.
@@ -299,7 +299,7 @@ impl Outgoing for Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::message::RequestKind;
+    use crate::stream::channel::message::RequestKind;
     use proptest::prelude::*;
 
     fn put(outbox: &mut Outbox, number: u64, payload: &[u8]) -> bool {

@@ -11,10 +11,12 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::Obstacle;
 use crate::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX, NODES_MAX};
-use crate::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, parse};
-use crate::stream::local::{ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQueryBody};
-use crate::stream::network::{Destination, Network};
-use crate::stream::round_trip;
+use crate::stream::channel::local_read::{
+    ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQueryBody,
+};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, RefuseBody, parse};
+use crate::stream::transport::network::{Destination, Network};
+use crate::stream::transport::round_trip;
 use crate::types::{GroupId, Leadership, Nanos, NodeId, Position, Sequence, Term};
 
 /// The maximum number of queries that one reader has in flight.

@@ -12,9 +12,9 @@ use zerocopy::IntoBytes;
 
 use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
 use crate::stream::LaneEnd;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
-use crate::stream::network::{Destination, Network};
-use crate::stream::redirect::parse_redirect;
+use crate::stream::channel::redirect::parse_redirect;
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Leadership, Nanos};
 
 /// Silence before the first question, at the default leader timeout. No election ends sooner.

@@ -18,18 +18,18 @@ use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Outcome, Refusal, Request};
 use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::stream::LaneEnd;
-use crate::stream::datagram::{
+use crate::stream::auth::proof::Prover;
+use crate::stream::channel::lazy_buffer::Room;
+use crate::stream::channel::message::{RequestHeader, RequestKind, message_length};
+use crate::stream::channel::pool::Pool;
+use crate::stream::channel::redirect::parse_redirect;
+use crate::stream::channel::reply_time::ReplyTime;
+use crate::stream::prng::Prng;
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
     RefuseBody, RefuseReason, WelcomeBody, parse,
 };
-use crate::stream::message::{RequestHeader, RequestKind, message_length};
-use crate::stream::network::{Destination, Network};
-use crate::stream::pool::Pool;
-use crate::stream::prng::Prng;
-use crate::stream::proof::Prover;
-use crate::stream::redirect::parse_redirect;
-use crate::stream::reply_time::ReplyTime;
-use crate::stream::room::Room;
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{ClientSequence, Leadership, Nanos, Sequence, SessionId};
 
 /// Memory for replies under way, in bytes, and the piece in which it is given out.

@@ -3,12 +3,12 @@
 use super::{Answer, Outcome, Request, SessionTicket};
 use crate::service::Rejection;
 use crate::service::hash::mix;
-use crate::stream::claimant::{Claimant, ID_BIT, SESSION_FENCED_ONLY, Standing};
-use crate::stream::datagram::{
+use crate::stream::channel::claimant::{Claimant, ID_BIT, SESSION_FENCED_ONLY, Standing};
+use crate::stream::channel::message::{REQUEST_RECALL, RequestHeader, RequestKind};
+use crate::stream::transport::datagram::{
     FLAG_FENCED, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED,
     RefuseBody, RefuseReason,
 };
-use crate::stream::message::{REQUEST_RECALL, RequestHeader, RequestKind};
 use crate::types::{ClientSequence, Sequence, SessionId};
 
 /// What the earlier clients of a session had achieved when it was taken over. None of their

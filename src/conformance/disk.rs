@@ -2,7 +2,7 @@
 //!
 //! ```
 //! use quorate::conformance::disk;
-//! use quorate::journal::memory_disk::MemoryDisk;
+//! use quorate::journal::storage::memory_disk::MemoryDisk;
 //!
 //! let mut seed = 0;
 //! let power_loss = |disk: MemoryDisk| {

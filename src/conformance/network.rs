@@ -7,8 +7,10 @@ use core::net::{Ipv4Addr, SocketAddr};
 use std::collections::BTreeMap;
 
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES};
-use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, FLAG_PADS, parse};
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::datagram::{
+    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_PADS, parse,
+};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Generation, GroupId, Leadership, NodeId, Term};
 
 /// Networks that reach each other.

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::{disk, hot_tier};
-use crate::io::files::{DiskError, HostDisk};
+use crate::io::disk::files::{DiskError, HostDisk};
 use crate::journal::Disk;
 use crate::runtime::NodeError;
 use crate::runtime::config::{

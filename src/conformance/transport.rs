@@ -11,8 +11,8 @@ use crate::link::Wake;
 use crate::runtime::config::{ConfigErrors, Founding, FoundingMember, Settings, TransportKind};
 use crate::runtime::environment::{ControlNetwork, LiveNetwork, Transport};
 use crate::runtime::{ConnectError, ConnectOptions, NodeError};
-use crate::stream::datagram::{DatagramHeader, DatagramKind};
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{GroupId, Leadership, Nanos};
 
 /// A summary of a successful check.

@@ -2,8 +2,8 @@
 //! the persistent node state, and recovery after a crash or corruption.
 //!
 //! The core thread appends to the hot tier (`hot`). The sync thread copies the same bytes to the
-//! segment files (`syncer`), and the segment allocator (`keeper`) prepares both ahead of the log.
-//! `node_state` holds the term and vote that Raft persists (Figure 2). Unlike in Raft, an entry can
+//! segment files (`sync`), and the segment allocator (`segment`) prepares both ahead of the log.
+//! `state` holds the term and vote that Raft persists (Figure 2). Unlike in Raft, an entry can
 //! be acknowledged before it is on disk, so `recovery` must also decide whether acknowledged
 //! entries may have been lost.
 //!
@@ -18,53 +18,27 @@
 //! * A truncation saves the suffix to `quarantine/` before it changes a segment file.
 
 pub mod backup;
-pub mod cover;
-pub mod description;
-pub(crate) mod end_marker;
-pub mod files;
-pub mod heap;
+mod compat;
 pub mod hot;
-pub mod incoming;
-mod index;
-pub mod keeper;
-pub mod log_copy;
-pub mod loss;
-mod match_point;
-pub mod memory;
-pub mod memory_disk;
-pub mod mender;
-pub mod node_state;
-pub mod opening;
 pub mod output;
-#[cfg(feature = "io")]
-pub(crate) mod overlay;
-pub mod parting;
-pub mod reader;
 pub mod recovery;
-pub mod recovery_table;
-pub(crate) mod recycling;
 pub mod repair;
-pub(crate) mod replay_hashes;
-pub mod retention;
 #[cfg(test)]
 pub(crate) mod rig;
-pub mod scrub;
-pub mod seal;
-pub mod segment_file;
-pub mod segment_header;
-pub mod service_name;
-pub(crate) mod small_file;
+pub mod segment;
 pub mod snapshot;
-pub mod syncer;
-pub mod terms;
-mod truncate;
+pub mod state;
+pub mod storage;
+pub mod sync;
 
-pub use heap::{HeapHotTier, HeapMemory, HeapView};
+#[doc(hidden)]
+pub use compat::*;
+pub use hot::terms::{TermSpan, TermStartAt};
 pub use hot::{HotLog, HotSettings};
-pub use memory::{
+pub use storage::heap::{HeapHotTier, HeapMemory, HeapView};
+pub use storage::{
     Disk, DurableFile, HotTier, SegmentMemory, SegmentView, parse_segment_name, segment_name,
 };
-pub use terms::{TermSpan, TermStartAt};
 
 /// Formats each item on an indented line of its own.
 fn indented(items: &[impl core::fmt::Display]) -> String {

@@ -10,14 +10,14 @@ use std::sync::atomic::Ordering;
 use zerocopy::IntoBytes;
 
 use super::hot::{HotLog, HotSettings};
-use super::keeper::{Keeper, KeeperSettings};
-use super::memory::SegmentMemory;
-use super::memory_disk::{MemoryDisk, MemoryFile};
-use super::node_state::{BootId, NodeStateStore};
 use super::recovery::{Boot, RecoveryError, RecoveryReport, RecoverySettings, recover};
-use super::segment_header::HEADER_PAGE;
+use super::segment::allocator::{Keeper, KeeperSettings};
+use super::segment::header::HEADER_PAGE;
 use super::snapshot::{SnapshotWriter, Stamp};
-use super::syncer::{Syncer, SyncerSettings};
+use super::state::node_state::{BootId, NodeStateStore};
+use super::storage::SegmentMemory;
+use super::storage::memory_disk::{MemoryDisk, MemoryFile};
+use super::sync::{Syncer, SyncerSettings};
 use super::{HeapHotTier, HeapMemory, HeapView};
 use crate::frame::payload::TermStart;
 use crate::frame::{Kind, Predecessor};
@@ -346,7 +346,7 @@ impl Rig {
 
     /// Bytes of the log in the hot segments.
     pub(crate) fn hot_payload(&mut self, base: u64) -> Vec<u8> {
-        use super::memory::HotTier;
+        use super::storage::HotTier;
         let (memory, _) = self.tier.open(Position(base)).expect("the segment is there");
         memory.bytes(0, SEGMENT as usize).to_vec()
     }

@@ -41,12 +41,12 @@ use crate::link::{
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::session::State;
-use crate::stream::claimant::Claimant;
-use crate::stream::datagram::{
+use crate::stream::auth::proof::HelloProof;
+use crate::stream::channel::claimant::Claimant;
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, MatchAnswer, MatchRequest, NakRange, StatusBody, parse,
 };
-use crate::stream::network::{Destination, Network};
-use crate::stream::proof::HelloProof;
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp};
 
 /// The clock readings for one duty cycle, taken once at its start.

@@ -6,9 +6,9 @@ use super::core::{Core, Now, Work};
 use crate::journal::SegmentMemory;
 use crate::service::Service;
 use crate::stream::DataOutcome;
-use crate::stream::datagram::{RefuseReason, StatusBody};
-use crate::stream::message::AnswerKind;
-use crate::stream::network::Network;
+use crate::stream::channel::message::AnswerKind;
+use crate::stream::transport::datagram::{RefuseReason, StatusBody};
+use crate::stream::transport::network::Network;
 
 /// The core's counters. They are not atomic, and are copied to the shared page every few milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -4,7 +4,7 @@
 //! a bounded amount of work. Elections are in `control`: the control thread gives the core its
 //! *leadership* (a generation and a term) and its role. Bootstrap and each forced recovery open a
 //! new generation. The core does no I/O of its own. It uses
-//! [`crate::stream::network::Network`] for datagrams, [`crate::journal::SegmentMemory`] for the
+//! [`crate::stream::transport::network::Network`] for datagrams, [`crate::journal::SegmentMemory`] for the
 //! in-memory (*hot*) log, and the channels of [`crate::link`] for everything else.
 //!
 //! A *position* is a byte offset in the log. The leader streams log bytes instead of sending
@@ -23,7 +23,7 @@
 //! | Acknowledge and commit it | both | | see the next table |
 //! | Apply it to the service | both | `apply/mod.rs` | `apply_committed` |
 //! | Queue the reply | leader | `clients/mod.rs` | `Clients::reply` |
-//! | Send the reply | leader | `stages.rs` | `transmit_channels` |
+//! | Send the reply | leader | `clients/replies.rs` | `transmit_channels` |
 //!
 //! # The path of an acknowledgement
 //!

@@ -7,8 +7,10 @@ use crate::journal::SegmentMemory;
 use crate::limits::MAILBOX_DEPTH;
 use crate::link::{CoreEvent, CoreToControl, CoreWakers, LaneFact};
 use crate::service::Service;
-use crate::stream::datagram::{DATAGRAM_VERSION, DatagramError, DatagramHeader, DatagramKind};
-use crate::stream::network::Network;
+use crate::stream::transport::datagram::{
+    DATAGRAM_VERSION, DatagramError, DatagramHeader, DatagramKind,
+};
+use crate::stream::transport::network::Network;
 use crate::types::{Leadership, Nanos};
 
 /// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.

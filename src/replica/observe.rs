@@ -7,7 +7,7 @@ use crate::journal::hot::HotLog;
 use crate::link::Durability;
 use crate::service::Service;
 use crate::session::State;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Position};
 
 /// A core's role and positions at one moment.

@@ -1,22 +1,19 @@
 //! Latency sampling: records in the shared page when one entry in N reaches each stage on this node.
 //!
-//! No decision depends on the samples, and the clock is read only for sampled entries. This file also
-//! sends the client channels' datagrams, because that is the last stage.
+//! No decision depends on the samples, and the clock is read only for sampled entries.
 
 use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
 use std::collections::VecDeque;
 
-use super::clients::LANES_MAX;
 use super::core::{Core, Now};
 use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
 use crate::limits::STAGE_ROWS;
 use crate::link::{Shared, SharedWords, Stage};
 use crate::service::Service;
-use crate::stream::datagram::DatagramKind;
-use crate::stream::endpoint::LaneEnd;
-use crate::stream::network::Network;
+use crate::stream::channel::endpoint::LaneEnd;
+use crate::stream::transport::network::Network;
 use crate::types::{Nanos, Position, Sequence, SessionId};
 
 /// Maximum sampled replies that are tracked until they are sent. Older ones get no timestamp.
@@ -144,7 +141,7 @@ impl Stages {
 
     /// Timestamps the sampled replies that `lane` has just sent.
     #[inline]
-    fn sent(&mut self, lane: &LaneEnd, shared: &Shared) {
+    pub(super) fn sent(&mut self, lane: &LaneEnd, shared: &Shared) {
         if !self.replies.is_empty() {
             self.note_replies(lane, shared.words());
         }
@@ -218,22 +215,5 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline]
     pub(super) fn reached(&mut self, stage: Stage, through: Position) {
         self.stages.reached(stage, through, &self.shared);
-    }
-
-    /// Sends the due replies and acknowledgements to clients. Returns the number of channels that sent.
-    pub(super) fn transmit_channels(&mut self, now: Now) -> usize {
-        if now.at < self.clients.deadline() {
-            return 0;
-        }
-        self.transmit_due_channels(now)
-    }
-
-    #[inline(never)]
-    fn transmit_due_channels(&mut self, now: Now) -> usize {
-        let mut template = self.header(DatagramKind::Data, now);
-        template.flags = self.level_flag();
-        let Self { clients, network, stages, shared, .. } = self;
-        let sent = |lane: &LaneEnd| stages.sent(lane, shared);
-        clients.lanes.transmit_telling(now.at, network, &template, LANES_MAX, sent)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::control::lane::{LaneAnswer, RangeRequest, Source};
 use crate::journal::Disk;
-use crate::journal::files::{LogFiles, gone_below};
+use crate::journal::segment::files::{LogFiles, gone_below};
 use crate::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
 use crate::types::{Nanos, Position};
 

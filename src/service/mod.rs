@@ -3,23 +3,13 @@
 //! [`Echo`], [`Sequencer`] and [`Book`] are built in. Test your own service with
 //! [`conformance::service`](crate::conformance::service).
 
-// `side` and `size` are the words of the trade.
-#[allow(clippy::similar_names)]
-#[doc(hidden)]
-pub mod book;
 #[doc(hidden)]
 pub mod built_in;
+mod compat;
 #[doc(hidden)]
 pub mod describe;
 #[doc(hidden)]
-pub mod echo;
-#[doc(hidden)]
 pub mod effects;
-#[doc(hidden)]
-pub mod feature_gate;
-#[allow(clippy::similar_names)]
-#[doc(hidden)]
-pub mod generator;
 #[doc(hidden)]
 pub mod hash;
 #[doc(hidden)]
@@ -30,9 +20,6 @@ pub mod image;
 pub mod index;
 #[doc(hidden)]
 pub mod line;
-#[allow(clippy::similar_names)]
-#[doc(hidden)]
-pub mod lobster;
 #[doc(hidden)]
 pub mod outbox;
 #[doc(hidden)]
@@ -40,18 +27,21 @@ pub mod output;
 mod query;
 #[doc(hidden)]
 pub mod schema;
-#[doc(hidden)]
-pub mod sequencer;
 mod text_form;
 #[doc(hidden)]
 pub mod timers;
 
 use core::ops::RangeInclusive;
 
-pub use book::{Book, BookLimits};
+use built_in::feature_gate::FeatureGate;
+
+pub use built_in::book::{Book, BookLimits};
+pub use built_in::echo::Echo;
+pub use built_in::sequencer::Sequencer;
 #[doc(hidden)]
 pub use built_in::{BuiltIn, ServiceKind};
-pub use echo::Echo;
+#[doc(hidden)]
+pub use compat::*;
 pub use effects::Context;
 #[doc(hidden)]
 pub use effects::Effects;
@@ -59,7 +49,6 @@ pub use hash::Fingerprint;
 pub use image::{read_words, write_words};
 pub use output::{OutputRecorder, Published};
 pub use query::QueryContext;
-pub use sequencer::Sequencer;
 pub use text_form::{MessageKind, TextForm};
 pub use timers::TIMER_RETRY_NS;
 
@@ -177,7 +166,7 @@ pub trait Service: Send {
     }
     /// The gate of a built-in service's new command form.
     #[doc(hidden)]
-    fn feature_gate(&self) -> Option<std::sync::Arc<feature_gate::FeatureGate>> {
+    fn feature_gate(&self) -> Option<std::sync::Arc<FeatureGate>> {
         None
     }
 }

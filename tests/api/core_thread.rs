@@ -26,11 +26,11 @@ use quorate::runtime::environment::{Host, LiveNetwork, Transport};
 use quorate::runtime::{
     ConnectError, ConnectOptions, Ended, HostClient, HostReader, Node, NodeError, NodeOptions,
 };
-use quorate::service::book::BookLimits;
-use quorate::service::generator::Generator;
+use quorate::service::built_in::book::BookLimits;
+use quorate::service::built_in::generator::Generator;
 use quorate::service::{BuiltIn, Context, ServiceKind};
-use quorate::stream::datagram::DatagramHeader;
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::datagram::DatagramHeader;
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Nanos, NodeId, Timestamp};
 use watched::{Watch, Watched};
 

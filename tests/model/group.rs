@@ -11,7 +11,7 @@ use crate::control::election::{
     Election, ElectionSettings, Glance, Input, Member, Mutants, Output,
 };
 use crate::control::message::{Envelope, Message, Standing};
-use crate::journal::node_state::{BootId, NodeState, StartDecision, StartInput};
+use crate::journal::state::node_state::{BootId, NodeState, StartDecision, StartInput};
 use crate::link::{ControlToCore, CoreToControl, Durability, Promise, Recency, Rung};
 use crate::replica::quorum::{LeaderSide, Progress, commit_position};
 use crate::types::{

@@ -2,7 +2,7 @@
 //! promise that the node holds what it acknowledged whenever it votes as an ordinary voter.
 
 use crate::frame::Predecessor;
-use crate::journal::node_state::{BootId, CleanMark, NodeState, Refused, StartInput};
+use crate::journal::state::node_state::{BootId, CleanMark, NodeState, Refused, StartInput};
 use crate::link::Promise;
 use crate::mutants::Mutants;
 use crate::types::{

@@ -10,7 +10,7 @@ use crate::replica::entering::{Arrived, Entering, Step as Entered};
 use crate::replica::matching;
 use crate::replica::quorum::{LeaderSide, Progress, commit_position};
 use crate::replica::rejoin::Answerable;
-use crate::stream::datagram::MatchAnswer;
+use crate::stream::transport::datagram::MatchAnswer;
 use crate::stream::{Receiver, ReceiverSettings};
 use crate::types::{Commit, Nanos, Position, Term};
 

@@ -21,8 +21,8 @@ use quorate::mutants::Mutants;
 use quorate::replica::{Core, CoreSettings, Now, Peer, Start};
 use quorate::service::Echo;
 use quorate::session::{SessionLimits, State, StateLimits};
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{
     Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term, Timestamp,
 };

@@ -10,12 +10,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use quorate::client::{Client, ClientSettings, Demand, Reader};
-use quorate::stream::datagram::{
+use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
+use quorate::stream::transport::datagram::{
     DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader,
     WelcomeBody, parse,
 };
-use quorate::stream::message::{AnswerHeader, AnswerKind};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{LanesSettings, NodeLanes};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};

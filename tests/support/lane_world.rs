@@ -11,14 +11,14 @@ use std::rc::Rc;
 
 use quorate::client::{Client, ClientSettings, Outcome, Request};
 use quorate::limits::{COMMAND_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
-use quorate::stream::datagram::{
+use quorate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestKind};
+use quorate::stream::channel::redirect::RedirectText;
+use quorate::stream::prng::split_mix;
+use quorate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, RefuseBody, RefuseReason,
     WelcomeBody, parse,
 };
-use quorate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestKind};
-use quorate::stream::network::{Destination, Network};
-use quorate::stream::prng::split_mix;
-use quorate::stream::redirect::RedirectText;
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{LaneError, LaneIndex, LanesSettings, NodeLanes};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, NodeId, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use quorate::stream::datagram::NakRange;
 use quorate::stream::prng::split_mix;
+use quorate::stream::transport::datagram::NakRange;
 use quorate::stream::{
     DataOutcome, Receiver, ReceiverOutput, ReceiverSettings, Report, Sender, SenderSettings,
     Transmit,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use quorate::limits::{
     COMMAND_BYTES_MAX, PIPELINE_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX,
     SESSIONS_DEFAULT, SESSIONS_MAX,

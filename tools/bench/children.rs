@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use quorate::io::process::die_with_parent;
 
 use crate::failure::Failure;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate::io::clock::HostClock;
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, Unit};

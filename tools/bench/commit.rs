@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate::client::{Answer, Client, ClientSettings, ClientState, Outcome, Refusal, Request};
 use quorate::environment::LiveNetwork;
 use quorate::io::clock::HostClock;
-use quorate::io::udp::{UdpNetwork, UdpSettings};
+use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::{Layers, Settings};
 use quorate::types::Nanos;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate::client::{Answer, Outcome, Refusal};
 use quorate::frame::levels::LEVEL_4;
 use quorate::io::clock::HostClock;
-use quorate::io::udp::UdpNetwork;
+use quorate::io::net::udp::UdpNetwork;
 use quorate::limits::SESSION_IN_FLIGHT_MAX;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
-use quorate::io::cpu::allowed_cpus;
+use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::{Idle, TransportKind};

@@ -3,7 +3,7 @@
 use std::io;
 
 use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::io::cpu::Refused;
+use quorate::io::process::cpu::Refused;
 
 /// Why a measurement failed.
 #[derive(Debug, thiserror::Error)]

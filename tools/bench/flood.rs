@@ -6,7 +6,7 @@ use std::thread;
 
 use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame, crc, span};
 use quorate::io::clock::HostClock;
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use quorate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use quorate::types::{Term, Timestamp};
 use serde_json::{Map, Value, json};

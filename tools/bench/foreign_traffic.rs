@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use quorate::control::constants::GroupConstants;
 use quorate::control::message::{Envelope, Message};
 use quorate::runtime::config::Settings;
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
-use quorate::stream::guard::Guard;
-use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{GroupId, Leadership, NodeId};
 use zerocopy::IntoBytes;
 

@@ -6,9 +6,9 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use quorate::io::hot_tier::{MEMORY_DIRECTORY, told_tier};
+use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
+use quorate::io::memory::shared_page::SharedReader;
 use quorate::io::process::{die_with_parent, run_on};
-use quorate::io::shared_page::SharedReader;
 use quorate::link::EntryStages;
 use quorate::runtime::config::Layers;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 
 use crate::distribution::Distribution;
 
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn every_cpu_is_watched_until_the_end() {
-        for cpus in [quorate::io::cpu::allowed_cpus(), Vec::new()] {
+        for cpus in [quorate::io::process::cpu::allowed_cpus(), Vec::new()] {
             let hiccups = Hiccups::watch(&cpus);
             assert_eq!(hiccups.threads.len(), cpus.len().max(1));
             std::thread::sleep(4 * SLEEP);

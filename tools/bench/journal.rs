@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-use quorate::io::cpu::{allowed_cpus, pin_thread};
-use quorate::io::hot_tier::{HostHotTier, HotTierError, HotTierSettings, MEMORY_DIRECTORY};
+use quorate::io::memory::hot_tier::{HostHotTier, HotTierError, HotTierSettings, MEMORY_DIRECTORY};
+use quorate::io::process::cpu::{allowed_cpus, pin_thread};
 use quorate::limits::SEGMENT_BYTES_DEFAULT;
 use serde_json::{Map, Value, json};
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use quorate::io::clock::HostClock;
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
 use crate::distribution::Unit;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate::client::ClientConfig;
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::{Start, Subscriber};

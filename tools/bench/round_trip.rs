@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use quorate::limits::COMMAND_BYTES_MAX;
 use serde_json::{Map, Value, json};
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
-use quorate::io::cpu::allowed_cpus;
+use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, NODES_MAX};
 use quorate::runtime::config::{Idle, RungName, TransportKind, units};
 use serde_json::{Map, Value, json};

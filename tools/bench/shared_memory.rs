@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate::io::clock::HostClock;
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 
 use crate::distribution::Distribution;
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use quorate::io::cpu::allowed_cpus;
+use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{COMMAND_BYTES_MAX, NODES_MAX, SEGMENT_BYTES_DEFAULT};
 use quorate::runtime::ConnectOptions;
 use quorate::types::Nanos;

@@ -2,13 +2,13 @@
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
-use quorate::io::faults::FaultSettings;
-use quorate::io::multicast::MulticastSettings;
-use quorate::io::udp::{Transport, UdpNetwork, UdpSettings};
-use quorate::stream::datagram::{
+use quorate::io::net::faults::FaultSettings;
+use quorate::io::net::multicast::MulticastSettings;
+use quorate::io::net::udp::{Transport, UdpNetwork, UdpSettings};
+use quorate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_REPAIR, NakRange, StatusBody, parse,
 };
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{
     DataOutcome, Medium, Receiver, ReceiverOutput, ReceiverSettings, Report, Sender,
     SenderSettings, Transmit,

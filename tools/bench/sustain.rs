@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use quorate::io::cpu::pin_thread;
+use quorate::io::process::cpu::pin_thread;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;

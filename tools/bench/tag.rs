@@ -6,9 +6,9 @@ use std::time::{Instant, SystemTime};
 
 use quorate::io::clock::HostClock;
 use quorate::limits::DATAGRAM_HEADER_BYTES;
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
-use quorate::stream::guard::Guard;
-use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{GroupId, Leadership, NodeId};
 use serde_json::{Map, Value, json};
 use zerocopy::IntoBytes;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate::client::{ClientState, Outcome, Refusal, Request};
 use quorate::runtime::{ConnectOptions, HostClient};
-use quorate::service::echo::Seen;
+use quorate::service::built_in::echo::Seen;
 use quorate::service::hash::Fingerprint;
 use quorate::types::{ClientSequence, Nanos};
 use serde_json::{Value, json};

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use crate::failure::{Exit, Failure, with_output};
-use quorate::io::background;
-use quorate::io::hot_tier::told_tier;
 use quorate::io::log_reader::{LogReader, OpenError, ReadOptions, Target, Tiers};
-use quorate::io::shared_page::SharedReader;
+use quorate::io::memory::hot_tier::told_tier;
+use quorate::io::memory::shared_page::SharedReader;
+use quorate::io::process::background;
 use quorate::text::escape;
 
 /// The log to read.

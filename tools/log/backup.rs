@@ -7,10 +7,10 @@ use serde_json::json;
 use crate::failure::{Exit, Failure, with_output};
 use crate::render::json_line;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
-use quorate::io::beside::BesideDisk;
-use quorate::io::files::LOCK_NAME;
+use quorate::io::disk::files::LOCK_NAME;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{Checked, MANIFEST_NAME, check};
-use quorate::journal::description::Description;
+use quorate::journal::state::description::Description;
 use quorate::text::escape;
 
 /// Whether this is a backup: it has a manifest, or has lost it. A restored data directory has a

@@ -12,17 +12,17 @@ use serde_json::json;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Predecessor;
 use quorate::frame::run::is_inner;
-use quorate::io::beside::BesideDisk;
-use quorate::io::files::{DiskError, HostDisk, HostFile, boot_id};
-use quorate::io::hot_tier::{HostHotTier, HotTierSettings, told_tier};
+use quorate::io::disk::files::{DiskError, HostDisk, HostFile, boot_id};
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::LogReader;
-use quorate::io::tier_copy::copy_tier;
-use quorate::journal::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore};
+use quorate::io::memory::hot_tier::{HostHotTier, HotTierSettings, told_tier};
+use quorate::io::memory::tier_copy::copy_tier;
+use quorate::journal::recovery::table::Finding;
 use quorate::journal::recovery::{
     Boot, CutError, InOrder, RecoveryError, RecoveryReport, RecoverySettings, Taken,
     bring_in_order, cut_by_hand, foresee, foresee_cut,
 };
-use quorate::journal::recovery_table::Finding;
+use quorate::journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore};
 use quorate::journal::{HeapHotTier, HotTier, segment_name};
 use quorate::runtime::node::{MARKER_NAMES, OWN_NAMES};
 use quorate::runtime::terminal::complain;

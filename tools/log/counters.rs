@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 use crate::render::print_record;
 use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::io::hot_tier::told_tier;
-use quorate::io::shared_page::{SHARED_WORDS_FILE, SharedPageError, SharedReader};
+use quorate::io::memory::hot_tier::told_tier;
+use quorate::io::memory::shared_page::{SHARED_WORDS_FILE, SharedPageError, SharedReader};
 use quorate::runtime::counters::{Trouble, describe, show};
 use quorate::text::escape;
 

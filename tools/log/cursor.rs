@@ -11,10 +11,10 @@ use zerocopy::FromBytes;
 use crate::failure::Failure;
 use quorate::frame::run::is_inner;
 use quorate::frame::{FrameHeader, Predecessor};
+use quorate::io::disk::ownership::create_replacement;
 use quorate::io::log_reader::LogReader;
 use quorate::io::log_reader::Target;
-use quorate::io::ownership::create_replacement;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::types::{Chain, GroupId, Position};
 

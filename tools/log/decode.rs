@@ -17,7 +17,7 @@ use quorate::frame::payload::{
 use quorate::frame::schema::SchemaPart;
 use quorate::frame::skip::Resolution;
 use quorate::frame::versions::{SERVICE_VERSION_NAME, SETTING_SERVICE_VERSION};
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::runtime::{members_json, record_json};
 use quorate::service::{CloseReason, ServiceKind};
 use quorate::text::escape;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::runtime::terminal::complain;
 use quorate::text::escape;
 use quorate::types::Position;

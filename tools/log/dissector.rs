@@ -17,20 +17,20 @@ use quorate::limits::{
     FRAME_ALIGNMENT, FRAME_BYTES_MAX, LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_BYTES_MAX,
 };
 use quorate::service::CloseReason;
-use quorate::stream::datagram::{
+use quorate::stream::auth::authenticator::ControlTag;
+use quorate::stream::auth::keys::TAG_BYTES;
+use quorate::stream::channel::local_read::{
+    CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
+};
+use quorate::stream::channel::message::{
+    AnswerHeader, AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind,
+};
+use quorate::stream::channel::{gateway, packed};
+use quorate::stream::transport::datagram::{
     DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody,
     LaneHeader, MatchAnswer, MatchRequest, NODE_NONE, NakRange, REFUSE_LOW_EPOCH, REFUSE_REPLACED,
     RefuseBody, RefuseReason, StatusBody, WelcomeBody,
 };
-use quorate::stream::guard::ControlTag;
-use quorate::stream::keys::TAG_BYTES;
-use quorate::stream::local::{
-    CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
-};
-use quorate::stream::message::{
-    AnswerHeader, AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind,
-};
-use quorate::stream::{gateway, packed};
 use quorate::types::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use quorate::error::EXIT_DONE;
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, Target};
-use quorate::journal::reader::Trouble;
+use quorate::journal::segment::reader::Trouble;
 use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;

@@ -11,7 +11,7 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Kind;
 use quorate::frame::payload::SessionClose;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::types::Timestamp;
 use zerocopy::FromBytes;
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use quorate::error::EXIT_DONE;
 use quorate::frame::FrameError;
 use quorate::io::log_reader::{IgnoredCommands, LogReader, Target};
-use quorate::journal::reader::{Cause, Found, Trouble};
+use quorate::journal::segment::reader::{Cause, Found, Trouble};
 use quorate::types::{Position, Sequence};
 
 use crate::args::Source;

@@ -14,7 +14,7 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::payload::batch_items;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::{IgnoredCommands, LogReader};
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::types::Position;
 
 use crate::args::Source;

@@ -14,8 +14,8 @@ use quorate::error::EXIT_DONE;
 use quorate::frame::payload::{CommandPrefix, TermStart};
 use quorate::frame::run::entry_position;
 use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame};
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::journal::segment::header::{Content, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
 use quorate::limits::{COMMAND_PREFIX_BYTES, RUN_BYTES_MAX};
 use quorate::limits::{

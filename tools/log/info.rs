@@ -8,10 +8,10 @@ use serde_json::{Map, Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, Tier};
-use quorate::journal::node_state::{
+use quorate::journal::segment::header::Content;
+use quorate::journal::state::node_state::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeState, decode_node_state,
 };
-use quorate::journal::segment_header::Content;
 use quorate::types::Generation;
 
 use crate::args::Source;

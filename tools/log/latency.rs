@@ -11,7 +11,7 @@ use zerocopy::FromBytes;
 use quorate::frame::Kind;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::types::Timestamp;
 
 use crate::args::Source;

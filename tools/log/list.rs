@@ -9,7 +9,7 @@ use serde_json::json;
 use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 
 use crate::cursor::{Cursor, Cursors};
 use crate::failure::Failure;

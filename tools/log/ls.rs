@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, SegmentFile, Tier};
-use quorate::journal::segment_header::{Content, HeaderError};
+use quorate::journal::segment::header::{Content, HeaderError};
 use quorate::text::escape;
 use quorate::types::Position;
 

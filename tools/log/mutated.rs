@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 
-use quorate::io::files::HostDisk;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::io::disk::files::HostDisk;
+use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::journal::snapshot::{SnapshotWriter, Stamp};
-use quorate::service::book::BookLimits;
+use quorate::service::built_in::book::BookLimits;
 use quorate::service::{BuiltIn, ServiceKind};
 use quorate::session::{State, StateLimits};
 use quorate::stream::prng::Prng;

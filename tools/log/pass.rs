@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use quorate::error::EXIT_DONE;
 use quorate::frame::Predecessor;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 
 use crate::dump::say_end;
 use crate::problem::Problem;

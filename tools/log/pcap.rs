@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use zerocopy::IntoBytes;
 
-use quorate::journal::reader::Found;
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate::journal::segment::reader::Found;
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Generation, GroupId, Leadership};
 
 /// Of a capture with times in nanoseconds.

@@ -14,7 +14,7 @@ use zerocopy::FromBytes;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::limits::FRAME_HEADER_BYTES;
 use quorate::runtime::ask;
 use quorate::text::escape;

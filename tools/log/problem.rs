@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{FrameError, Predecessor};
-use quorate::journal::reader::{Cause, Trouble};
-use quorate::journal::seal::Seal;
+use quorate::journal::segment::reader::{Cause, Trouble};
+use quorate::journal::segment::sync_marker::Seal;
 use quorate::text::escape;
 use quorate::types::Position;
 

@@ -7,7 +7,7 @@ use jiff::Timestamp as Time;
 use serde_json::{Value, json};
 
 use quorate::frame::Kind;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::text::escape;
 use quorate::types::Timestamp;
 

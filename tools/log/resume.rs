@@ -5,7 +5,7 @@
 
 use quorate::frame::Predecessor;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::proof::chained_pair;
+use quorate::journal::segment::reader::proof::chained_pair;
 use quorate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::types::Position;
 

@@ -7,9 +7,9 @@ use jiff::SignedDuration;
 use serde_json::json;
 
 use quorate::error::EXIT_DONE;
-use quorate::io::beside::BesideDisk;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, Tier};
-use quorate::journal::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
+use quorate::journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
 use quorate::journal::snapshot::SnapshotReader;
 use quorate::types::{Commit, NodeId, Position, Timestamp};
 

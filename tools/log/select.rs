@@ -7,7 +7,7 @@ use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::frame::run::{Unpacker, stored_ranges};
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::limits::COMMAND_PREFIX_BYTES;
 use quorate::types::{Position, Sequence, Timestamp};
 use regex::bytes::Regex;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use quorate::frame::Kind;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::types::Timestamp;
 
 use crate::args::Source;

@@ -12,7 +12,7 @@ use quorate::frame::Predecessor;
 use quorate::frame::run::is_inner;
 use quorate::io::log_reader::LogReader;
 use quorate::io::log_reader::Target;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::limits::SEGMENT_HEADER_BYTES;
 use quorate::runtime::terminal::complain;
 use quorate::text::escape;

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
-use quorate::io::beside::BesideDisk;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::snapshot::{
     SnapshotError, SnapshotReader, Stamp, snapshot_name, snapshots, verify,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::types::Timestamp;
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::output::StreamName;
-use quorate::io::beside::BesideDisk;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::output::inspect::{Damage, Inspection, StreamSummary, inspect};
 use quorate::text::escape;
 

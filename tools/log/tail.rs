@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
-use quorate::io::background;
 use quorate::io::log_reader::{IgnoredCommands, LogReader, OpenError, Target};
+use quorate::io::process::background;
 use quorate::types::Sequence;
 
 use crate::args::Source;

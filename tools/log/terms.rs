@@ -8,7 +8,7 @@ use zerocopy::FromBytes;
 use quorate::frame::Kind;
 use quorate::frame::payload::TermStart;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::journal::segment::reader::Found;
 use quorate::types::{Generation, Timestamp};
 
 use crate::args::Source;

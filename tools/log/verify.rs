@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::HeaderError;
+use quorate::journal::segment::header::HeaderError;
+use quorate::journal::segment::sync_marker::Seal;
 use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::types::Position;
 

@@ -4,9 +4,9 @@ use core::ops::ControlFlow;
 use std::io;
 
 use quorate::frame::{FrameError, FrameHeader, Predecessor, crc};
-use quorate::io::background::Pace;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::{Cause, Found, HeldFrames, Trouble};
+use quorate::io::process::background::Pace;
+use quorate::journal::segment::reader::{Cause, Found, HeldFrames, Trouble};
 use quorate::journal::segment_name;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::types::Position;

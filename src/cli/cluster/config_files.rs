@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use quorate::runtime::admin::operators::OperatorList;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{Credentials, GuardKey, WebCertificate, check_drivers, read_keys};
-use quorate::stream::keys::KeyKind;
+use quorate::stream::auth::keys::KeyKind;
 use quorate::text::escape;
 
 use super::delta_control;

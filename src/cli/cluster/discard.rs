@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::peer::Peer;
+use quorate::io::net::peer::Peer;
 use quorate::runtime::config::Settings;
 use quorate::runtime::events::loss_json;
 use quorate::runtime::node::giving_up::{Surplus, give_up, look};

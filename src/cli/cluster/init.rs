@@ -16,7 +16,7 @@ use quorate::runtime::config::{
 };
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{Authority, Endpoint, draw_key, draw_secret};
-use quorate::stream::keys::{Encryption, KeyKind, Keyring};
+use quorate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 use quorate::types::{GroupId, NodeId};
 
 use super::delta_control;

@@ -7,7 +7,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::client::ClientConfig;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
-use quorate::io::bus_error::exit_on_mapping_fault;
+use quorate::io::memory::bus_error::exit_on_mapping_fault;
 use quorate::runtime::config::GroupSettings;
 use quorate::runtime::node::placement::Placement;
 use quorate::runtime::node::restart_loop::Launcher;

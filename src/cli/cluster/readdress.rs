@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate::error::EXIT_DONE;
-use quorate::io::ownership::Owner;
+use quorate::io::disk::ownership::Owner;
 use quorate::runtime::config::{Layers, Origin, Settings};
 use quorate::runtime::node::readdress;
 use quorate::runtime::terminal::with_stdout;

@@ -1,8 +1,8 @@
 //! `quorate recover --rebuild-state`: lets a node start again after its state has diverged.
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::files::HostDisk;
-use quorate::io::peer::Peer;
+use quorate::io::disk::files::HostDisk;
+use quorate::io::net::peer::Peer;
 use quorate::runtime::config::Settings;
 use quorate::runtime::node::divergence;
 use quorate::runtime::node::recovery::rebuild::Base;

@@ -3,8 +3,8 @@
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::files::DiskError;
-use quorate::io::peer::Peer;
+use quorate::io::disk::files::DiskError;
+use quorate::io::net::peer::Peer;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};

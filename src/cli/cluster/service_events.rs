@@ -9,8 +9,8 @@ use std::time::Duration;
 use crossbeam_channel::RecvTimeoutError;
 
 use crate::client::ClientConfig;
-use crate::io::panic_shield::Shield;
-use crate::io::unread::unread_bytes;
+use crate::io::process::panic_shield::Shield;
+use crate::io::process::unread::unread_bytes;
 use crate::link::{Inlet, Outlet, ServiceEvent, outlet};
 use crate::runtime::terminal::complain;
 use crate::service::{MessageKind, Service};

@@ -4,7 +4,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate::io::files::LOCK_NAME;
+use quorate::io::disk::files::LOCK_NAME;
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::status::{GroupEnd, GroupStop, Status};
 use quorate::runtime::terminal::complain;
@@ -133,7 +133,7 @@ fn wait_for_unlock(data_dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use quorate::io::files::HostDisk;
+    use quorate::io::disk::files::HostDisk;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use quorate::error::EXIT_DONE;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::MessageKind;
-use quorate::service::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
+use quorate::service::built_in::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
 use quorate::text::{Lines, ReadError, editor_artifact, escape};
 use quorate::typed::Schema;
 

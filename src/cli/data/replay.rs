@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::beside::BesideDisk;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate::limits::REPLY_BYTES_MAX;
 use quorate::replica::{Place, ReplayLog};

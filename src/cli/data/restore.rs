@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use quorate::frame::members::MemberRole;
-use quorate::io::beside::BesideDisk;
-use quorate::io::files::HostDisk;
+use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
 use quorate::runtime::admin::members::Member;
 use quorate::runtime::config::Settings;

@@ -1,11 +1,11 @@
 //! Checks, before a restore, that this program and configuration would replay a backup unchanged.
 
 use quorate::frame::versions::VersionRange;
-use quorate::io::beside::BesideDisk;
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{Manifest, read_manifest};
-use quorate::journal::description::Description;
-use quorate::journal::service_name;
 use quorate::journal::snapshot::SnapshotError;
+use quorate::journal::state::description::Description;
+use quorate::journal::state::service_name;
 use quorate::replica::ReplayLog;
 use quorate::runtime::config::Settings;
 use quorate::runtime::node::description;

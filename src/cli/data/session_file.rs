@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use quorate::client::SessionTicket;
-use quorate::io::ownership::create_replacement;
+use quorate::io::disk::ownership::create_replacement;
 use quorate::text::read_to_string;
 
 /// Largest file, in bytes. A client holds at most 4 MiB of unanswered commands.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use quorate::io::hot_tier::MEMORY_DIRECTORY;
+use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::config::{Layers, Settings, VARIABLE_PREFIX};
 use quorate::text::escape;
 

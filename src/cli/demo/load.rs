@@ -17,9 +17,9 @@ use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{ConnectOptions, HostClient};
 use quorate::service::ServiceKind;
-use quorate::service::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
-use quorate::service::book::report::stale_dropped;
-use quorate::service::generator::Generator;
+use quorate::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
+use quorate::service::built_in::book::report::stale_dropped;
+use quorate::service::built_in::generator::Generator;
 use quorate::stream::prng::Prng;
 use quorate::types::{ClientSequence, Nanos, SessionId};
 

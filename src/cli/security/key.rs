@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{draw_key, draw_secret, read_keys, write_keys};
-use quorate::stream::keys::{Encryption, KeyKind, Keyring};
+use quorate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 
 use crate::cli::admin::{NodeFlags, Target};
 use crate::cli::cluster::status::Unanswered;

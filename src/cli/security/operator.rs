@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use quorate::error::EXIT_DONE;
-use quorate::io::ownership::Owner;
+use quorate::io::disk::ownership::Owner;
 use quorate::runtime::admin::commands::Role;
 use quorate::runtime::admin::operator_file::OperatorFile;
 use quorate::runtime::admin::operators::{Operator, OperatorList, hash};

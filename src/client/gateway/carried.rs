@@ -11,12 +11,14 @@ use crate::client::{
     Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket,
 };
 use crate::frame::run::LENGTH_BYTES;
-use crate::stream::channel_mac::ChannelMac;
-use crate::stream::datagram::{DatagramKind, HelloBody, RefuseBody, RefuseReason, WelcomeBody};
-use crate::stream::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
-use crate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use crate::stream::auth::channel_mac::ChannelMac;
+use crate::stream::auth::proof::Prover;
+use crate::stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
+use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use crate::stream::prng::Prng;
-use crate::stream::proof::Prover;
+use crate::stream::transport::datagram::{
+    DatagramKind, HelloBody, RefuseBody, RefuseReason, WelcomeBody,
+};
 use crate::types::{ClientSequence, Nanos, Sequence, SessionId};
 
 /// The wait after a refusal. It doubles with each further one, [`DOUBLINGS_MAX`] times.

@@ -12,9 +12,9 @@ use super::{
     ClientState, CloseCause, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
     Takeover,
 };
-use crate::stream::message::RequestKind;
-use crate::stream::network::Network;
-use crate::stream::proof::Prover;
+use crate::stream::auth::proof::Prover;
+use crate::stream::channel::message::RequestKind;
+use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Nanos, SessionId};
 
 /// Names a session of a [`Gateway`]. A gateway never uses a key twice.

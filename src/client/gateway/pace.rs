@@ -36,7 +36,7 @@ mod tests {
     use crate::client::gateway::{SessionKey, SessionOptions};
     use crate::client::session::Session;
     use crate::client::{ClientSettings, Request};
-    use crate::stream::message::RequestKind;
+    use crate::stream::channel::message::RequestKind;
     use crate::stream::prng::Prng;
     use crate::types::{ClientSequence, GroupId};
 

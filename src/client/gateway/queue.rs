@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use crate::client::Request;
 use crate::frame::run::LENGTH_BYTES;
 use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT};
-use crate::stream::message::{RequestHeader, RequestKind};
-use crate::stream::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::stream::channel::message::{RequestHeader, RequestKind};
+use crate::stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::types::ClientSequence;
 
 /// The leader holds this much of a session's requests, or one longer request.

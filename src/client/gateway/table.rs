@@ -8,8 +8,8 @@ use super::{SessionEvent, SessionKey};
 use crate::client::Obstacle;
 use crate::client::session::Session;
 use crate::limits::SESSIONS_MAX;
-use crate::stream::gateway::{ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE};
-use crate::stream::message::AnswerHeader;
+use crate::stream::channel::gateway::{ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE};
+use crate::stream::channel::message::AnswerHeader;
 use crate::types::Nanos;
 
 /// The longest interval between checks of the sessions' timers.

@@ -5,7 +5,7 @@ use crate::client::ClientSettings;
 use crate::client::outbox::Outbox;
 use crate::limits::LANE_MESSAGE_BYTES_MAX;
 use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
-use crate::stream::message::{AnswerHeader, RequestHeader};
+use crate::stream::channel::message::{AnswerHeader, RequestHeader};
 use crate::types::Nanos;
 
 impl Session {

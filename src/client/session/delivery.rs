@@ -3,8 +3,8 @@
 use super::{Phase, Session};
 use crate::client::answers::{RunAnswers, Verdict, judge};
 use crate::client::{Answer, CloseCause, Outcome, Request};
-use crate::stream::message::AnswerKind;
-use crate::stream::packed::ANSWER_RUN;
+use crate::stream::channel::message::AnswerKind;
+use crate::stream::channel::packed::ANSWER_RUN;
 use crate::types::{ClientSequence, Nanos};
 
 impl Session {

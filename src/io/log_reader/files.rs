@@ -9,11 +9,11 @@ use std::path::PathBuf;
 
 use super::{Reads, Tier};
 use crate::frame::FrameHeader;
-use crate::io::files::read_full;
-use crate::io::hot_tier::list_segments;
-use crate::io::recyclable::open_pinned;
-use crate::journal::reader::LogBytes;
-use crate::journal::segment_header::SegmentHeader;
+use crate::io::disk::files::read_full;
+use crate::io::disk::recyclable::open_pinned;
+use crate::io::memory::hot_tier::list_segments;
+use crate::journal::segment::header::SegmentHeader;
+use crate::journal::segment::reader::LogBytes;
 use crate::journal::segment_name;
 use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use crate::types::{Position, Timestamp};

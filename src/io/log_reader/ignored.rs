@@ -8,8 +8,8 @@ use super::repeats::{REACH_BYTES, command_of};
 use super::{LogReader, Repeats, Target};
 use crate::frame::payload::SessionClose;
 use crate::frame::{Kind, Predecessor, run};
-use crate::io::background::Pace;
-use crate::journal::reader::{Found, Trouble};
+use crate::io::process::background::Pace;
+use crate::journal::segment::reader::{Found, Trouble};
 use crate::types::{Position, Sequence};
 
 /// Up to this distance, reading on is cheaper than repositioning the reader, in bytes.

@@ -9,8 +9,8 @@ use super::{
     list_segments, read_page, told_tier,
 };
 use crate::frame::{FrameHeader, Predecessor, run};
-use crate::journal::reader::Trouble;
-use crate::journal::reader::proof::narrow;
+use crate::journal::segment::reader::Trouble;
+use crate::journal::segment::reader::proof::narrow;
 use crate::journal::segment_name;
 use crate::types::{Position, Sequence, Term, Timestamp};
 

@@ -7,8 +7,8 @@ use zerocopy::FromBytes;
 use super::{Files, LogReader, Runs, Target};
 use crate::frame::Kind;
 use crate::frame::payload::CommandPrefix;
-use crate::io::background::Pace;
-use crate::journal::reader::{Found, FrameWalker, Trouble};
+use crate::io::process::background::Pace;
+use crate::journal::segment::reader::{Found, FrameWalker, Trouble};
 use crate::types::{Position, Sequence, Term};
 
 /// How far the log is searched on each side of a term's start, in bytes: four replication windows

@@ -3,7 +3,7 @@
 use super::{LogReader, Target};
 use crate::frame::run::{Unpacker, index_at, is_inner, is_past_commands, stored_ranges};
 use crate::frame::{FrameError, FrameHeader, Predecessor};
-use crate::journal::reader::{Cause, Found, FrameWalker, Trouble};
+use crate::journal::segment::reader::{Cause, Found, FrameWalker, Trouble};
 use crate::types::Position;
 
 /// A reader's place inside a run. Its walker has already passed that run.

@@ -13,8 +13,8 @@ use super::handshake::{self, CALLERS_MAX, Offer};
 use super::inbox::Inbox;
 use super::rings::{RING_BYTES, Rings};
 use crate::io::clock::HostClock;
-use crate::stream::datagram::{DatagramHeader, FLAG_LANE};
-use crate::stream::guard::Guard;
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_LANE};
 use crate::types::Nanos;
 
 /// How often a polling client looks at its sockets while it has rings or awaits an answer to its offer.

@@ -24,7 +24,7 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use crate::io::random::random_u64;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
 
 /// Identifies an offer, and the version of the handshake and of the rings.
 const MAGIC: [u8; 6] = *b"Qring1";

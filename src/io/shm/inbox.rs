@@ -7,8 +7,8 @@ use zerocopy::FromBytes;
 
 use super::rings::{Corrupt, RING_BYTES, Rings};
 use crate::limits::DATAGRAM_BYTES_MAX;
-use crate::stream::datagram::{DatagramHeader, FLAG_LANE};
-use crate::stream::guard::Guard;
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_LANE};
 
 /// The most datagrams in one batch.
 const DATAGRAMS_MAX: usize = 256;

@@ -9,8 +9,8 @@ use super::handshake::Offer;
 use super::inbox::Inbox;
 use super::rings::Rings;
 use crate::link::Wake;
-use crate::stream::datagram::{DatagramKind, parse};
-use crate::stream::guard::Guard;
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::datagram::{DatagramKind, parse};
 use crate::types::GroupId;
 
 /// Empty polls after which a ring is no longer scanned, until its client rings the doorbell or is sent something.

@@ -13,10 +13,10 @@ use std::os::fd::{AsRawFd, FromRawFd};
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use zerocopy::IntoBytes;
 
-use crate::io::udp::NetworkCounters;
+use crate::io::net::udp::NetworkCounters;
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
-use crate::stream::datagram::DatagramHeader;
-use crate::stream::guard::Guard;
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::datagram::DatagramHeader;
 
 /// Capacity of each ring: twice a channel's window.
 pub(super) const RING_BYTES: usize = 128 * 1024;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use super::manifest::{FileSum, MANIFEST_NAME, Manifest, ManifestError, read_manifest};
 use super::{FollowError, LOCK_NAME, Pace, SIDE_FILES, follow, sum};
 use crate::frame::Predecessor;
-use crate::journal::memory::{Disk, DurableFile, segment_name};
-use crate::journal::segment_header::SegmentHeader;
+use crate::journal::segment::header::SegmentHeader;
 use crate::journal::snapshot::{SnapshotError, snapshot_name, verify};
+use crate::journal::storage::{Disk, DurableFile, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, Position};
 

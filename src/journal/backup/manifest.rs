@@ -8,9 +8,9 @@ use std::io::{self, ErrorKind};
 use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
 use crate::frame::levels::LEVEL_5_MARKER;
-use crate::journal::memory::{Disk, DurableFile, parse_segment_name};
 use crate::journal::output::copy::is_output_file;
 use crate::journal::snapshot::parse_snapshot_name;
+use crate::journal::storage::{Disk, DurableFile, parse_segment_name};
 use crate::types::{Chain, Generation, GroupId, NodeId, Position, Sequence, Term, Timestamp};
 
 /// Name of the file.

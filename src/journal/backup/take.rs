@@ -13,16 +13,16 @@ use super::{
 use crate::frame::Predecessor;
 use crate::frame::levels::{LEVEL_5, LEVEL_5_MARKER, image_needs_level_5, level_in};
 use crate::frame::versions::version_in;
-use crate::journal::description::{Description, MISSING_MESSAGES, OF_BACKUP};
-use crate::journal::memory::{Disk, DurableFile, parse_segment_name, segment_name};
 use crate::journal::output::copy::{back_up, is_output_file};
-use crate::journal::replay_hashes::{HASHES_NAME, read_records};
-use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal};
-use crate::journal::segment_header::{Content, SegmentHeader};
-use crate::journal::small_file;
+use crate::journal::segment::file::{file_bytes, file_offset, seal_base, write_seal};
+use crate::journal::segment::header::{Content, SegmentHeader};
 use crate::journal::snapshot::{
     SnapshotReader, parse_snapshot_name, snapshot_name, snapshots, verify,
 };
+use crate::journal::state::description::{Description, MISSING_MESSAGES, OF_BACKUP};
+use crate::journal::state::replay_hashes::{HASHES_NAME, read_records};
+use crate::journal::storage::small_file;
+use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, NodeId, Position, Timestamp};
 

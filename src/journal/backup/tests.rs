@@ -8,12 +8,12 @@ use super::*;
 use crate::frame::Kind;
 use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::frame::output::LevelRecord;
-use crate::journal::memory::{Disk, parse_segment_name, segment_name};
-use crate::journal::memory_disk::MemoryDisk;
-use crate::journal::node_state::{BootId, NodeStateStore};
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
 use crate::journal::snapshot::{snapshot_name, verify};
+use crate::journal::state::node_state::{BootId, NodeStateStore};
+use crate::journal::storage::memory_disk::MemoryDisk;
+use crate::journal::storage::{Disk, parse_segment_name, segment_name};
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
 use crate::types::{Incarnation, NodeId, Sequence, Term, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use super::{Claim, Here, HotLog};
 use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
-use crate::journal::memory::SegmentMemory;
+use crate::journal::storage::SegmentMemory;
 use crate::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
 use crate::types::{Position, Sequence, Term, Timestamp};
 

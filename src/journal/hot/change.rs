@@ -7,7 +7,7 @@ use zerocopy::FromBytes;
 use super::HotLog;
 use super::segments::Slot;
 use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::journal::memory::SegmentMemory;
+use crate::journal::storage::SegmentMemory;
 use crate::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX, HOT_WINDOWS_MIN};
 use crate::types::Position;
 

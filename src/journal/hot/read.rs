@@ -4,7 +4,7 @@ use zerocopy::FromBytes;
 
 use super::HotLog;
 use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::journal::memory::SegmentMemory;
+use crate::journal::storage::SegmentMemory;
 use crate::limits::FRAME_HEADER_BYTES;
 use crate::types::{Position, Sequence};
 
@@ -49,7 +49,7 @@ impl<M: SegmentMemory> HotLog<M> {
     /// frames are included, with an empty payload.
     ///
     /// These are the stored frames, so one may be a whole run: see [`FrameHeader::is_run`].
-    /// [`Walker`](crate::journal::reader::Walker) returns single commands.
+    /// [`Walker`](crate::journal::segment::reader::Walker) returns single commands.
     #[must_use]
     pub fn frames(&self, from: Position, to: Position) -> Frames<'_, M> {
         Frames { log: self, rest: &[], at: from, to: to.min(self.tail.position) }

@@ -11,7 +11,7 @@ use zerocopy::FromBytes;
 use super::{HotLog, is_noted};
 use crate::frame::payload::TermStart;
 use crate::frame::{FrameError, FrameHeader, Kind, check_frame, check_in_place, span};
-use crate::journal::memory::SegmentMemory;
+use crate::journal::storage::SegmentMemory;
 use crate::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
 use crate::mutants::Mutant;
 use crate::types::{Position, Received, Term};

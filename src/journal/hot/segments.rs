@@ -1,8 +1,8 @@
 //! A ring of contiguous hot segments. A shift and a mask map a position to its segment.
 
 use crate::frame::Predecessor;
-use crate::journal::index::SparseIndex;
-use crate::journal::memory::SegmentMemory;
+use crate::journal::hot::index::SparseIndex;
+use crate::journal::storage::SegmentMemory;
 use crate::limits::HOT_SEGMENTS_MAX;
 use crate::types::Position;
 

@@ -6,7 +6,7 @@ use zerocopy::IntoBytes;
 
 use super::*;
 use crate::frame::payload::TermStart;
-use crate::journal::heap::HeapMemory;
+use crate::journal::storage::heap::HeapMemory;
 use crate::limits::HOT_SEGMENTS_MAX;
 use crate::types::{Chain, Sequence, Term, Timestamp};
 

@@ -20,9 +20,9 @@ use super::holes::{History, total};
 use super::scan::Scan;
 use super::source::{ABSENT, Anchor, Answer, PIECE, Request};
 use crate::journal::Disk;
-use crate::journal::files::LogFiles;
-use crate::journal::reader::FrameWalker;
-use crate::journal::segment_file::seal_base;
+use crate::journal::segment::file::seal_base;
+use crate::journal::segment::files::LogFiles;
+use crate::journal::segment::reader::FrameWalker;
 use crate::types::{Nanos, NodeId, Position};
 
 /// The pause after a round that left holes: the first, and the longest, ns.

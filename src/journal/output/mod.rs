@@ -58,7 +58,7 @@ pub use self::reader::{Cursor, OutputReader, ReadError};
 pub use self::recovery::{OutputStore, Reopened};
 pub use self::stall::StallWatch;
 pub use self::writer::OutputWriter;
-use super::memory::parse_position;
+use super::storage::parse_position;
 use crate::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};
 use crate::mutants::Mutants;
 use crate::types::{Chain, Generation, GroupId, Nanos, Position, Sequence, Timestamp};

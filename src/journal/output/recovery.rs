@@ -24,7 +24,7 @@ use super::{
 };
 use crate::frame::lineage::Lineage;
 use crate::frame::output::StreamName;
-use crate::journal::files::{LogFiles, Standing, first_segment};
+use crate::journal::segment::files::{LogFiles, Standing, first_segment};
 use crate::journal::{Disk, DurableFile};
 use crate::types::{Generation, GroupId, Nanos, Position, Timestamp};
 

@@ -7,8 +7,8 @@ use super::{
     QueueWakers, ReadError, Reopened,
 };
 use crate::frame::output::StreamName;
-use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::rig::{GENERATION, GROUP, SEGMENT};
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::NoWake;
 use crate::types::{Nanos, Position, Timestamp};
 

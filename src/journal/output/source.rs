@@ -14,7 +14,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::holes::History;
 use super::output_segment_name;
 use super::salvage::{Salvage, intact_block};
-use crate::journal::files::{LogFiles, Standing};
+use crate::journal::segment::files::{LogFiles, Standing};
 use crate::journal::{Disk, DurableFile};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::types::{Chain, Position};

@@ -10,7 +10,7 @@ use super::inspect::inspect;
 use super::rig::{Rig, settings};
 use super::*;
 use crate::frame::output::{IdentityName, StreamName};
-use crate::journal::memory_disk::{MemoryDisk, MemoryFile};
+use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::{Disk, DurableFile};
 use crate::limits::MESSAGE_BYTES_MAX;
 

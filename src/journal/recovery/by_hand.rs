@@ -17,16 +17,16 @@ use super::{
     Boot, RecoveryError, RecoveryReport, RecoverySettings, io_error, judge, recover, settle,
 };
 use crate::frame::Predecessor;
-use crate::journal::files::LogFiles;
-use crate::journal::memory::{Disk, HotTier, SegmentMemory};
-use crate::journal::node_state::{
+use crate::journal::recovery::table::{Decision, Finding};
+use crate::journal::segment::files::LogFiles;
+use crate::journal::segment::header::{Content, SegmentHeader};
+use crate::journal::segment::reader::{LogBytes, follow_chain};
+use crate::journal::snapshot::{snapshots, verify};
+use crate::journal::state::node_state::{
     CleanMark, NodeState, NodeStateError, NodeStateStore, StartInput, Truncation,
 };
-use crate::journal::reader::{LogBytes, follow_chain};
-use crate::journal::recovery_table::{Decision, Finding};
-use crate::journal::segment_header::{Content, SegmentHeader};
-use crate::journal::snapshot::{snapshots, verify};
-use crate::journal::truncate::quarantine;
+use crate::journal::storage::{Disk, HotTier, SegmentMemory};
+use crate::journal::sync::truncate::quarantine;
 use crate::types::{CutEpoch, Generation, Position, Sequence};
 
 /// The result of recovering a log and stopping its node cleanly.

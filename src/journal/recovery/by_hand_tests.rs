@@ -3,7 +3,7 @@
 use super::tests::{name, written};
 use super::*;
 use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::segment_header::{Content, SegmentHeader};
+use crate::journal::segment::header::{Content, SegmentHeader};
 use crate::journal::snapshot::SNAPSHOT_FOLDER;
 use crate::limits::SEGMENT_HEADER_BYTES;
 

@@ -10,12 +10,12 @@
 
 use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order, io_error, scan};
 use crate::frame::Predecessor;
-use crate::journal::memory::{Disk, DurableFile, HotTier, parse_segment_name, segment_name};
-use crate::journal::node_state::{
-    NodeState, NodeStateError, NodeStateStore, StartInput, Truncation,
-};
 use crate::journal::quarantine_name;
 use crate::journal::snapshot::{set_aside, snapshots};
+use crate::journal::state::node_state::{
+    NodeState, NodeStateError, NodeStateStore, StartInput, Truncation,
+};
+use crate::journal::storage::{Disk, DurableFile, HotTier, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{CutEpoch, Position};
 

@@ -9,8 +9,8 @@ use super::scan::find_files;
 use super::{RecoveryError, RecoverySettings, io_error};
 use crate::frame::members::{LIST_IMAGE, ListImage, ListedMember, MemberList};
 use crate::frame::{Kind, Predecessor};
-use crate::journal::memory::Disk;
 use crate::journal::snapshot::{SnapshotReader, snapshots};
+use crate::journal::storage::Disk;
 use crate::types::{GroupId, Position};
 
 /// The newest member list that is still readable: in the newest usable snapshot, or in the entries

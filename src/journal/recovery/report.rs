@@ -3,8 +3,8 @@
 use core::fmt;
 
 use super::scan::Scan;
-use crate::journal::node_state::{NodeState, StartDecision};
-use crate::journal::recovery_table::{Decision, Finding, Zone};
+use crate::journal::recovery::table::{Decision, Finding, Zone};
+use crate::journal::state::node_state::{NodeState, StartDecision};
 use crate::types::{Incarnation, Position, Sequence};
 
 /// What recovery found and did. Its `Display` is one line of `key=value` pairs.

@@ -6,10 +6,10 @@ use std::io::ErrorKind;
 
 use super::scan::Scan;
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::journal::memory::{Disk, DurableFile, segment_name};
-use crate::journal::node_state::{Extent, NODE_STATE_NAME, NodeState};
-use crate::journal::recovery_table::Decision;
-use crate::journal::segment_file::seal_base;
+use crate::journal::recovery::table::Decision;
+use crate::journal::segment::file::seal_base;
+use crate::journal::state::node_state::{Extent, NODE_STATE_NAME, NodeState};
+use crate::journal::storage::{Disk, DurableFile, segment_name};
 use crate::types::Position;
 
 /// Why a node may have lost entries that it acknowledged.

@@ -13,22 +13,22 @@ use std::collections::btree_map::Entry;
 use super::seals::Known;
 use super::{RecoveryError, RecoverySettings, Stop, io_error};
 use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, span};
-use crate::journal::end_marker::Remainder;
-use crate::journal::memory::{
-    Disk, DurableFile, HotTier, SegmentMemory, parse_segment_name, segment_name,
-};
-use crate::journal::node_state::{NODE_STATE_NAME, NodeState};
-use crate::journal::reader::FileBytes;
-use crate::journal::recovery_table::{Decision, Finding, Zone, decide};
-use crate::journal::recycling::is_spare;
-use crate::journal::seal::Seal;
-use crate::journal::segment_file::file_offset;
-use crate::journal::segment_header::{
+use crate::journal::hot::terms::TermTable;
+use crate::journal::recovery::table::{Decision, Finding, Zone, decide};
+use crate::journal::segment::end_marker::Remainder;
+use crate::journal::segment::file::file_offset;
+use crate::journal::segment::header::{
     HeaderError, SEAL_OFFSETS, SegmentHeader, restore_magic_and_version,
 };
+use crate::journal::segment::reader::FileBytes;
+use crate::journal::segment::recycling::is_spare;
+use crate::journal::segment::sync_marker::Seal;
 use crate::journal::snapshot::{SnapshotReader, snapshots};
-use crate::journal::syncer::note_term;
-use crate::journal::terms::TermTable;
+use crate::journal::state::node_state::{NODE_STATE_NAME, NodeState};
+use crate::journal::storage::{
+    Disk, DurableFile, HotTier, SegmentMemory, parse_segment_name, segment_name,
+};
+use crate::journal::sync::note_term;
 use crate::limits::{
     FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEAL_BYTES, SEGMENT_HEADER_BYTES,
 };

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use super::scan::{Found, Marks};
 use super::{RecoverySettings, Stop};
-use crate::journal::node_state::NodeState;
-use crate::journal::recovery_table::{Decision, Finding};
-use crate::journal::segment_file::seal_base;
+use crate::journal::recovery::table::{Decision, Finding};
+use crate::journal::segment::file::seal_base;
+use crate::journal::state::node_state::NodeState;
 use crate::types::Position;
 
 /// What is known about the directory after the chain has been followed.

@@ -12,14 +12,14 @@ use super::report::{CutReport, RecoveryReport};
 use super::scan::{NEW_SUFFIX, READ_BYTES, Scan};
 use super::{RecoveryError, RecoverySettings, io_error};
 use crate::frame::Predecessor;
-use crate::journal::end_marker::{MARKER_BYTES, Remainder};
-use crate::journal::memory::{Disk, DurableFile, SegmentMemory, segment_name};
-use crate::journal::reader::FileBytes;
-use crate::journal::recovery_table::{Decision, Finding};
-use crate::journal::seal::Seal;
-use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
-use crate::journal::segment_header::{Content, SegmentHeader};
-use crate::journal::truncate::quarantine;
+use crate::journal::recovery::table::{Decision, Finding};
+use crate::journal::segment::end_marker::{MARKER_BYTES, Remainder};
+use crate::journal::segment::file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
+use crate::journal::segment::header::{Content, SegmentHeader};
+use crate::journal::segment::reader::FileBytes;
+use crate::journal::segment::sync_marker::Seal;
+use crate::journal::storage::{Disk, DurableFile, SegmentMemory, segment_name};
+use crate::journal::sync::truncate::quarantine;
 use crate::types::{Commit, Generation, Position};
 
 /// Applies the result of the scan to the disk. Returns the number of the newest seal.

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::journal::memory::{HotTier, SegmentMemory, segment_name};
-use crate::journal::recovery_table::Zone;
+use crate::journal::recovery::table::Zone;
 use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::seal::Seal;
-use crate::journal::segment_header::{Content, SegmentHeader};
+use crate::journal::segment::header::{Content, SegmentHeader};
+use crate::journal::segment::sync_marker::Seal;
+use crate::journal::storage::{HotTier, SegmentMemory, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::Nanos;
 
@@ -492,7 +492,7 @@ fn clean_shutdown_keeps_the_node_a_voter_for_one_start() {
     let mut rig = written(3000);
     let tail = rig.tail();
     rig.node().state.update(NodeState::allow_memory).unwrap();
-    let mark = crate::journal::node_state::CleanMark { tail, commit: Commit(tail.position) };
+    let mark = crate::journal::state::node_state::CleanMark { tail, commit: Commit(tail.position) };
     rig.node().state.update(|state| state.stop(mark, Durable(tail.position))).unwrap();
     rig.power_loss(1);
     rig.start().unwrap();
@@ -544,7 +544,7 @@ fn power_may_fail_at_any_change_that_recovery_makes() {
 
 #[test]
 fn an_unfinished_cut_is_finished() {
-    use crate::journal::node_state::Truncation;
+    use crate::journal::state::node_state::Truncation;
     use crate::types::CutEpoch;
     let mut rig = written(SEGMENT + 9000);
     let (_, &at) = rig.ends.range(..Position(5000)).next_back().unwrap();

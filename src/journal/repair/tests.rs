@@ -1,7 +1,7 @@
 use super::*;
-use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::seal::Seal;
+use crate::journal::segment::sync_marker::Seal;
+use crate::journal::storage::memory_disk::MemoryDisk;
 use proptest::prelude::*;
 
 const PEER: NodeId = NodeId(2);

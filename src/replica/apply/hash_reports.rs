@@ -14,7 +14,7 @@ use crate::journal::SegmentMemory;
 use crate::link::CoreToControl;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Nanos, Sequence, Timestamp};
 
 /// A period lasts 2^23 ns, about 8 ms.

@@ -26,7 +26,7 @@ use crate::link::Stage;
 use crate::mutants::Mutant;
 use crate::service::Service;
 use crate::session::Outcome;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Applied, Chain, Position, Sequence};
 
 /// Maximum entries applied in one duty cycle. This bounds the cycle's length, not the throughput.

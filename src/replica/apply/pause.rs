@@ -9,7 +9,7 @@ use crate::journal::SegmentMemory;
 use crate::link::CoreToControl;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::Position;
 
 /// The most frames that one duty cycle looks at.

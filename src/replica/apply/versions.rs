@@ -12,7 +12,7 @@ use crate::link::CoreToControl;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::session::Checkpoint;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Applied, Nanos};
 
 /// The interval between checkpoints while entries are applied, ns.

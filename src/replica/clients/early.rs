@@ -45,7 +45,7 @@ impl EarlyHellos {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::claimant::Claimant;
+    use crate::stream::channel::claimant::Claimant;
 
     fn from(port: u16) -> Origin {
         Origin::Address(([127, 0, 0, 1], port).into())

@@ -19,13 +19,13 @@ use crate::frame::levels::LEVEL_5;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::Service;
-use crate::stream::claimant::Standing;
-use crate::stream::datagram::{
+use crate::stream::channel::claimant::Standing;
+use crate::stream::channel::routes::Routes;
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, LaneHeader, REFUSE_LOW_EPOCH,
     REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
-use crate::stream::network::{Destination, Network};
-use crate::stream::routes::Routes;
+use crate::stream::transport::network::{Destination, Network};
 
 /// Maximum clients that one node forwards for. Further clients are redirected to the leader.
 pub(in crate::replica) const ROUTES_MAX: usize = 1024;

@@ -1,4 +1,4 @@
-//! The leader's part in [gateways](crate::stream::gateway). Past the handshake, a carried session is
+//! The leader's part in [gateways](crate::stream::channel::gateway). Past the handshake, a carried session is
 //! served like any other.
 
 use core::net::SocketAddr;
@@ -8,9 +8,9 @@ use zerocopy::FromZeros;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now};
 use crate::service::Service;
-use crate::stream::datagram::DatagramHeader;
-use crate::stream::lanes::{LaneIndex, Unpacked, Via};
-use crate::stream::network::{Destination, Network};
+use crate::stream::channel::table::{LaneIndex, Unpacked, Via};
+use crate::stream::transport::datagram::DatagramHeader;
+use crate::stream::transport::network::{Destination, Network};
 
 /// Where a hello came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -23,13 +23,13 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::service::hash::Fingerprint;
-use crate::stream::claimant::{Claimant, ID_BIT, Standing};
-use crate::stream::datagram::{
+use crate::stream::channel::claimant::{Claimant, ID_BIT, Standing};
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::datagram::{
     DatagramKind, HelloBody, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
     RefuseReason,
 };
-use crate::stream::lanes::LaneIndex;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Nanos, SessionId};
 
 /// The epochs that a holder may use before it needs a new record. Each reconnection takes a few.

@@ -18,14 +18,14 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::identities::Registry;
 use crate::service::{CloseReason, Service};
-use crate::stream::channel_mac::ChannelMac;
-use crate::stream::claimant::SESSION_FENCED_ONLY;
-use crate::stream::datagram::{
+use crate::stream::auth::channel_mac::ChannelMac;
+use crate::stream::auth::proof::{HelloProof, Issuers};
+use crate::stream::channel::claimant::SESSION_FENCED_ONLY;
+use crate::stream::transport::datagram::{
     DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
     RefuseReason,
 };
-use crate::stream::network::Network;
-use crate::stream::proof::{HelloProof, Issuers};
+use crate::stream::transport::network::Network;
 use crate::types::{Leadership, Sequence, SessionId};
 
 /// The core's channels to the control thread's identity handler. After it has sent something, the

@@ -11,10 +11,12 @@ use super::gateway::Origin;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::Service;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, HelloBody, RefuseBody, RefuseReason};
-use crate::stream::network::Network;
-use crate::stream::proof::HelloProof;
-use crate::stream::replay::NodeWindow;
+use crate::stream::auth::proof::HelloProof;
+use crate::stream::auth::replay::NodeWindow;
+use crate::stream::transport::datagram::{
+    DatagramHeader, DatagramKind, HelloBody, RefuseBody, RefuseReason,
+};
+use crate::stream::transport::network::Network;
 
 /// The invitations of one process instance. The replay window limits how many are valid at once.
 #[derive(Debug)]

@@ -29,13 +29,13 @@ use crate::replica::core::{Core, Now, Work};
 use crate::replica::leader::quorum;
 use crate::replica::settings::{CoreSettings, PEERS_MAX};
 use crate::service::{Rejection, Reply, Service};
-use crate::stream::datagram::{DatagramKind, parse};
-use crate::stream::local::{
+use crate::stream::channel::local_read::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome,
     LocalQueryBody, MEMBERS_QUERY,
 };
-use crate::stream::network::{Destination, Network, Recipients};
-use crate::stream::path_mtu::DATAGRAM_BYTES_SAFE;
+use crate::stream::transport::datagram::{DatagramKind, parse};
+use crate::stream::transport::network::{Destination, Network, Recipients};
+use crate::stream::transport::path_mtu::DATAGRAM_BYTES_SAFE;
 use crate::types::{Generation, Leadership, Nanos, Position, Sequence, SessionId, Term};
 
 /// Longest time that a query waits on this node, ns, whatever its client asks for.

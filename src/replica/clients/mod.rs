@@ -59,18 +59,18 @@ use crate::limits::{
 use crate::mutants::Mutant;
 use crate::service::{CloseReason, Reply, Service};
 use crate::session::{Outcome, SessionInfo};
-use crate::stream::claimant::{Claimant, SESSION_FENCED_ONLY};
-use crate::stream::datagram::{
+use crate::stream::auth::proof::WelcomeProof;
+use crate::stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
+use crate::stream::channel::endpoint::{EndSettings, LaneError};
+use crate::stream::channel::lazy_buffer::Room;
+use crate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
+use crate::stream::channel::table::{LaneIndex, LanesSettings, NodeLanes};
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
     REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, RefuseBody, RefuseReason,
     WelcomeBody,
 };
-use crate::stream::endpoint::{EndSettings, LaneError};
-use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
-use crate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
-use crate::stream::network::{Destination, Network};
-use crate::stream::proof::WelcomeProof;
-use crate::stream::room::Room;
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 
 /// Maximum hellos that wait for their session to commit. Further ones are refused with back-pressure.
@@ -78,7 +78,7 @@ const HELLOS_MAX: usize = 1024;
 /// Maximum client messages refused in one duty cycle.
 const MESSAGES_MAX: usize = 64;
 /// Maximum channels that send in one duty cycle.
-pub(super) const LANES_MAX: usize = 64;
+const LANES_MAX: usize = 64;
 /// The shortest delay of the acknowledgement of a command, so that the reply can carry it, ns.
 const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
 /// How often sessions are checked for expiry, ns.
@@ -290,7 +290,7 @@ impl Clients {
             Origin::Address(from) => self.lanes.open(now, session, hello.epoch, from).ok()?,
             Origin::Gateway(via) => self.lanes.open_carried(now, session, hello.epoch, via).ok()?,
         };
-        if let crate::stream::lanes::Opened::New(lane) = opened {
+        if let crate::stream::channel::table::Opened::New(lane) = opened {
             if let Caller::Authenticated { mac, .. } = hello.caller {
                 self.lanes.protect(lane, mac);
             }

@@ -4,7 +4,7 @@ use crate::journal::SegmentMemory;
 use crate::replica::core::Core;
 use crate::service::{Rejection, Reply, Service};
 use crate::session::State;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::SessionId;
 
 /// Runs a query, and returns false if it has panicked.

@@ -1,14 +1,38 @@
-//! Writes the replies to applied commands into their channels, in order.
+//! Writes the replies to applied commands into their channels, in order, and sends them.
 
-use super::Clients;
+use super::{Clients, LANES_MAX};
 use crate::frame::run::LENGTH_BYTES;
+use crate::journal::SegmentMemory;
 use crate::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX};
+use crate::replica::core::{Core, Now};
 use crate::service::Service;
 use crate::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
-use crate::stream::lanes::LaneIndex;
-use crate::stream::message::{AnswerHeader, AnswerKind};
-use crate::stream::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
+use crate::stream::channel::endpoint::LaneEnd;
+use crate::stream::channel::message::{AnswerHeader, AnswerKind};
+use crate::stream::channel::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::datagram::DatagramKind;
+use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Sequence, SessionId};
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Sends the due replies and acknowledgements to clients. Returns the number of channels that sent.
+    pub(in crate::replica) fn transmit_channels(&mut self, now: Now) -> usize {
+        if now.at < self.clients.deadline() {
+            return 0;
+        }
+        self.transmit_due_channels(now)
+    }
+
+    #[inline(never)]
+    fn transmit_due_channels(&mut self, now: Now) -> usize {
+        let mut template = self.header(DatagramKind::Data, now);
+        template.flags = self.level_flag();
+        let Self { clients, network, stages, shared, .. } = self;
+        let sent = |lane: &LaneEnd| stages.sent(lane, shared);
+        clients.lanes.transmit_telling(now.at, network, &template, LANES_MAX, sent)
+    }
+}
 
 impl Clients {
     /// Answers the client of an applied entry that was not a new command.

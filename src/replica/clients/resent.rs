@@ -17,10 +17,10 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now};
 use crate::service::{CloseReason, Rejection, Service};
 use crate::session::command_digest;
-use crate::stream::lanes::LaneIndex;
-use crate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
-use crate::stream::network::Network;
-use crate::stream::packed::REQUEST_RUN;
+use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use crate::stream::channel::packed::REQUEST_RUN;
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Sequence};
 
 /// The state of a channel whose commands are not simply new.

@@ -10,7 +10,7 @@ use crate::frame::output::LevelRecord;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::Leadership;
 
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use crate::link::CoreToControl;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::session::State;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Leadership, Position, Sequence};
 
 /// The core's bookkeeping for locations, apart from the replicated table.

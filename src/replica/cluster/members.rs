@@ -26,8 +26,8 @@ use crate::replica::settings::{CoreSettings, PEERS_MAX, Peer};
 use crate::service::Service;
 use crate::session::State;
 use crate::stream::Pace;
-use crate::stream::datagram::{DatagramHeader, DatagramKind};
-use crate::stream::network::Network;
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind};
+use crate::stream::transport::network::Network;
 use crate::types::{NodeId, Position};
 
 /// The member list in force, and what the core needs to replace it without allocating.

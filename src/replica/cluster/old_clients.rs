@@ -8,8 +8,8 @@ use core::sync::atomic::Ordering::Relaxed;
 use crate::journal::SegmentMemory;
 use crate::replica::core::Core;
 use crate::service::Service;
-use crate::stream::lanes::LaneIndex;
-use crate::stream::network::Network;
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::network::Network;
 
 /// The channels that one step looks at.
 const STEP_CHANNELS: usize = 256;

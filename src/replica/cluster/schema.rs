@@ -13,7 +13,7 @@ use crate::frame::schema::SchemaPart;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::Leadership;
 
 /// How much of its schema this node has appended, and in which leadership.

@@ -22,7 +22,7 @@ use crate::link::{CoreToControl, Durability};
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::session::State;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::Position;
 
 /// The value of each setting, indexed by `GroupControl::index`.

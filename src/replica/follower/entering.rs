@@ -17,7 +17,7 @@ use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{BadFrame, HotLog, Refusal};
 use crate::mutants::{Mutant, Mutants};
-use crate::stream::datagram::MatchAnswer;
+use crate::stream::transport::datagram::MatchAnswer;
 use crate::stream::{DataOutcome, Receiver};
 use crate::types::{Chain, Generation, Leadership, Nanos, Position, Term};
 

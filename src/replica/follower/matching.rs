@@ -22,9 +22,9 @@ use zerocopy::little_endian::{U32, U64};
 use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
-use crate::journal::terms::TermSpan;
+use crate::journal::hot::terms::TermSpan;
 use crate::link::{MatchQuestion, MatchReply, Purpose};
-use crate::stream::datagram::{MatchAnswer, MatchRequest};
+use crate::stream::transport::datagram::{MatchAnswer, MatchRequest};
 use crate::types::{Chain, Generation, Leadership, Position, Term};
 
 /// [`MatchAnswer::agreed`]: ask again, at or below the leadership in the answer.

@@ -34,12 +34,12 @@ use crate::journal::hot::{BadFrame, HotLog};
 use crate::link::{CoreEvent, CoreToControl, LaneFact, Stage};
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
-use crate::stream::datagram::{
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
     FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
     STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::network::{Destination, Network};
 use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
 use crate::types::{Commit, CutEpoch, Leadership, Nanos, NodeId, Position, Tail};
 

@@ -22,7 +22,7 @@ use crate::link::{
 };
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Commit, Leadership, NodeId, Position};
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {

@@ -4,7 +4,7 @@
 //!
 //! 1. The core freezes the log, raises the cut epoch and sends `CoreToSync::Cut`.
 //! 2. The sync thread saves the suffix in `quarantine/`, records the truncation and truncates the
-//!    segment files (`journal/syncer.rs`).
+//!    segment files (`journal/sync/mod.rs`).
 //! 3. On `SyncToCore::CutDone` the core truncates the hot log, and resumes the stream or transfer.
 //!
 //! # Invariants
@@ -23,7 +23,7 @@ use crate::link::{CoreEvent, CoreToSync};
 use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{CutEpoch, Durable, Position};
 
 /// A truncation in progress.

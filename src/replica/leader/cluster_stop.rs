@@ -13,7 +13,7 @@ use crate::limits::NODES_MAX;
 use crate::link::CoreToControl;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{NodeId, Position, Sequence, Term};
 
 /// The leader's state during a cluster stop.

@@ -15,7 +15,7 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, Deadlines, Now, Work};
 use crate::service::Service;
 use crate::service::timers::{DUE_MAX, Timer};
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Nanos, Position, Timestamp};
 
 /// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.

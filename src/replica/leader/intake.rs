@@ -7,7 +7,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Nanos, Position};
 
 /// Unused time that may be spent later, ns. It makes up for a sleep that ends late.

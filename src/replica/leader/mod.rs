@@ -43,12 +43,12 @@ use crate::journal::SegmentMemory;
 use crate::link::{CoreEvent, CoreToControl, Durability, Rung, Stage};
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
-use crate::stream::datagram::{
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchRequest, NakRange,
     STATUS_ENTERING, STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
-use crate::stream::lanes::LaneIndex;
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::network::{Destination, Network};
 use crate::stream::{Report, Sender, SenderSettings, Transmit};
 use crate::types::{Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Timestamp};
 

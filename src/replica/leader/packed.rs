@@ -1,4 +1,4 @@
-//! Appends a client's [packed](crate::stream::packed) commands as one [frame](crate::frame::run),
+//! Appends a client's [packed](crate::stream::channel::packed) commands as one [frame](crate::frame::run),
 //! or as one frame each while packing is off.
 //!
 //! The commands that the log already has are trimmed by number, so a client may cut a resent run
@@ -16,10 +16,10 @@ use crate::limits::{COMMAND_PREFIX_BYTES, LOG_MAX};
 use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now};
 use crate::service::{CloseReason, Service};
-use crate::stream::lanes::LaneIndex;
-use crate::stream::message::RequestHeader;
-use crate::stream::network::Network;
-use crate::stream::packed::holds_commands;
+use crate::stream::channel::message::RequestHeader;
+use crate::stream::channel::packed::holds_commands;
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::network::Network;
 use crate::types::ClientSequence;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {

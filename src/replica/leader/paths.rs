@@ -10,13 +10,13 @@ use crate::limits::{DATAGRAM_BYTES_MAX, NODES_MAX};
 use crate::replica::core::{Core, Now, Work};
 use crate::replica::settings::CoreSettings;
 use crate::service::Service;
-use crate::stream::datagram::{
+use crate::stream::transport::datagram::{
     DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_MTU_PROBED,
     StatusBody,
 };
-use crate::stream::multicast_trust::MulticastTrust;
-use crate::stream::network::{Destination, Network, PathOptions, Recipients};
-use crate::stream::path_mtu::PathMtu;
+use crate::stream::transport::multicast_trust::MulticastTrust;
+use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
+use crate::stream::transport::path_mtu::PathMtu;
 use crate::types::{Nanos, NodeId, Position};
 
 /// How often a path with a reduced datagram size is probed at the full size, in nanoseconds.

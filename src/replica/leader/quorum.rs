@@ -12,7 +12,7 @@
 //! * Only acknowledgements from the newest known incarnation of a node count.
 
 use crate::link::Rung;
-use crate::stream::flow::nth_highest;
+use crate::stream::transport::flow::nth_highest;
 use crate::types::{Commit, Incarnation, Nanos, Position};
 
 /// The leader's record of one peer, built from the peer's statuses in the current leadership.

@@ -21,11 +21,11 @@ use crate::limits::COMMAND_PREFIX_BYTES;
 use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::{CloseReason, Service};
-use crate::stream::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
-use crate::stream::lanes::LaneIndex;
-use crate::stream::message::{AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind};
-use crate::stream::network::Network;
-use crate::stream::packed::REQUEST_RUN;
+use crate::stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
+use crate::stream::channel::message::{AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind};
+use crate::stream::channel::packed::REQUEST_RUN;
+use crate::stream::channel::table::LaneIndex;
+use crate::stream::transport::network::Network;
 use crate::types::ClientSequence;
 
 /// A duty cycle starts no further run after this many runs, requests or bytes of log.

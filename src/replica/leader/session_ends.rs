@@ -8,7 +8,7 @@ use crate::frame::payload::SessionClose;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::{CloseReason, Service};
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::SessionId;
 
 /// A new leader expires no session for this many leader timeouts, so that clients can find it.

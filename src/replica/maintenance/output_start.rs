@@ -13,10 +13,10 @@ use crate::frame::Predecessor;
 use crate::frame::lineage::Lineage;
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
-use crate::journal::files::gone_below;
 use crate::journal::output::{
     GenerationEnd, Mark, OutputSettings, OutputStore, QueueWakers, Reopened,
 };
+use crate::journal::segment::files::gone_below;
 use crate::mutants::Mutant;
 use crate::replica::apply::output::{OutputTap, stored_stamp};
 use crate::service::Service;

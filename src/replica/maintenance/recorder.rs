@@ -8,8 +8,8 @@ use std::io::{self, ErrorKind};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::{FromZeros, IntoBytes};
 
-pub(crate) use crate::journal::replay_hashes::HASHES_NAME;
-use crate::journal::replay_hashes::{RECORDS_MAX, Record, read_records};
+pub(crate) use crate::journal::state::replay_hashes::HASHES_NAME;
+use crate::journal::state::replay_hashes::{RECORDS_MAX, Record, read_records};
 use crate::journal::{Disk, DurableFile};
 use crate::replica::ReplayLog;
 use crate::service::Service;
@@ -180,7 +180,7 @@ impl<D: Disk> Recorder<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::memory_disk::MemoryDisk;
+    use crate::journal::storage::memory_disk::MemoryDisk;
 
     fn checkpoint(entry: u64) -> Checkpoint {
         Checkpoint {

@@ -1,6 +1,6 @@
 //! Retention: deletes old log segments that snapshots cover (log compaction, Raft §7).
 //!
-//! It runs on the snapshot thread. `journal/retention.rs` decides whether a segment may be deleted.
+//! It runs on the snapshot thread. `journal/segment/retention.rs` decides whether a segment may be deleted.
 //!
 //! # Invariants
 //!
@@ -20,11 +20,11 @@ use zerocopy::FromBytes;
 
 use crate::frame::FrameHeader;
 use crate::frame::levels::LEVEL_4;
-use crate::journal::files::LogFiles;
 use crate::journal::output::OutputFloor;
-use crate::journal::reader::LogBytes;
-use crate::journal::recycling::Spares;
-use crate::journal::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
+use crate::journal::segment::files::LogFiles;
+use crate::journal::segment::reader::LogBytes;
+use crate::journal::segment::recycling::Spares;
+use crate::journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
 use crate::journal::snapshot::{SnapshotError, set_aside, snapshots, verify};
 use crate::journal::{Disk, parse_segment_name, segment_name};
 use crate::limits::FRAME_HEADER_BYTES;

@@ -7,7 +7,7 @@ use super::skip_files::{
 };
 use crate::frame::Predecessor;
 use crate::journal::Disk;
-use crate::journal::reader::Trouble;
+use crate::journal::segment::reader::Trouble;
 use crate::replica::{Place, ReplayLog};
 use crate::service::Service;
 use crate::session::State;

@@ -27,7 +27,7 @@ use super::replay::{Place, ReplayLog};
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
 use crate::journal::output::OutputFloor;
-use crate::journal::reader::Trouble;
+use crate::journal::segment::reader::Trouble;
 use crate::journal::snapshot::{
     SnapshotError, SnapshotReader, SnapshotWriter, Stamp, remove_unfinished, set_aside,
     set_aside_for, snapshot_name, snapshots, verify,

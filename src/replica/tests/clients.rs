@@ -12,11 +12,11 @@ use crate::frame::payload::CommandPrefix;
 use crate::replica::core::Now;
 use crate::replica::leader::unapplied::FRAMES_MAX;
 use crate::service::CloseReason;
-use crate::stream::datagram::{
+use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, WelcomeBody, parse,
 };
-use crate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{ClientSequence, Leadership, Nanos, NodeId, SessionId, Timestamp};
 
 /// A client on the simulated network, with its own address.

@@ -8,10 +8,10 @@ use super::{Faults, GROUP, TestNetwork, World, address, leadership};
 use crate::client::{Client, ClientSettings, ClientState, Outcome, Request};
 use crate::limits::LANE_WINDOW_BYTES_DEFAULT;
 use crate::replica::clients::forward::ROUTES_MAX;
-use crate::stream::datagram::{
+use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, LaneHeader, parse,
 };
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// The first address number for clients.

@@ -11,9 +11,11 @@ use crate::limits::LOCAL_QUERIES_MAX;
 use crate::link::ControlToCore;
 use crate::mutants::{Mutant, Mutants};
 use crate::replica::core::Work;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, parse};
-use crate::stream::local::{CommitAnswer, LocalAnswerBody, LocalOutcome, LocalQueryBody};
-use crate::stream::network::{Destination, Network};
+use crate::stream::channel::local_read::{
+    CommitAnswer, LocalAnswerBody, LocalOutcome, LocalQueryBody,
+};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Sequence};
 
 const MS: u64 = Nanos::MILLISECOND;

@@ -26,19 +26,19 @@ use super::core::{Core, Now, Start};
 use super::settings::{CoreSettings, Peer};
 use crate::frame::{Kind, Predecessor};
 use crate::journal::HotTier;
-use crate::journal::heap::{HeapHotTier, HeapMemory, HeapView};
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
+use crate::journal::storage::heap::{HeapHotTier, HeapMemory, HeapView};
 use crate::link::{
     ControlLink, ControlToCore, CoreToControl, CoreToSync, CoreWakers, Durability, Identity,
     KeeperLink, LogChunk, NoWake, Rung, SegmentReady, Shared, SharedWords, SyncLink, SyncToCore,
     link,
 };
 use crate::mutants::Mutants;
-use crate::service::echo::Echo;
+use crate::service::built_in::echo::Echo;
 use crate::session::{State, StateLimits};
-use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
-use crate::stream::network::{Destination, Network};
 use crate::stream::prng::Prng;
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{
     Applied, Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, Nanos,
     NodeId, Position, Term, Timestamp,
@@ -509,7 +509,7 @@ fn stale_and_foreign_datagrams_change_nothing() {
     assert!(world.run(5000, |world| world.all_applied()));
     let before = world.nodes[1].core.log.tail();
     let send = |group: GroupId, node: u16, term: u32, from: SocketAddr, position: u64| {
-        let kind = crate::stream::datagram::DatagramKind::Data;
+        let kind = crate::stream::transport::datagram::DatagramKind::Data;
         let mut header = DatagramHeader::new(kind, group, Some(NodeId(node)), leadership(term));
         header.position = position.into();
         let bytes = [header.as_bytes(), &[0xAA; 256]].concat();

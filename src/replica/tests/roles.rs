@@ -9,8 +9,8 @@ use crate::frame::{Kind, Predecessor};
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, Durability, Recency, Rung};
 use crate::mutants::{Mutant, Mutants};
 use crate::replica::core::Work;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, StatusBody};
 use crate::stream::prng::Prng;
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, StatusBody};
 use crate::types::{Nanos, NodeId, Position, Term, Timestamp};
 
 impl World {

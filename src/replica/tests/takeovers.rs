@@ -12,7 +12,7 @@ use crate::client::{
 use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::link::ControlToCore;
 use crate::service::Rejection;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
 use crate::types::{ClientSequence, Nanos};
 
 const MISMATCH: Outcome = Outcome::Rejected { code: Rejection::COMMAND_MISMATCH.0 };

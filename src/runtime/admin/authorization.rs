@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::commands::{Role, refused};
-use crate::io::peer::{Peer, group_number, user_number};
+use crate::io::net::peer::{Peer, group_number, user_number};
 use crate::runtime::config::AccessSettings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;

@@ -73,7 +73,7 @@ pub(crate) fn outage(settings: &Settings) -> Option<super::status::Health> {
     use std::io::Read;
     use std::os::unix::fs::MetadataExt;
 
-    use crate::io::peer::Peer;
+    use crate::io::net::peer::Peer;
 
     const TIMEOUT: Option<Duration> = Some(Duration::from_secs(1));
     const ANSWER_BYTES_MAX: u64 = 4096;

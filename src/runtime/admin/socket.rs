@@ -11,7 +11,7 @@ use mio::{Interest, Registry, Token};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::io::peer::Peer;
+use crate::io::net::peer::Peer;
 
 /// Connections at once.
 const CONNECTIONS_MAX: usize = 16;

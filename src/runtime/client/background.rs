@@ -11,7 +11,7 @@ use std::task::Waker;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use crate::io::host_process::{spawn_without_signals, wait_readable};
+use crate::io::process::host_process::{spawn_without_signals, wait_readable};
 
 /// A connection that the thread can poll.
 pub(crate) trait Task: Send + 'static {

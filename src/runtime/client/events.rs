@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use crate::client::{Client, ClientState, CloseCause};
-use crate::stream::network::Network;
+use crate::stream::transport::network::Network;
 use crate::types::{Leadership, SessionId};
 
 /// How many events a client keeps for its program. Beyond that, it drops the oldest.

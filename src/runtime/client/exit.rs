@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use crate::io::clock::HostClock;
-use crate::io::host_process::{at_exit, in_forked_child, write_to_stderr};
+use crate::io::process::host_process::{at_exit, in_forked_child, write_to_stderr};
 use crate::types::Nanos;
 
 /// How long [`finish`] waits while no command ends.

@@ -8,7 +8,7 @@ use super::session::{
 };
 use crate::client::{ClientState, Gateway, SessionEvent, SessionKey, SessionOptions};
 use crate::io::clock::HostClock;
-use crate::io::udp::UdpNetwork;
+use crate::io::net::udp::UdpNetwork;
 use crate::link::Wake;
 use crate::runtime::environment::LiveNetwork;
 use crate::runtime::idle::{Deadlines, Idler};

@@ -10,9 +10,9 @@ use super::file::ClientConfig;
 use super::reader::{HostReader, ReadError};
 use crate::client::{Demand, ReadOutcome};
 use crate::frame::members::MemberList;
-use crate::io::host_process::spawn_without_signals;
+use crate::io::process::host_process::spawn_without_signals;
 use crate::runtime::names::{KnownMembers, LiveMembers, data_endpoints};
-use crate::stream::local::MEMBERS_QUERY;
+use crate::stream::channel::local_read::MEMBERS_QUERY;
 use crate::types::{NodeId, Sequence};
 
 const INTERVAL: Duration = Duration::from_millis(500);

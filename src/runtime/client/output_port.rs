@@ -15,7 +15,7 @@ use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::key_file::read_keys;
 use crate::service::schema::SCHEMA_ANSWER;
-use crate::stream::keys::{Key, KeyKind};
+use crate::stream::auth::keys::{Key, KeyKind};
 use crate::subscription::client::SILENCE_NS;
 use crate::subscription::schema::{SchemaReader, request};
 use crate::subscription::soup::PASSWORD_BYTES;

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use super::session::{ConnectError, ConnectOptions, key_obstacle};
 use crate::client::{Demand, Lag, ReadOutcome, ReadRefusal, Reader, Reading};
 use crate::io::clock::HostClock;
-use crate::io::udp::UdpNetwork;
+use crate::io::net::udp::UdpNetwork;
 use crate::io::wake::parking;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{Host, LiveNetwork, Transport};

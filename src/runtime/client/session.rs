@@ -12,9 +12,9 @@ use crate::client::{
     FORWARD_AFTER_NS_DEFAULT, Obstacle, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
 };
 use crate::io::clock::HostClock;
-use crate::io::faults::FaultSettings;
-use crate::io::network_error::NetworkError;
-use crate::io::udp::UdpNetwork;
+use crate::io::net::error::NetworkError;
+use crate::io::net::faults::FaultSettings;
+use crate::io::net::udp::UdpNetwork;
 use crate::io::wake::parking;
 use crate::link::Wake;
 use crate::runtime::config::Settings;
@@ -23,8 +23,8 @@ use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::credential::{Credential, CredentialError};
 use crate::runtime::security::key_file::{KeyFileError, read_keys};
-use crate::stream::guard::{Guard, KeyRefusal};
-use crate::stream::keys::{Encryption, KeyKind};
+use crate::stream::auth::authenticator::{Guard, KeyRefusal};
+use crate::stream::auth::keys::{Encryption, KeyKind};
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// The group that a client connects to, and how. Start with [`ConnectOptions::of`].

@@ -16,13 +16,13 @@ use super::settings::{
 };
 use super::value::Value;
 use crate::control::disk::DiskSettings;
-use crate::io::faults::FaultSettings;
+use crate::io::net::faults::FaultSettings;
 use crate::journal::output::OutputRetention;
-use crate::journal::retention::RetentionLimits;
+use crate::journal::segment::retention::RetentionLimits;
 use crate::limits::{COMMAND_PREFIX_BYTES, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, NODES_MAX};
 use crate::link::Durability;
 use crate::runtime::names::Endpoint;
-use crate::service::book::BookLimits;
+use crate::service::built_in::book::BookLimits;
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// The longest path that fits in `sockaddr_un`.

@@ -806,7 +806,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::book::BookLimits;
+    use crate::service::built_in::book::BookLimits;
     use std::collections::BTreeSet;
 
     #[test]

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use super::enums::{Idle, Scheduling, TransportKind};
 use super::layers::Assigned;
 use crate::control::disk::DiskSettings;
-use crate::io::faults::FaultSettings;
+use crate::io::net::faults::FaultSettings;
 use crate::journal::output::OutputRetention;
-use crate::journal::retention::RetentionLimits;
+use crate::journal::segment::retention::RetentionLimits;
 use crate::link::Durability;
 use crate::service::ServiceKind;
-use crate::service::book::BookLimits;
+use crate::service::built_in::book::BookLimits;
 use crate::types::{GroupId, NodeId};
 
 /// The validated configuration of a node. It dereferences to [`Values`], so `settings.node.id` is

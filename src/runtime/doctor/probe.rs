@@ -15,14 +15,16 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::wall_clock_ns;
 use super::wire::{Answer, NodeInfo, Reply, Request};
-use crate::io::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypted};
-use crate::io::multicast::MulticastSettings;
-use crate::io::probe_socket;
+use crate::io::net::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypted};
+use crate::io::net::multicast::MulticastSettings;
+use crate::io::net::probe_socket;
 use crate::limits::DATAGRAM_BYTES_MIN;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, parse};
-use crate::stream::guard::Guard;
-use crate::stream::keys::{Encryption, KeyKind, Keyring};
-use crate::stream::local::{ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody};
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
+use crate::stream::channel::local_read::{
+    ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody,
+};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
 use crate::types::{GroupId, Leadership, Nanos, NodeId};
 
 /// Interval at which an unanswered probe is repeated.

@@ -7,7 +7,7 @@ use zerocopy::IntoBytes;
 use super::wire::{Answer, NodeInfo, Request};
 use super::{multicast_group, wall_clock_ns};
 use crate::runtime::config::Settings;
-use crate::stream::keys::Keyring;
+use crate::stream::auth::keys::Keyring;
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// Limits per second. Replies to forged, unreachable addresses wait for ARP in the send buffer of

@@ -9,7 +9,7 @@ use super::probe::{ControlReply, Failure, Prober};
 use super::report::Check;
 use super::wire::Reply;
 use super::{catch_up, local, multicast_group};
-use crate::io::udp::Transport;
+use crate::io::net::udp::Transport;
 use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::environment::udp::udp_settings;

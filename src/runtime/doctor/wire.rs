@@ -11,8 +11,8 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::frame::members::MemberAddress;
 use crate::limits::NODES_MAX;
-use crate::stream::datagram::NODE_NONE;
-use crate::stream::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
+use crate::stream::auth::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
+use crate::stream::transport::datagram::NODE_NONE;
 use crate::types::{GroupId, NodeId};
 
 /// Magic, version and kind.

@@ -5,11 +5,11 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::{EngineError, StartOptions};
-use crate::io::files::HostDisk;
-use crate::io::hot_tier::told_tier;
-use crate::io::ownership::Owner;
+use crate::io::disk::files::HostDisk;
+use crate::io::disk::ownership::Owner;
+use crate::io::memory::hot_tier::told_tier;
 use crate::journal::Disk;
-use crate::journal::node_state::NODE_STATE_NAME;
+use crate::journal::state::node_state::NODE_STATE_NAME;
 use crate::runtime::config::{
     Founding, FoundingMember, Layers, Origin, Settings, TransportKind, Value,
 };

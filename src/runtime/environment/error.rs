@@ -4,15 +4,15 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::io::files::DiskError;
-use crate::io::hot_tier::HotTierError;
-use crate::io::network_error::NetworkError;
-use crate::io::port::{self, Holder, Protocol};
-use crate::journal::description::OtherSettings;
-use crate::journal::node_state::NodeStateError;
-use crate::journal::reader::Trouble;
+use crate::io::disk::files::DiskError;
+use crate::io::memory::hot_tier::HotTierError;
+use crate::io::net::error::NetworkError;
+use crate::io::net::port::{self, Holder, Protocol};
 use crate::journal::recovery::RecoveryError;
-use crate::journal::service_name::OtherService;
+use crate::journal::segment::reader::Trouble;
+use crate::journal::state::description::OtherSettings;
+use crate::journal::state::node_state::NodeStateError;
+use crate::journal::state::service_name::OtherService;
 use crate::runtime::security::certificates::CertificateFileError;
 use crate::runtime::security::key_file::KeyFileError;
 

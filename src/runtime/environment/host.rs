@@ -12,19 +12,19 @@ use super::error::{NodeError, SourceError};
 use super::lane::TcpLane;
 use super::udp::udp_settings;
 use super::{ControlNetwork, LaneNet, LiveNetwork, SharedMemoryCounters, Storage, Transport};
-use crate::io::cpu::Refused;
-use crate::io::files::HostDisk;
-use crate::io::hot_tier::{HostHotTier, HotTierSettings};
-use crate::io::send_sockets::SendSockets;
-use crate::io::shared_page::MappedWords;
-use crate::io::udp::{NetworkCounters, UdpNetwork, UdpSettings};
+use crate::io::disk::files::HostDisk;
+use crate::io::memory::hot_tier::{HostHotTier, HotTierSettings};
+use crate::io::memory::shared_page::MappedWords;
+use crate::io::net::send_sockets::SendSockets;
+use crate::io::net::udp::{NetworkCounters, UdpNetwork, UdpSettings};
+use crate::io::process::cpu::Refused;
 use crate::limits::HOT_WINDOWS_MIN;
 use crate::link::{Shared, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::tls::TlsLane;
 use crate::runtime::security::certificates::Credentials;
-use crate::stream::guard::Guard;
+use crate::stream::auth::authenticator::Guard;
 use crate::types::{GroupId, Nanos};
 
 /// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.

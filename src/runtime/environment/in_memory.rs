@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Storage;
 use super::error::NodeError;
-use crate::io::files::HostDisk;
-use crate::journal::memory_disk::{MemoryDisk, MemoryFile};
+use crate::io::disk::files::HostDisk;
+use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::{Disk, HeapHotTier};
 use crate::runtime::config::Settings;
 

@@ -15,13 +15,13 @@ use zerocopy::IntoBytes;
 
 use super::error::NodeError;
 use super::{ControlNetwork, LiveNetwork, Transport};
-use crate::io::udp::NetworkCounters;
+use crate::io::net::udp::NetworkCounters;
 use crate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
 use crate::link::Wake;
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::{FoundingMember, Settings};
-use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::NodeId;
 
 /// Memory of an end for what has arrived, bytes, and the datagrams that it holds at least and at most.

@@ -21,14 +21,14 @@ pub use self::in_memory::{InMemory, OwnedDisk};
 pub use self::in_process::{InProcess, ProcessControl, ProcessNetwork, Taken};
 pub use self::lane::{LaneNet, LaneStream};
 use super::config::{FoundingMember, Settings};
-use crate::io::files::HostDisk;
+use crate::io::disk::files::HostDisk;
+use crate::io::net::udp::NetworkCounters;
 pub use crate::io::shm::SharedMemoryCounters;
-use crate::io::udp::NetworkCounters;
 use crate::journal::{Disk, DurableFile, HotTier};
 use crate::link::{Shared, SharedWords, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
-use crate::stream::guard::Guard;
-use crate::stream::network::Network;
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::network::Network;
 use crate::types::{GroupId, Nanos};
 
 /// A [`Transport`] and a [`Storage`]. It is implemented for every type that is both, and for pairs
@@ -143,7 +143,7 @@ pub trait LiveNetwork: Network + Send + 'static {
         false
     }
     /// Returns whether the network encrypts when the guard's keys ask for it, as
-    /// [`UdpNetwork`](crate::io::udp::UdpNetwork) does. If not, a node or client with such keys
+    /// [`UdpNetwork`](crate::io::net::udp::UdpNetwork) does. If not, a node or client with such keys
     /// refuses to start. The default is false.
     fn can_encrypt(&self) -> bool {
         false

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
-use crate::io::background;
+use crate::io::process::background;
 use crate::runtime::environment::lane::{LaneNet, LaneStream, TcpLane};
 use crate::runtime::security::certificates::{Credentials, explain};
 use crate::types::NodeId;

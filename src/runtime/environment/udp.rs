@@ -2,9 +2,9 @@
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::io::interface::InterfaceChoice;
-use crate::io::multicast::MulticastSettings;
-use crate::io::udp::{Gso, Transport, UdpSettings};
+use crate::io::net::interface::InterfaceChoice;
+use crate::io::net::multicast::MulticastSettings;
+use crate::io::net::udp::{Gso, Transport, UdpSettings};
 use crate::runtime::config::{MemberSettings, Settings, TransportKind};
 
 /// The settings to open the network with, and for `auto` the ones that add multicast.

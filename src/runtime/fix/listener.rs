@@ -17,7 +17,7 @@ use super::reach::{self, Reach};
 use super::report::Report;
 use super::{TICK, metrics};
 use crate::fix::Application;
-use crate::io::open_files;
+use crate::io::process::open_files;
 use crate::io::wake::parking;
 use crate::runtime::security::certificates::WebCertificate;
 use crate::runtime::telemetry::event_sink::EventCode;

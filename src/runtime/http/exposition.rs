@@ -2,7 +2,7 @@
 
 use core::fmt::{Display, Write};
 
-use crate::io::background;
+use crate::io::process::background;
 use crate::runtime::admin::status::Histogram;
 
 /// A page of metrics. Names are given without the prefix `quorate_`.

@@ -20,7 +20,7 @@ use super::context::Context;
 use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
-use crate::io::background;
+use crate::io::process::background;
 use crate::runtime::admin::status::Identity;
 use crate::runtime::admin::vitals::Vitals;
 use crate::runtime::config::Settings;

@@ -2,7 +2,7 @@
 
 use core::sync::atomic::Ordering;
 
-use crate::io::cpu::{RunQueue, this_thread};
+use crate::io::process::cpu::{RunQueue, this_thread};
 use crate::link::{SharedWords, ThreadOf};
 use crate::types::Nanos;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::skip_files::skip_files;
 use crate::journal::Disk;
-use crate::journal::replay_hashes::HASHES_NAME;
+use crate::journal::state::replay_hashes::HASHES_NAME;
 use crate::replica::maintenance::skip_files::TextFiles;
 use crate::types::Sequence;
 

@@ -12,19 +12,20 @@ use super::monitoring::Monitoring;
 use super::recovery::startup_repair::{Damaged, mend};
 use super::skip_files::skip_files;
 use super::{MARKER_NAMES, NodeError, NodeOptions, description, host};
-use crate::io::beside::BesideDisk;
-use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
-use crate::io::hot_tier::HOT_PATH_FILE;
-use crate::journal::description::Description;
-use crate::journal::incoming::{INCOMING_FOLDER, IncomingSettings, install};
-use crate::journal::node_state::{NodeState, NodeStateStore};
-use crate::journal::parting::PARTING_NAME;
+use crate::io::disk::files::{HostDisk, LOCK_NAME, boot_id};
+use crate::io::disk::read_only::BesideDisk;
+use crate::io::memory::hot_tier::HOT_PATH_FILE;
 use crate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, Rollback, is_logged_voter,
     recover_with_rollback,
 };
+use crate::journal::snapshot::incoming::{INCOMING_FOLDER, IncomingSettings, install};
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
-use crate::journal::{Disk, HotTier, parse_segment_name, service_name};
+use crate::journal::state::description::Description;
+use crate::journal::state::divergence::PARTING_NAME;
+use crate::journal::state::node_state::{NodeState, NodeStateStore};
+use crate::journal::state::service_name;
+use crate::journal::{Disk, HotTier, parse_segment_name};
 use crate::link::{Shared, Wake};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{

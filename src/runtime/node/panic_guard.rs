@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 use serde_json::json;
 
 use super::skip_files::DataDirectory;
-use crate::io::panic_shield::{self, Panic};
+use crate::io::process::panic_shield::{self, Panic};
 use crate::link::{Shared, SharedWords};
 use crate::replica::apply::current_entry;
 use crate::replica::maintenance::skip_files::Unapplied;

@@ -3,8 +3,8 @@
 //! A new thread inherits the CPUs of the thread that starts it. So the starting thread moves to the background CPUs while it
 //! builds the node, and every thread stays there unless it is placed elsewhere.
 
-use crate::io::background::Unthrottled;
-use crate::io::cpu::{self, Refused};
+use crate::io::process::background::Unthrottled;
+use crate::io::process::cpu::{self, Refused};
 use crate::runtime::config::ThreadSettings;
 
 /// Keeps the calling thread on the background CPUs until it is dropped.

@@ -3,7 +3,7 @@
 use super::open::recovery;
 use super::{NodeError, host};
 use crate::frame::members::ListedMember;
-use crate::io::files::HostDisk;
+use crate::io::disk::files::HostDisk;
 use crate::journal::recovery::readable_members;
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::address_book::{READDRESS_MARKER, write_marker};

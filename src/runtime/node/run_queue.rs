@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use crate::io::cpu::{Contention, RunQueue, ThreadNumber};
+use crate::io::process::cpu::{Contention, RunQueue, ThreadNumber};
 use crate::types::Nanos;
 
 /// How often the core thread's run queue is looked at, ns.

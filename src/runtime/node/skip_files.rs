@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::frame::entry_id::EntryId;
-use crate::io::files::HostDisk;
-use crate::io::ownership::Owner;
+use crate::io::disk::files::HostDisk;
+use crate::io::disk::ownership::Owner;
 use crate::replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
 use crate::runtime::environment::error::NodeError;
 

@@ -1,7 +1,7 @@
 //! Reads the member list in a data directory, without starting or locking the node.
 
 use super::open::recovery;
-use crate::io::beside::BesideDisk;
+use crate::io::disk::read_only::BesideDisk;
 use crate::journal::recovery::{RecoveryError, readable_members};
 use crate::runtime::admin::members::Member;
 use crate::runtime::config::Settings;

@@ -7,11 +7,11 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::cycle_timer::{CpuWaits, Cycles};
 use super::disk_activity::DiskActivity;
-use crate::io::background;
 use crate::io::clock::{HostClock, WallOffset};
+use crate::io::process::background;
 use crate::io::wake::{Parker, Waker, Woke};
-use crate::journal::keeper::{Keeper, KeeperEvent};
-use crate::journal::syncer::Syncer;
+use crate::journal::segment::allocator::{Keeper, KeeperEvent};
+use crate::journal::sync::Syncer;
 use crate::link::{Durability, Rung, Shared, SharedWords, ThreadOf};
 use crate::replica::{Core, Now};
 use crate::runtime::config::{Settings, ThreadSettings};
@@ -406,10 +406,10 @@ pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::files::HostDisk;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::files::HostDisk;
+    use crate::io::disk::test_directory::TestDirectory;
     use crate::io::wake::parking;
-    use crate::journal::keeper::KeeperSettings;
+    use crate::journal::segment::allocator::KeeperSettings;
     use crate::journal::{Disk, DurableFile, HeapHotTier};
     use crate::limits::SEGMENT_BYTES_MIN;
     use crate::link::link;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::key_file::read_secret;
 use crate::frame::output::IdentityName;
-use crate::stream::proof::{Prover, Secret};
+use crate::stream::auth::proof::{Prover, Secret};
 use crate::text::escape;
 use crate::types::GroupId;
 

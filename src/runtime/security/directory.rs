@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use super::credential::{PASSWORD_BYTES, USER_BYTES, soup_password, soup_user};
 use crate::frame::output::{IdentityName, StreamName};
 use crate::service::identities::Registry;
-use crate::stream::proof::{Issuers, equal_tags};
+use crate::stream::auth::proof::{Issuers, equal_tags};
 use crate::types::{GroupId, Sequence};
 
 /// A handle to the copy. The control thread updates it.
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
     use crate::frame::identities::{Action, Change};
     use crate::service::identities::Identities;
-    use crate::stream::identity_keys::IdentityKeys;
+    use crate::stream::auth::identity_keys::IdentityKeys;
     use crate::types::Timestamp;
 
     #[test]

@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::io::ownership::Owner;
-use crate::stream::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
+use crate::io::disk::ownership::Owner;
+use crate::stream::auth::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
 use crate::text;
 
 /// The file in the data directory with the first datagram number of the current process.

@@ -6,7 +6,7 @@ use crate::frame::output::{IdentityName, StreamName};
 use crate::journal::output::OutputReader;
 use crate::runtime::client::output_port::{Password, key_password, key_user};
 use crate::runtime::security::directory::{Directory, Login};
-use crate::stream::keys::{KeyKind, Keyring};
+use crate::stream::auth::keys::{KeyKind, Keyring};
 use crate::subscription::delivery::Rights;
 use crate::subscription::history::Claim;
 use crate::subscription::notice::{Reason, Refusal};

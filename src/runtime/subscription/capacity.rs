@@ -1,6 +1,6 @@
 //! Divides the limit of open files between a node and its subscribers.
 
-use crate::io::open_files;
+use crate::io::process::open_files;
 use crate::runtime::config::Settings;
 
 /// Descriptors kept for the log, the output files, the peers, and the admin, HTTP and

@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::frame::lineage::Stamp;
 use crate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor};
 use crate::io::log_reader::{LogReader, ReadOptions};
-use crate::journal::reader::{Cause, Found};
+use crate::journal::segment::reader::{Cause, Found};
 use crate::subscription::delivery::LogFeed;
 use crate::subscription::notice::Refusal;
 use crate::types::Position;

@@ -10,7 +10,7 @@ use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
 use super::state::Counters;
-use crate::io::interface;
+use crate::io::net::interface;
 use crate::journal::output::{Cursor, OutputReader, ReadError};
 use crate::runtime::config::TransportSettings;
 use crate::runtime::config::subscription::MoldSettings;

@@ -26,7 +26,7 @@ use super::state::{Counters, SharedState};
 use crate::control::election::Mutants;
 use crate::frame::output::{IdentityName, StreamName};
 use crate::io::clock::HostClock;
-use crate::io::open_files;
+use crate::io::process::open_files;
 use crate::io::wake::{Parker, parking};
 use crate::journal::output::OutputReader;
 use crate::link::Shared;

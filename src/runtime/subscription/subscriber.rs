@@ -10,7 +10,7 @@ use super::connection::{Connection, invalid};
 use super::feed::{Batch, Feed};
 use super::log_source;
 use crate::frame::output::StreamName;
-use crate::journal::reader::Found;
+use crate::journal::segment::reader::Found;
 use crate::runtime::client::background::Background;
 use crate::runtime::client::file::ClientConfig;
 use crate::subscription::client::SubscribeError;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::io::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use crate::io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
 
 /// The most bytes of a page. A longer line is split.
 const PAGE_BYTES_MAX: usize = 128 * 1024;

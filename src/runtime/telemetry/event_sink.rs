@@ -16,7 +16,7 @@ use super::node_event::{control_fields, repair_fields};
 use crate::control::event::Event;
 pub use crate::control::event_code::{EventCode, EventInfo, Severity};
 use crate::control::repair::RepairEvent;
-use crate::io::host_files;
+use crate::io::disk::host_files;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};

@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 use std::time::Instant;
 
 use crate::error::{EXIT_DONE, EXIT_FAILURE};
-use crate::io::screen::rows;
+use crate::io::process::screen::rows;
 use crate::text::escape;
 
 #[cfg(feature = "cli")]

@@ -14,7 +14,7 @@ use crate::control::forced_recovery::online::{
 use crate::control::forced_recovery::overwrite::Modes;
 use crate::control::forced_recovery::survivor;
 use crate::control::message::Standing;
-use crate::journal::files::{self, LogFiles};
+use crate::journal::segment::files::{self, LogFiles};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
 use crate::sim::faults::nemesis::{PROGRESS_NS, Phase};

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use super::{Checked, Violation};
 use crate::frame::Predecessor;
 use crate::journal::Disk;
-use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::link::{Durability, Rung};
 use crate::replica::{Doing, Observation};

@@ -37,7 +37,7 @@ use crate::client::ReadOutcome;
 use crate::control::message::Standing;
 use crate::frame::Predecessor;
 use crate::frame::versions::ApplyStop;
-use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::{Promise, Shared};
 use crate::replica::Observation;
 use crate::sim::faults::members::Voters;

@@ -3,7 +3,9 @@
 use super::nemesis::Phase;
 use super::stories::Story;
 use crate::control::message::Standing;
-use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state};
+use crate::journal::state::node_state::{
+    NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state,
+};
 use crate::journal::{Disk, DurableFile};
 use crate::replica::Doing;
 use crate::sim::faults::{Fault, Strike};
@@ -160,7 +162,7 @@ impl World {
         let reach = written.clamp(1, self.plan.segment_bytes);
         let anywhere = (draw >> 8) % (crate::limits::SEGMENT_HEADER_BYTES as u64 + reach);
         // Sometimes hit both seals of the file, which are adjacent.
-        let between_seals = crate::journal::segment_header::SEAL_OFFSETS[1] as u64 - 1;
+        let between_seals = crate::journal::segment::header::SEAL_OFFSETS[1] as u64 - 1;
         let offset = if (draw >> 54).is_multiple_of(16) { between_seals } else { anywhere };
         disk.rot(name, offset, |bytes| {
             for byte in bytes.iter_mut().take(1 + (draw >> 40) as usize % 40) {

@@ -1,7 +1,7 @@
 //! A machine that returns with a disk from another bootstrap of the cluster. It keeps
 //! that hard state and is refused here, until the operator gives it an empty disk.
 
-use crate::journal::node_state::{NodeState, NodeStateStore};
+use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::sim::faults::Strike;
 use crate::sim::host::machine::{GROUP, Machine};
 use crate::sim::world::{Event, World};

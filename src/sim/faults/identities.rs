@@ -24,9 +24,9 @@ use crate::sim::host::machine::{GROUP, Part, SimCore};
 use crate::sim::workload::client::{ClientResult, Ended};
 use crate::sim::world::World;
 use crate::sim::world::plan::Plan;
-use crate::stream::identity_keys::IdentityKeys;
+use crate::stream::auth::identity_keys::IdentityKeys;
+use crate::stream::auth::proof::{Issuers, Prover, Secret};
 use crate::stream::prng::Prng;
-use crate::stream::proof::{Issuers, Prover, Secret};
 use crate::types::{Nanos, Sequence};
 
 /// The most changes in a run. Each can leave a session behind.

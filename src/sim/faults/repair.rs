@@ -1,9 +1,9 @@
 //! Corrupts the files of running nodes, and drives the scrub and repair that must restore them.
 
 use crate::control::repair::{RepairEvent, RepairOutput};
-use crate::journal::files::first_segment;
 use crate::journal::parse_segment_name;
-use crate::journal::scrub::ScrubEvent;
+use crate::journal::repair::scrub::ScrubEvent;
+use crate::journal::segment::files::first_segment;
 use crate::journal::snapshot::snapshots;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::sim::world::{Event, World};

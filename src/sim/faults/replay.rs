@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::sim::world::wire::Endpoint;
 use crate::sim::world::{Event, World};
-use crate::stream::datagram::{DatagramKind, FLAG_LANE, parse};
+use crate::stream::transport::datagram::{DatagramKind, FLAG_LANE, parse};
 use crate::types::{Leadership, Nanos};
 
 /// The most control datagrams, and the most data datagrams, that are kept per node.

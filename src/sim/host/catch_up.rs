@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Acquire;
 use super::machine::GROUP;
 use crate::control::controller::Input;
 use crate::control::lane::{LaneAnswer, LaneInput, LaneRequest, MatchAnswer, RangeRequest, Source};
-use crate::journal::files::{LogFiles, gone_below};
+use crate::journal::segment::files::{LogFiles, gone_below};
 use crate::link::{LogChunk, MatchReply};
 use crate::replica::Doing;
 use crate::sim::faults::nemesis::Phase;

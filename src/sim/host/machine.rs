@@ -35,18 +35,18 @@ use crate::frame::levels::LEVEL_5_MARKER;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
-use crate::journal::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
-use crate::journal::keeper::{Keeper, KeeperSettings};
-use crate::journal::memory_disk::{MemoryDisk, MemoryFile};
-use crate::journal::mender::Mender;
-use crate::journal::node_state::{BootId, NodeState, NodeStateStore};
 use crate::journal::output::OUTPUT_FOLDER;
 use crate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, is_logged_voter, recover_with_rollback,
 };
-use crate::journal::scrub::ScrubSettings;
+use crate::journal::repair::scrub::ScrubSettings;
+use crate::journal::repair::worker::Mender;
+use crate::journal::segment::allocator::{Keeper, KeeperSettings};
+use crate::journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, set_aside_for};
-use crate::journal::syncer::{Syncer, SyncerSettings};
+use crate::journal::state::node_state::{BootId, NodeState, NodeStateStore};
+use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
+use crate::journal::sync::{Syncer, SyncerSettings};
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
 use crate::link::{
     ControlLink, CoreWakers, Inlet, Promise, Rung, Shared, SharedWords, Wake, link, outlet,
@@ -70,7 +70,7 @@ use crate::sim::workload::service::SimService;
 use crate::sim::world::keyed::{Witness, guard};
 use crate::sim::world::plan::Plan;
 use crate::sim::world::wire::{Endpoint, SharedPort, SimNetwork};
-use crate::stream::guard::Guard;
+use crate::stream::auth::authenticator::Guard;
 use crate::types::{
     Applied, Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId,
     Position,

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use super::machine::{GROUP, Machine, Part, WakeFlag};
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
-use crate::journal::files::LogFiles;
-use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::output::fetch::HistoryFetch;
 use crate::journal::output::source::HistorySource;
 use crate::journal::output::{
@@ -14,6 +12,8 @@ use crate::journal::output::{
     QueueWakers,
 };
 use crate::journal::recovery::RecoveryError;
+use crate::journal::segment::files::LogFiles;
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::NoWake;
 use crate::mutants::Mutant;
 use crate::replica::maintenance::output_start::OutputStart;

@@ -9,10 +9,10 @@ use crate::control::repair::startup::{Progress, StartupRepair, TIMEOUT_NS, peers
 use crate::control::repair::{RepairOutput, Repairs};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
-use crate::journal::files::{LogFiles, first_segment};
-use crate::journal::memory_disk::MemoryDisk;
-use crate::journal::mender::Mender;
 use crate::journal::recovery::{DamagedRange, RecoveryError, readable_members};
+use crate::journal::repair::worker::Mender;
+use crate::journal::segment::files::{LogFiles, first_segment};
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::{Shared, SharedWords};
 use crate::sim::check::Violation;
 use crate::sim::faults::members::configured;

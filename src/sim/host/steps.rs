@@ -5,9 +5,9 @@ use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::machine::{Part, Process, Stopping};
 use crate::control::controller::Input;
-use crate::journal::keeper::KeeperEvent;
-use crate::journal::node_state::CleanMark;
 use crate::journal::recovery::RecoveryError;
+use crate::journal::segment::allocator::KeeperEvent;
+use crate::journal::state::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl};
 use crate::replica::{Doing, Now};
 use crate::sim::check::Violation;

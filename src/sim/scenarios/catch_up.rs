@@ -3,8 +3,8 @@
 use super::MS;
 use crate::control::event::{CatchUpFailure, Event};
 use crate::control::lane::{Lane, LaneAnswer, LaneInput, LaneOutput, MatchAnswer};
-use crate::journal::files::LogFiles;
 use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
+use crate::journal::segment::files::LogFiles;
 use crate::journal::{Disk, segment_name};
 use crate::link::{ControlToCore, LaneFact, MatchQuestion, MatchReply};
 use crate::types::{Chain, Generation, Leadership, Nanos, NodeId, Position, Term};

@@ -1,7 +1,7 @@
 //! The leader loses its newest segment while one follower lags and the other is down.
 
 use super::{Fault, MS, Script};
-use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::journal::{Disk, segment_name};
 use crate::link::Rung;
 use crate::sim::world::Event;

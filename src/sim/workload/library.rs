@@ -8,8 +8,8 @@ use crate::client::{
 use crate::mutants::Mutant;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::wire::SimNetwork;
+use crate::stream::auth::proof::Prover;
 use crate::stream::prng::Prng;
-use crate::stream::proof::Prover;
 use crate::types::{ClientSequence, Nanos};
 
 impl Plan {

@@ -11,9 +11,9 @@ use zerocopy::FromBytes;
 
 use super::plan::Plan;
 use crate::sim::host::machine::GROUP;
-use crate::stream::datagram::{DatagramHeader, parse};
-use crate::stream::guard::{ControlTag, Guard};
-use crate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
+use crate::stream::auth::authenticator::{ControlTag, Guard};
+use crate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
+use crate::stream::transport::datagram::{DatagramHeader, parse};
 
 /// Log2 of the datagram counter range that each process instance gets.
 const INSTANCE_DATAGRAMS_LOG2: u32 = 40;

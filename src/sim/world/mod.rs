@@ -37,8 +37,8 @@ use crate::sim::host::clock::Clock;
 use crate::sim::host::machine::{GROUP, Machine, Part};
 use crate::sim::workload::client::SimClient;
 use crate::sim::workload::reader::SimReader;
-use crate::stream::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
 use crate::stream::prng::Prng;
+use crate::stream::transport::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
 use crate::types::Nanos;
 
 /// The most events in one run. Exceeding it is a liveness violation.

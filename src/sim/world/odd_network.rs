@@ -5,8 +5,8 @@
 
 use super::plan::Plan;
 use super::wire::Endpoint;
-use crate::stream::datagram::{DatagramHeader, FLAG_MULTICAST};
 use crate::stream::prng::Prng;
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_MULTICAST};
 use crate::types::Nanos;
 use zerocopy::FromBytes;
 

@@ -9,9 +9,9 @@ use zerocopy::IntoBytes;
 
 use super::keyed::Witness;
 use super::plan::Plan;
-use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
-use crate::stream::guard::Guard;
-use crate::stream::network::{Destination, Network, PathOptions, Recipients};
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
 use crate::types::NodeId;
 
 /// The size of a socket's receive buffer, in bytes.

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use quorate::io::clock::HostClock;
-use quorate::io::faults::FaultSettings;
-use quorate::io::multicast::MulticastSettings;
-use quorate::io::udp::{Gso, Transport, UdpNetwork, UdpSettings};
+use quorate::io::net::faults::FaultSettings;
+use quorate::io::net::multicast::MulticastSettings;
+use quorate::io::net::udp::{Gso, Transport, UdpNetwork, UdpSettings};
 use quorate::io::wake::{PacedWaker, parking};
 use quorate::runtime::idle::{Deadlines, IdleKind, Idler};
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
-use quorate::stream::guard::Guard;
-use quorate::stream::keys::{Encryption, Key, KeyKind, Keyring, SECRET_BYTES};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::keys::{Encryption, Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, NodeId};
 
 use crate::allocations;

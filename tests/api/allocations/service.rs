@@ -3,8 +3,8 @@
 use quorate::frame::locations::{Body, LocationRecord, Ordered, Record, Text};
 use quorate::frame::payload::{CommandPrefix, SessionClose, SessionOpen};
 use quorate::frame::{FrameHeader, Kind};
-use quorate::service::book::BookLimits;
-use quorate::service::generator::Generator;
+use quorate::service::built_in::book::BookLimits;
+use quorate::service::built_in::generator::Generator;
 use quorate::service::{BuiltIn, Reply, ServiceKind};
 use quorate::session::{Answer, Outcome, SessionLimits, State, StateLimits};
 use quorate::types::{ClientSequence, SessionId, Term, Timestamp};

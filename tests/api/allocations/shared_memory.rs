@@ -4,12 +4,12 @@ use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::io::udp::{UdpNetwork, UdpSettings};
+use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::link::NoWake;
 use quorate::runtime::environment::LiveNetwork;
-use quorate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
-use quorate::stream::guard::Guard;
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, NodeId};
 
 use crate::allocations_of;

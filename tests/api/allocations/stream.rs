@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use quorate::client::{Client, ClientSettings, ClientState};
-use quorate::stream::datagram::{
+use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
+use quorate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, WelcomeBody, parse,
 };
-use quorate::stream::message::{AnswerHeader, AnswerKind};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{
     LanesSettings, NodeLanes, Receiver, ReceiverOutput, ReceiverSettings, Report, Sender,
     SenderSettings, Transmit,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 
-use quorate::io::faults::FaultSettings;
+use quorate::io::net::faults::FaultSettings;
 use quorate::limits::{COMMAND_BYTES_MAX, FRAME_BYTES_MAX, NODES_MAX};
 use quorate::link::Rung;
 use quorate::runtime::config::{

@@ -4,10 +4,10 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 use quorate::conformance::{disk, hot_tier, storage, transport};
-use quorate::io::files::HostDisk;
+use quorate::io::disk::files::HostDisk;
 use quorate::io::{HostHotTier, HotTierSettings};
 use quorate::journal::HeapHotTier;
-use quorate::journal::memory_disk::MemoryDisk;
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::runtime::config::{Founding, FoundingMember, Settings, TransportKind};
 use quorate::runtime::environment::{Host, InMemory, InProcess};
 use quorate::types::GroupId;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use quorate::conformance::network::{self, Group};
 use quorate::conformance::{control, disk, hot_tier, storage, transport};
-use quorate::io::files::HostDisk;
-use quorate::journal::memory_disk::{MemoryDisk, MemoryFile};
+use quorate::io::disk::files::HostDisk;
+use quorate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use quorate::journal::{
     Disk, DurableFile, HeapHotTier, HeapMemory, HeapView, HotTier, SegmentMemory, SegmentView,
 };
@@ -21,8 +21,8 @@ use quorate::runtime::environment::{
     Storage, Transport,
 };
 use quorate::runtime::{ConnectError, ConnectOptions, NodeError};
-use quorate::stream::datagram::{DatagramHeader, FLAG_PADS};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{NodeId, Position};
 
 /// What a network, a disk, a tier or a transport of this file does wrong.

@@ -28,27 +28,27 @@ use quorate::frame::{
     members::{ListedMember, MemberAddress},
     payload::{CommandPrefix, GroupSetting, SessionClose, SessionOpen, TermStart},
 };
-use quorate::io::cipher::Envelope;
-use quorate::io::shared_page::{MappedWords, SHARED_WORDS_FILE};
+use quorate::io::memory::shared_page::{MappedWords, SHARED_WORDS_FILE};
+use quorate::io::net::cipher::Envelope;
 use quorate::journal::backup::{FileSum, Manifest};
-use quorate::journal::memory_disk::MemoryDisk;
-use quorate::journal::node_state::{
+use quorate::journal::segment::header::{Content, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
+use quorate::journal::snapshot::Stamp;
+use quorate::journal::state::node_state::{
     BootId, CleanMark, NODE_STATE_NAME, NodeState, NodeStateStore, Truncation,
 };
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{Content, SegmentHeader};
-use quorate::journal::snapshot::Stamp;
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::link::{SharedPage, SharedWords};
-use quorate::service::book::feed::{Execution, Level, Status, Trade};
-use quorate::stream::datagram::{
+use quorate::service::built_in::book::feed::{Execution, Level, Status, Trade};
+use quorate::stream::auth::authenticator::ControlTag;
+use quorate::stream::channel::local_read::{
+    CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
+};
+use quorate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use quorate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, HelloBody, LaneHeader, MatchAnswer, MatchRequest, NakRange,
     RefuseBody, StatusBody, WelcomeBody,
 };
-use quorate::stream::guard::ControlTag;
-use quorate::stream::local::{
-    CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
-};
-use quorate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use quorate::types::{
     Chain, Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, NodeId,
     Position, Sequence, Term, Timestamp,

@@ -14,12 +14,12 @@ use quorate::frame::locations::{
 };
 use quorate::frame::payload::{EventCursor, TimerFired};
 use quorate::frame::{FrameHeader, Kind, Predecessor, crc};
-use quorate::journal::memory_disk::MemoryDisk;
-use quorate::journal::node_state::{
+use quorate::journal::segment::header::{Content, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
+use quorate::journal::state::node_state::{
     BootId, CleanMark, NODE_STATE_NAME, NodeState, NodeStateStore, StartInput, Truncation,
 };
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::types::{
     Chain, Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, NodeId,
     Position, Sequence, Term, Timestamp,

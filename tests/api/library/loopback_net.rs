@@ -7,16 +7,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::io::clock::HostClock;
-use quorate::io::cpu::{RunQueue, this_thread};
+use quorate::io::process::cpu::{RunQueue, this_thread};
 
-use quorate::io::faults::FaultSettings;
-use quorate::io::multicast::{MulticastSettings, probe};
-use quorate::io::network_error::NetworkError;
-use quorate::io::udp::{Gso, Transport, UdpNetwork, UdpSettings};
+use quorate::io::net::error::NetworkError;
+use quorate::io::net::faults::FaultSettings;
+use quorate::io::net::multicast::{MulticastSettings, probe};
+use quorate::io::net::udp::{Gso, Transport, UdpNetwork, UdpSettings};
 use quorate::io::wake::parking;
 use quorate::runtime::idle::{Deadlines, IdleKind, Idler};
-use quorate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_PADS, parse};
-use quorate::stream::network::{Destination, Network};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_PADS, parse};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, Nanos, NodeId, Position};
 
 const GROUP: GroupId = GroupId(77);

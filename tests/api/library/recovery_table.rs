@@ -4,15 +4,17 @@
 use std::collections::BTreeSet;
 
 use quorate::frame::{FrameHeader, Kind, Predecessor, crc};
-use quorate::journal::memory_disk::MemoryDisk;
-use quorate::journal::node_state::{BootId, NodeState, NodeStateStore, StartInput, Truncation};
+use quorate::journal::recovery::table::{Decision, Finding, RECOVERY_TABLE, Zone, decide};
 use quorate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoveryReport, RecoverySettings, foresee, recover,
 };
-use quorate::journal::recovery_table::{Decision, Finding, RECOVERY_TABLE, Zone, decide};
 use quorate::journal::repair::{FarSide, Repair, RepairStep};
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::journal::segment::header::{Content, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
+use quorate::journal::state::node_state::{
+    BootId, NodeState, NodeStateStore, StartInput, Truncation,
+};
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::journal::{
     Disk, HeapHotTier, HeapMemory, HeapView, HotTier, SegmentMemory, segment_name,
 };

@@ -10,10 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::io::multicast::MulticastSettings;
-use quorate::io::udp::{Transport, UdpNetwork, UdpSettings};
-use quorate::stream::datagram::{DatagramHeader, DatagramKind, parse};
-use quorate::stream::network::{Destination, Network};
+use quorate::io::net::multicast::MulticastSettings;
+use quorate::io::net::udp::{Transport, UdpNetwork, UdpSettings};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
+use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, NodeId};
 
 const GROUP: GroupId = GroupId(78);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate::runtime::{read_keys, write_keys};
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
-use quorate::stream::keys::{Key, KeyKind};
-use quorate::stream::local::{LocalAnswerBody, LocalQueryBody};
+use quorate::stream::auth::keys::{Key, KeyKind};
+use quorate::stream::channel::local_read::{LocalAnswerBody, LocalQueryBody};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use serde_json::json;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 

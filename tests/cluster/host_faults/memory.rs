@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate::client::Outcome;
-use quorate::io::hot_tier::{MEMORY_DIRECTORY, told_tier};
+use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
 
 use crate::group::{CALM, Group, SMALL};
 use crate::host_faults::support::{Mount, assert_serves, log_tool, with_private_mounts};

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 
 use quorate::client::Obstacle;
 use quorate::runtime::{ConnectOptions, HostClient, draw_key, write_keys};
-use quorate::stream::keys::{KeyKind, Keyring};
+use quorate::stream::auth::keys::{KeyKind, Keyring};
 
 use crate::group::{Group, err, out, quorate_on};
 use crate::network::lab::{commit, in_lab, wait_for_text};

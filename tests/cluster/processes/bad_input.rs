@@ -14,7 +14,7 @@ use quorate::control::constants::GroupConstants;
 use quorate::control::disk::DiskState;
 use quorate::control::message::{Announce, Envelope, Message, Standing};
 use quorate::io::log_reader::{LogReader, ReadOptions};
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Generation, GroupId, Leadership, NodeId, Term};
 use zerocopy::IntoBytes;
 

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Output, Stdio};
 
 use crate::group::{CALM, Group, SMALL, STEADY, err, out, quorate};
-use quorate::io::peer::Peer;
+use quorate::io::net::peer::Peer;
 use quorate::runtime::ask;
 use serde_json::Value;
 

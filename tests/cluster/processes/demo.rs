@@ -6,7 +6,7 @@ use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::group::{Folder, PATIENCE, err, market_data, out, quorate, send_signal};
-use quorate::io::hot_tier::MEMORY_DIRECTORY;
+use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use serde_json::Value;
 
 /// A demo whose temporary folder is one of its own.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use quorate::io::files::HostDisk;
+use quorate::io::disk::files::HostDisk;
 use quorate::journal::{Disk, segment_name};
 use quorate::types::Position;
 use serde_json::Value;

@@ -12,9 +12,9 @@ use crate::group::{CALM, Group, PATIENCE, SMALL, err, market_data, out, quorate,
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::service::BuiltIn;
-use quorate::service::book::command::SeedLevel;
-use quorate::service::book::{LevelView, Side};
-use quorate::service::lobster::{parse_book_row, parse_message};
+use quorate::service::built_in::book::command::SeedLevel;
+use quorate::service::built_in::book::{LevelView, Side};
+use quorate::service::built_in::lobster::{parse_book_row, parse_message};
 use quorate::types::Sequence;
 use zerocopy::IntoBytes;
 

@@ -13,7 +13,7 @@ use quorate::runtime::{
     Authority, ConnectError, ConnectOptions, HostClient, draw_key, read_keys, write_certificates,
     write_keys,
 };
-use quorate::stream::keys::{KeyKind, Keyring};
+use quorate::stream::auth::keys::{KeyKind, Keyring};
 use quorate::types::{GroupId, Nanos, NodeId};
 use serde_json::Value;
 

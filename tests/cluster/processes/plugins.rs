@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use quorate::frame::Kind;
 use quorate::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate::frame::payload::{EventCursor, GroupSetting, TimerFired};
-use quorate::stream::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION};
+use quorate::stream::transport::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION};
 use quorate::types::NodeId;
 use serde_json::Value;
 use zerocopy::IntoBytes;

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use crate::group::{CALM, Group, SMALL, err, out};
 use quorate::runtime::{draw_key, write_keys};
-use quorate::stream::keys::{KeyKind, Keyring};
+use quorate::stream::auth::keys::{KeyKind, Keyring};
 use serde_json::Value;
 
 /// Of those who come back: they have given up a leader of their own when they were without one for ten of these.

@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::group::{CALM, Group, PATIENCE, numbered};
 use quorate::client::{Client, ClientSettings, ClientState, CloseCause, Outcome, Refusal, Request};
 use quorate::io::clock::HostClock;
-use quorate::io::udp::{UdpNetwork, UdpSettings};
+use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::Settings;

@@ -12,10 +12,12 @@ use quorate::control::lane::wire::{LaneError, decode};
 use quorate::control::message::{CONTROL_VERSION, ControlDatagram, ControlError, Envelope};
 use quorate::frame::crc::crc32c;
 use quorate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor, check_frame};
-use quorate::io::shared_page::{MappedWords, SHARED_WORDS_FILE, SharedReader};
+use quorate::io::memory::shared_page::{MappedWords, SHARED_WORDS_FILE, SharedReader};
 use quorate::journal::snapshot::SNAPSHOT_VERSION;
 use quorate::service::image::{read_start, write_start};
-use quorate::stream::datagram::{DATAGRAM_VERSION, DatagramError, DatagramHeader, parse};
+use quorate::stream::transport::datagram::{
+    DATAGRAM_VERSION, DatagramError, DatagramHeader, parse,
+};
 use quorate::types::{Generation, GroupId, NodeId, Sequence, Term, Timestamp};
 use zerocopy::{FromZeros, IntoBytes};
 

@@ -6,8 +6,8 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use crate::group::{CALM, Group, PATIENCE, SMALL, err, out};
-use quorate::io::files::HostDisk;
-use quorate::journal::node_state::NodeStateStore;
+use quorate::io::disk::files::HostDisk;
+use quorate::journal::state::node_state::NodeStateStore;
 use quorate::types::{Generation, Leadership, Term};
 use serde_json::Value;
 

@@ -13,7 +13,7 @@ use quorate::client::{ClientState, CloseCause, ConnectError, Credential, Session
 use quorate::log::{LogReader, ReadOptions};
 use quorate::runtime::state_limits;
 use quorate::session::State;
-use quorate::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::{
     Client, CloseReason, ConnectOptions, Context, HostClient, Rejection, Reply, Service,
 };

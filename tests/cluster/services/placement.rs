@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use quorate::config::Layers;
-use quorate::io::cpu::allowed_cpus;
+use quorate::io::process::cpu::allowed_cpus;
 
 use crate::group::Group;
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use quorate::Client;
 use quorate::client::ClientConfig;
 use quorate::runtime::{ConnectOptions, HostClient, draw_key, write_keys};
-use quorate::stream::keys::{KeyKind, Keyring};
+use quorate::stream::auth::keys::{KeyKind, Keyring};
 use quorate::types::Nanos;
 
 use crate::group::{Caller, Group, PATIENCE, STEADY, numbered, quorate, quorate_at, send_signal};

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorate::io::peer::Peer;
+use quorate::io::net::peer::Peer;
 use quorate::runtime::ask_value;
 use serde_json::Value;
 

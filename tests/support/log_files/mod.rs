@@ -11,12 +11,12 @@ use zerocopy::IntoBytes;
 
 use quorate::frame::payload::{CommandPrefix, SessionClose, SessionOpen, TermStart};
 use quorate::frame::{FrameHeader, Kind, Predecessor, crc};
-use quorate::io::files::{HostDisk, boot_id};
-use quorate::io::shared_page::MappedWords;
-use quorate::journal::node_state::{NodeState, NodeStateStore, StartInput};
-use quorate::journal::seal::Seal;
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::io::disk::files::{HostDisk, boot_id};
+use quorate::io::memory::shared_page::MappedWords;
+use quorate::journal::segment::header::{Content, SegmentHeader};
+use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
+use quorate::journal::state::node_state::{NodeState, NodeStateStore, StartInput};
 use quorate::limits::{SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES};
 use quorate::link::SharedPage;
 use quorate::types::{

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate::io::cpu::allowed_cpus;
+use quorate::io::process::cpu::allowed_cpus;
 use serde_json::Value;
 
 /// Runs to the end; exit code, text, and the object on the last line.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use quorate::io::files::HostDisk;
+use quorate::io::disk::files::HostDisk;
 use serde_json::{Value, json};
 
 use crate::log_files::program::{code, err, json, log, sequences, shell};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate::journal::segment_name;
-use quorate::stream::datagram::DatagramHeader;
+use quorate::stream::transport::datagram::DatagramHeader;
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 

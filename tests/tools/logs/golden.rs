@@ -13,10 +13,12 @@ use quorate::frame::locations::{
     AssignmentRecord, Body, LocationRecord, ModuleRecord, Ordered, Record, SystemRecord, Text,
 };
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::files::{HostDisk, boot_id};
-use quorate::journal::node_state::{BootId, NodeState, NodeStateStore, StartInput, Truncation};
-use quorate::journal::seal::Seal;
+use quorate::io::disk::files::{HostDisk, boot_id};
+use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
+use quorate::journal::state::node_state::{
+    BootId, NodeState, NodeStateStore, StartInput, Truncation,
+};
 use quorate::link::SharedPage;
 use quorate::types::{
     Chain, Commit, CutEpoch, Incarnation, Leadership, NodeId, Position, Sequence,

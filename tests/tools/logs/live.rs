@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use quorate::io::shared_page::SHARED_WORDS_FILE;
+use quorate::io::memory::shared_page::SHARED_WORDS_FILE;
 use quorate::journal::segment_name;
 use quorate::link::SharedPage;
 use quorate::types::Position;

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::io::files::HostDisk;
+use quorate::io::disk::files::HostDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::journal::snapshot::{SnapshotWriter, Stamp};
 use quorate::service::Echo;

@@ -4,7 +4,7 @@ use std::fs;
 
 use quorate::frame::{FrameError, Predecessor, span};
 use quorate::io::log_reader::{LogReader, ReadOptions, Target};
-use quorate::journal::reader::{Cause, Trouble};
+use quorate::journal::segment::reader::{Cause, Trouble};
 use quorate::types::Sequence;
 use zerocopy::IntoBytes;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate::frame::Kind;
 use quorate::frame::members::{ListedMember, MemberRole};
-use quorate::io::files::HostDisk;
+use quorate::io::disk::files::HostDisk;
 use quorate::journal::snapshot::{SnapshotWriter, Stamp};
 use quorate::types::{NodeId, Timestamp};
 use zerocopy::IntoBytes;

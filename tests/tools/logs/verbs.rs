@@ -15,11 +15,11 @@ use zerocopy::IntoBytes;
 use quorate::frame::Kind;
 use quorate::frame::members::{ListedMember, MemberRole};
 use quorate::frame::payload::GroupSetting;
-use quorate::io::shared_page::MappedWords;
-use quorate::journal::memory_disk::MemoryDisk;
-use quorate::journal::node_state::{CleanMark, NODE_STATE_NAME, NodeState, NodeStateStore};
-use quorate::journal::segment_header::{Content, SegmentHeader};
+use quorate::io::memory::shared_page::MappedWords;
+use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::journal::segment_name;
+use quorate::journal::state::node_state::{CleanMark, NODE_STATE_NAME, NodeState, NodeStateStore};
+use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::link::SharedPage;
 use quorate::types::{Commit, Durable, NodeId, Position};
 

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use highway::{HighwayHash, HighwayHasher, Key};
-use quorate::io::udp::{UdpNetwork, UdpSettings};
+use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES};
 use socket2::{MsgHdr, SockAddr, SockRef};
 use zerocopy::{Immutable, IntoBytes};

@@ -5,7 +5,7 @@ use std::thread;
 
 use quorate::frame::{FrameHeader, Kind, crc};
 use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES};
-use quorate::stream::datagram::StatusBody;
+use quorate::stream::transport::datagram::StatusBody;
 use quorate::types::{Chain, Position, Sequence, Term, Timestamp};
 use socket2::SockAddr;
 use zerocopy::{FromBytes, IntoBytes};

@@ -6,7 +6,7 @@ use std::thread;
 
 use quorate::client::{Client, ClientState};
 use quorate::io::clock::HostClock;
-use quorate::io::udp::UdpNetwork;
+use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 

@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use quorate::limits::COMMAND_BYTES_MAX;
-use quorate::service::book::text::encode_command;
+use quorate::service::built_in::book::text::encode_command;
 use quorate::text::{Lines, escape};
 
 use crate::failure::Failure;

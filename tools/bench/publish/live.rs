@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate::client::{Client, ClientState};
 use quorate::io::clock::HostClock;
-use quorate::io::udp::UdpNetwork;
+use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::Subscriber;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use quorate::frame::payload::{batch_items, CommandPrefix, SessionClose};
-use quorate::journal::reader::Cause;
+use quorate::journal::segment::reader::Cause;
 use quorate::log::{
     Found, IgnoredCommands, Kind, LogReader, OpenError, ReadOptions, Target, Trouble,
 };

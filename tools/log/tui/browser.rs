@@ -10,9 +10,9 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use regex::bytes::Regex;
 
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::background;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::Found;
+use quorate::io::process::background;
+use quorate::journal::segment::reader::Found;
 use quorate::text::escape;
 use quorate::types::{Position, Sequence};
 

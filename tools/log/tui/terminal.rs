@@ -7,7 +7,7 @@ use ratatui::backend::{Backend, CrosstermBackend};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 
-use quorate::io::background;
+use quorate::io::process::background;
 
 /// It has no cursor until it is dropped.
 pub(super) struct Terminal<W: Write> {

@@ -9,8 +9,8 @@ use ratatui::widgets::Widget;
 use serde_json::Value;
 
 use quorate::frame::Kind;
-use quorate::io::background;
-use quorate::journal::reader::Found;
+use quorate::io::process::background;
+use quorate::journal::segment::reader::Found;
 use quorate::text::escape;
 
 use super::browser::{Browser, Item, Prompt, Screen};

@@ -3,8 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
-use crate::journal::heap::HeapHotTier;
-use crate::journal::memory::{HotTier, SegmentView};
+use crate::journal::storage::heap::HeapHotTier;
+use crate::journal::storage::{HotTier, SegmentView};
 use crate::stream::prng::Prng;
 use crate::types::Received;
 

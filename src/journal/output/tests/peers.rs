@@ -3,8 +3,8 @@
 use super::super::fetch::HistoryFetch;
 use super::super::source::HistorySource;
 use super::*;
-use crate::journal::files::LogFiles;
 use crate::journal::rig::{Rig as LogRig, SEGMENT};
+use crate::journal::segment::files::LogFiles;
 use crate::types::NodeId;
 
 const COUNT: u64 = 600;

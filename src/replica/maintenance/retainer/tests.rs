@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use super::*;
 use crate::frame::Predecessor;
 use crate::journal::DurableFile;
-use crate::journal::files::first_segment;
-use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::recovery::RecoveryError;
 use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::journal::segment::files::first_segment;
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, snapshot_name};
+use crate::journal::storage::memory_disk::MemoryDisk;
 
 /// A log of `segments` whole segments, all of it on the disk and committed.
 fn long(segments: u64) -> Rig {
@@ -247,7 +247,8 @@ fn files_are_recycled_only_from_level_4_and_before_they_expire() {
         retainer.settings.limits.age_ns = 100;
         while retainer.step(Nanos(0), Timestamp(time), &[], &mut |_| Ok(())) > 0 {}
         let names = rig.disk.list().unwrap();
-        let found = names.iter().filter(|name| crate::journal::recycling::is_spare(name)).count();
+        let found =
+            names.iter().filter(|name| crate::journal::segment::recycling::is_spare(name)).count();
         assert_eq!((first(&rig), found), (3 * SEGMENT, spares));
     }
 }

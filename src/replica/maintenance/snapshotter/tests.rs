@@ -3,10 +3,10 @@ use zerocopy::IntoBytes;
 use super::*;
 use crate::frame::Kind;
 use crate::frame::payload::{CommandPrefix, SessionOpen};
-use crate::journal::memory::segment_name;
-use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::rig::{GROUP, Rig, SEGMENT};
 use crate::journal::snapshot::SNAPSHOT_FOLDER;
+use crate::journal::storage::memory_disk::MemoryDisk;
+use crate::journal::storage::segment_name;
 use crate::service::{Context, Echo, Rejection, Reply};
 use crate::types::{ClientSequence, Commit, SessionId};
 

@@ -1,7 +1,7 @@
 //! The channel under the sessions of a client thread.
 
 use crate::client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket, Takeover};
-use crate::io::udp::UdpNetwork;
+use crate::io::net::udp::UdpNetwork;
 use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::session::{ConnectError, HostClient};

@@ -11,7 +11,7 @@ use super::backlog::Backlog;
 use super::carrier::{Carrier, Event, LineId};
 use super::line::{Job, Line};
 use crate::io::clock::HostClock;
-use crate::io::host_process::spawn_without_signals;
+use crate::io::process::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::events::{ClientEvents, EventSender};
 use crate::runtime::client::file::ClientConfig;

@@ -12,7 +12,7 @@ use crate::client::{
     ClientState, Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket,
     Takeover,
 };
-use crate::io::udp::UdpNetwork;
+use crate::io::net::udp::UdpNetwork;
 use crate::runtime::client::background::nanoseconds;
 use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;

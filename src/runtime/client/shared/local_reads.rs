@@ -13,7 +13,7 @@ use super::operation::{Operation, Response};
 use super::pending::ClientError;
 use crate::client::{Demand, Outcome, READS_MAX, ReadOutcome};
 use crate::io::clock::HostClock;
-use crate::io::host_process::spawn_without_signals;
+use crate::io::process::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::reader::HostReader;

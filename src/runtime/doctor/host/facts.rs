@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cpus::{CpuWatch, Disturbance};
-use crate::io::hot_tier::{MEMORY_DIRECTORY, free_bytes};
+use crate::io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
 use crate::limits::SOCKET_BUFFER_BYTES_DEFAULT;
 
 /// How long it is watched who has the CPUs.

@@ -12,8 +12,8 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::EdgeAgent;
 use crate::edge::{Copier, EdgeFrame, Here, LogPiece, LogWant};
-use crate::io::files::HostDisk;
-use crate::journal::log_copy::{CopyError, LogCopy, OLD_FOLDER};
+use crate::io::disk::files::HostDisk;
+use crate::journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER};
 use crate::link::Wake;
 use crate::types::{Chain, Nanos, Position};
 

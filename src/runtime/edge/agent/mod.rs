@@ -44,7 +44,7 @@ use crate::edge::{
 };
 use crate::frame::locations::{Record, RecordId, is_id};
 use crate::io::clock::{HostClock, wall_time};
-use crate::io::files::Held;
+use crate::io::disk::files::Held;
 use crate::link::Wake;
 use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::edge::supervisor::called;

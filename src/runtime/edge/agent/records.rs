@@ -9,7 +9,7 @@ use crate::edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
 use crate::frame::controls::Who;
 use crate::frame::crc::crc32c;
 use crate::frame::locations::{Ordered, Record, RecordId, RecordKind};
-use crate::io::ownership::Owner;
+use crate::io::disk::ownership::Owner;
 use crate::runtime::edge::api::fields as location_fields;
 use crate::runtime::edge::api::fields::{FieldError, clients_in, fields_of};
 use crate::types::Sequence;
@@ -227,7 +227,7 @@ mod tests {
 
     use super::*;
     use crate::frame::locations::{Body, ModuleRecord, SystemRecord, Text};
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     fn read_all(folder: &TestDirectory) -> (EdgeRecords, Vec<String>) {
         let mut told = Vec::new();

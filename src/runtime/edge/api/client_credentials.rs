@@ -242,7 +242,7 @@ impl Addresses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
     use crate::runtime::{Authority, draw_location_secret};
     use crate::types::GroupId;
 

@@ -15,7 +15,7 @@ use crate::frame::locations::{
     RecordKind, STAGES, SecretRecord, SystemRecord, Text, is_id,
 };
 use crate::frame::members::MemberAddress;
-use crate::io::peer::{group_number, user_number};
+use crate::io::net::peer::{group_number, user_number};
 use crate::limits::MODULE_SETTINGS_BYTES_MAX;
 use crate::text::escape;
 use crate::types::Nanos;

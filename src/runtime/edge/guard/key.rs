@@ -112,7 +112,7 @@ impl GuardKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     #[test]
     fn each_location_has_a_key_of_its_own_made_of_the_groups() {

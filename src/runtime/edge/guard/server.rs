@@ -18,7 +18,7 @@ use crate::edge::{
 };
 use crate::frame::crc::crc32c;
 use crate::io::clock::HostClock;
-use crate::io::files::Held;
+use crate::io::disk::files::Held;
 use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::security::key_file::replace;
 
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
     use crate::edge::{Claim, Epoch};
     use crate::frame::locations::RecordId;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
     use crate::runtime::edge::guard::{AskError, ask_guard, draw_guard_key};
 
     const PATIENCE: Duration = Duration::from_secs(30);

@@ -11,7 +11,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use crate::control::lane::{LaneAnswer, RangeRequest, Source};
 use crate::edge::{Here, LOG_START_BYTES, LinkId, LogPiece, LogWant};
 use crate::io::clock::HostClock;
-use crate::journal::files::{LogFiles, Standing, first_segment};
+use crate::journal::segment::files::{LogFiles, Standing, first_segment};
 use crate::journal::{Disk, DurableFile, segment_name};
 use crate::link::{Purpose, Shared};
 use crate::runtime::catch_up_rate::{Pace, read_range};

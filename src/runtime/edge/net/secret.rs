@@ -116,7 +116,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_secret_stays_in_its_file_and_the_verifier_checks_what_it_signs() {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use crate::edge::Terms;
-use crate::io::peer::Peer;
+use crate::io::net::peer::Peer;
 use crate::types::Nanos;
 
 /// Longest file, bytes.
@@ -189,7 +189,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_driver_is_what_the_owner_of_the_host_wrote_and_nobody_else() {

@@ -95,7 +95,7 @@ pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), UploadError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     #[test]
     fn files_are_replaced_when_all_are_whole_and_not_before() {

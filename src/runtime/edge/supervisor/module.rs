@@ -298,7 +298,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     #[test]
     fn some_lines_are_for_who_runs_the_module() {

@@ -196,7 +196,7 @@ fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::test_directory::TestDirectory;
+    use crate::io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_host_without_git_is_told_so() {

@@ -11,7 +11,7 @@ use crate::control::lane::wire::{
     LaneMessage, LaneNodes, decode, encode,
 };
 use crate::control::lane::{RangeRequest, SnapshotRequest};
-use crate::io::background;
+use crate::io::process::background;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use crate::runtime::catch_up_rate::Pace;
 use crate::runtime::environment::lane::LaneStream;

@@ -29,11 +29,11 @@ use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
 use crate::control::lane::{
     Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, SnapshotRequest, Source,
 };
-use crate::io::background;
 use crate::io::clock::HostClock;
+use crate::io::process::background;
 use crate::journal::Disk;
-use crate::journal::files::LogFiles;
-use crate::journal::incoming::{Incoming, IncomingSettings, read_piece};
+use crate::journal::segment::files::LogFiles;
+use crate::journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::catch_up_rate::{Pace, read_range};

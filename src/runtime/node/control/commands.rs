@@ -10,7 +10,7 @@ use super::{membership, service_version, sites, skip, upgrade};
 use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
 use crate::frame::levels::LEVEL_4;
-use crate::io::peer::Peer;
+use crate::io::net::peer::Peer;
 use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
 use crate::runtime::admin::authorization::{Condition, Permission};

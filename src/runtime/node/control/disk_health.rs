@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 
 use crate::control::disk::{DiskFacts, DiskWatch};
-use crate::journal::keeper::{KeeperEvent, KeeperStep};
+use crate::journal::segment::allocator::{KeeperEvent, KeeperStep};
 use crate::link::SharedWords;
 use crate::runtime::admin::status;
 use crate::runtime::node::disk_activity::DiskActivity;

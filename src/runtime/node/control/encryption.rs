@@ -5,7 +5,7 @@
 //! starts to refuse plain datagrams when no running member sends any.
 
 use crate::limits::NODES_MAX;
-use crate::stream::keys::Encryption;
+use crate::stream::auth::keys::Encryption;
 use crate::types::{Nanos, NodeId};
 
 /// How long a member's last datagram counts, in nanoseconds. Members announce twice a second.

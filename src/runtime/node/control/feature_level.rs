@@ -13,7 +13,7 @@ use crate::control::message::FEATURE_LEVEL;
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
-use crate::service::feature_gate::FeatureGate;
+use crate::service::built_in::feature_gate::FeatureGate;
 use crate::session::State;
 use crate::types::Nanos;
 

@@ -18,9 +18,9 @@ use crate::runtime::security::credential::{Credential, hmac_sha256, soup_user};
 use crate::runtime::security::directory::{Contents, Directory};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::identities::{Issued, Registry};
-use crate::stream::identity_keys::IdentityKeys;
-use crate::stream::keys::Keyring;
-use crate::stream::proof::Issuers;
+use crate::stream::auth::identity_keys::IdentityKeys;
+use crate::stream::auth::keys::Keyring;
+use crate::stream::auth::proof::Issuers;
 use crate::text::escape;
 use crate::types::GroupId;
 

@@ -12,7 +12,7 @@ use zerocopy::FromBytes;
 use super::certificate_reload::CertificateHandler;
 use super::encryption::{EncryptionSwitch, PeerMode};
 use crate::control::message::is_ours;
-use crate::io::cipher::{Cipher, Port, is_encrypted};
+use crate::io::net::cipher::{Cipher, Port, is_encrypted};
 use crate::link::SharedWords;
 use crate::runtime::admin::commands::invalid;
 use crate::runtime::admin::status::{self, Counts};
@@ -20,8 +20,8 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::key_file::{first_number, first_probe_number, read_keys};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
-use crate::stream::guard::{ControlTag, Guard, KeyRefusal, KeyRefusals};
-use crate::stream::keys::{Encryption, KeyKind, Keyring};
+use crate::stream::auth::authenticator::{ControlTag, Guard, KeyRefusal, KeyRefusals};
+use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// Shortest time between two lines about refused datagrams, ns.

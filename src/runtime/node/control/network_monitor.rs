@@ -10,15 +10,15 @@ use super::address_book::AddressBook;
 use crate::control::changes::Changes;
 use crate::control::election::Election;
 use crate::frame::members::ListedMember;
-use crate::io::udp::kernel_drops;
+use crate::io::net::udp::kernel_drops;
 use crate::limits::NODES_MAX;
 use crate::link::{FollowerWords, SharedWords};
 use crate::runtime::admin::status::MemberTransport;
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::environment::LiveNetwork;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::stream::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
-use crate::stream::network::PathOptions;
+use crate::stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
+use crate::stream::transport::network::PathOptions;
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// How long a member must lack multicast, or the whole log, before that is reported.

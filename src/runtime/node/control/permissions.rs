@@ -4,7 +4,7 @@ use core::cell::RefCell;
 
 use super::cluster_settings::requested_durability;
 use super::thread::ControlThread;
-use crate::io::peer::Peer;
+use crate::io::net::peer::Peer;
 use crate::link::{Durability, Rung};
 use crate::runtime::admin::authorization::{Condition, Permission, is_on};
 use crate::runtime::admin::commands::{Command, Request, Role};

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::control::election::Election;
 use crate::control::monitor::lasting::Lasting;
-use crate::io::panic_shield::Panic;
+use crate::io::process::panic_shield::Panic;
 use crate::link::SharedWords;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Rejection;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use crate::io::peer::Peer;
+use crate::io::net::peer::Peer;
 use crate::link::Wake;
 use crate::runtime::admin::socket::{Admin, FIRST_TOKEN};
 use crate::runtime::environment::ControlNetwork;

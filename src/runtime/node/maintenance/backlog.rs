@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde_json::json;
 
 use crate::control::monitor::backlog::{BacklogPolicy, ReplayProgress};
-use crate::io::background;
 use crate::io::clock::HostClock;
+use crate::io::process::background;
 use crate::link::Shared;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, Position};

@@ -6,8 +6,9 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::json;
 
 use crate::control::event::Event;
+use crate::journal::Disk;
 use crate::journal::recovery::RecoveryReport;
-use crate::journal::{Disk, loss};
+use crate::journal::sync::loss;
 use crate::link::{CoreEvent, CoreToControl};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, Position};
@@ -139,8 +140,8 @@ mod tests {
     use super::*;
     use crate::frame::Predecessor;
     use crate::journal::DurableFile;
-    use crate::journal::memory_disk::MemoryDisk;
-    use crate::journal::segment_header::{Content, SegmentHeader};
+    use crate::journal::segment::header::{Content, SegmentHeader};
+    use crate::journal::storage::memory_disk::MemoryDisk;
     use crate::types::{CutEpoch, Generation, GroupId};
 
     #[test]

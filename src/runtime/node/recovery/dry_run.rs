@@ -5,11 +5,11 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::io::beside::BesideDisk;
-use crate::io::files::HostDisk;
-use crate::io::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
+use crate::io::disk::files::HostDisk;
+use crate::io::disk::read_only::BesideDisk;
+use crate::io::memory::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
 use crate::io::random::random_u64;
-use crate::journal::overlay::Overlay;
+use crate::journal::storage::overlay::Overlay;
 use crate::journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::runtime::config::Settings;

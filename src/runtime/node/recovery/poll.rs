@@ -15,7 +15,7 @@ use crate::control::disk::DiskState;
 use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::control::rejoin::OverrideRefusal;
 use crate::frame::members::{ListedMember, MemberList};
-use crate::io::interface::unplugged;
+use crate::io::net::interface::unplugged;
 use crate::io::random::random_u64;
 use crate::link::Recency;
 use crate::runtime::config::Settings;

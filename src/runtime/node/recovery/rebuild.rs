@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::io::files::HostDisk;
-use crate::journal::files::gone_below;
+use crate::io::disk::files::HostDisk;
 use crate::journal::output::{OutputSettings, OutputStore, QueueWakers};
+use crate::journal::segment::files::gone_below;
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
 use crate::link::NoWake;
 use crate::runtime::config::Settings;

@@ -12,8 +12,8 @@ use super::settings::{core_settings, election_settings, group_constants, syncer_
 use super::threads::group_delay;
 use crate::control::constants::Constant;
 use crate::control::election::tests::rig;
-use crate::journal::node_state::NodeState;
 use crate::journal::rig::Rig;
+use crate::journal::state::node_state::NodeState;
 use crate::link::SharedWords;
 use crate::replica::tests::{GROUP, leadership};
 use crate::runtime::config::{KEYS, Layers, Settings};

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use socket2::SockRef;
 
 use super::{Pair, addresses, settings};
-use crate::io::network_error::NetworkError;
-use crate::io::udp::UdpNetwork;
+use crate::io::net::error::NetworkError;
+use crate::io::net::udp::UdpNetwork;
 use crate::limits::DATAGRAM_HEADER_BYTES;
 use crate::link::NoWake;
 use crate::replica::tests::GROUP;
 use crate::runtime::environment::{Host, Transport};
 use crate::runtime::node::NodeError;
-use crate::stream::datagram::{DatagramHeader, DatagramKind};
-use crate::stream::network::{Destination, Network};
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind};
+use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Leadership, NodeId};
 
 /// The network of one node, opened as a node opens it.

@@ -8,7 +8,7 @@ use super::{Campaign, Checked};
 use crate::control::message::Standing;
 use crate::frame::controls::Who;
 use crate::frame::identities::{Action, Change};
-use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::ControlToCore;
 use crate::replica::Doing;
 use crate::sim::check::Violation;

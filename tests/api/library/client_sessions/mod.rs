@@ -9,7 +9,7 @@ mod takeover;
 use std::time::{Duration, Instant};
 
 use quorate::client::{ClientConfig, ClientEvent, ClientEvents, SharedGateway};
-use quorate::service::echo::Echo;
+use quorate::service::built_in::echo::Echo;
 use quorate::{Client, Engine};
 
 use self::relay::Relay;

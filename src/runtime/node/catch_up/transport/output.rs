@@ -9,10 +9,10 @@ use super::CatchUpTransport;
 use crate::control::lane::wire::LaneMessage;
 use crate::frame::levels::LEVEL_4;
 use crate::journal::Disk;
-use crate::journal::files::LogFiles;
 use crate::journal::output::History;
 use crate::journal::output::fetch::HistoryFetch;
 use crate::journal::output::source::HistorySource;
+use crate::journal::segment::files::LogFiles;
 use crate::link::SharedWords;
 use crate::types::{Nanos, NodeId, Position};
 

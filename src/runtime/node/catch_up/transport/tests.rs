@@ -8,8 +8,8 @@ use std::thread;
 use std::time::Instant;
 
 use super::*;
-use crate::io::files::HostDisk;
-use crate::io::test_directory::TestDirectory;
+use crate::io::disk::files::HostDisk;
+use crate::io::disk::test_directory::TestDirectory;
 use crate::limits::SEGMENT_BYTES_MIN;
 use crate::link::{NoWake, SharedWords};
 use crate::runtime::environment::lane::{LaneStream, TcpLane};

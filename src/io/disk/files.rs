@@ -1,0 +1,440 @@
+//! The data directory of a node: files written and synced explicitly, one owner at a time.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::direct::{Direct, SharedRing};
+use super::file_system::{is_in_memory, overwrite_in_place};
+use super::host_files::is_host_file;
+use super::ownership::Owner;
+use super::recyclable::{can_recycle, open_pinned};
+use crate::io::process::background;
+use crate::journal::state::node_state::BootId;
+use crate::journal::{Disk, DurableFile, parse_segment_name};
+
+/// Name of the file whose lock says that a node owns the directory; it holds the node's process id.
+pub const LOCK_NAME: &str = "lock";
+/// Where Linux tells which boot this is.
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+/// A memory file system gets each page that is reserved: background work takes so many bytes of it at a time.
+const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
+
+/// The default [`Disk`]: a data directory, locked against other processes until the last clone is
+/// dropped.
+#[derive(Clone, Debug)]
+pub struct HostDisk {
+    directory: PathBuf,
+    owner: Owner,
+    ring: SharedRing,
+    _lock: Arc<Held>,
+}
+
+/// A file whose lock ends with it, also while a child that was just forked still has a copy of the descriptor.
+#[derive(Debug)]
+pub(crate) struct Held(pub(crate) File);
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let _ = self.0.unlock(); // else it ends when the last copy is closed
+    }
+}
+
+/// Why a data directory cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum DiskError {
+    /// Another process holds the lock.
+    #[error(
+        "{}: the data directory is in use by {}; stop that node first",
+        directory.display(),
+        holder.map_or("another process".to_owned(), |id| format!("process {id}"))
+    )]
+    InUse {
+        directory: PathBuf,
+        /// The process id in the lock file, if it has one.
+        holder: Option<u32>,
+    },
+    /// A system call failed.
+    #[error("{}: {error}", path.display())]
+    Host {
+        /// What was being worked on.
+        path: PathBuf,
+        /// The host's error.
+        #[source]
+        error: io::Error,
+    },
+}
+
+impl HostDisk {
+    /// Creates the directory if it is missing, and locks it.
+    ///
+    /// # Errors
+    /// The directory is in use, or cannot be created or written.
+    pub fn open(directory: &Path) -> Result<Self, DiskError> {
+        Self::open_as(directory, Owner::default(), true)
+    }
+
+    /// Locks the directory for a dry run: the lock file keeps its content.
+    pub(crate) fn open_unchanged(directory: &Path) -> Result<Self, DiskError> {
+        Self::open_as(directory, Owner::default(), false)
+    }
+
+    /// Like [`HostDisk::open`], for a tool that fills a data directory on behalf of a node. If the process is root, a missing
+    /// directory gets the owner of the nearest directory above it.
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn open_for_node(directory: &Path) -> Result<Self, DiskError> {
+        let above = directory.ancestors().find(|above| above.is_dir());
+        Self::open_as(directory, Owner::of_node(above.unwrap_or(Path::new("."))), true)
+    }
+
+    /// `creator` receives the directories that have to be created.
+    fn open_as(directory: &Path, creator: Owner, write_pid: bool) -> Result<Self, DiskError> {
+        let host = |path: &Path| {
+            let path = path.to_owned();
+            move |error| DiskError::Host { path, error }
+        };
+        create_directory(directory, creator).map_err(host(directory))?;
+        let path = directory.join(LOCK_NAME);
+        let owner = Owner::of_node(directory);
+        let lock = owner.open(File::options().read(true).write(true), &path, 0o600);
+        let mut lock = lock.map_err(host(&path))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                let mut text = String::new();
+                let holder =
+                    lock.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
+                return Err(DiskError::InUse { directory: directory.to_owned(), holder });
+            }
+            Err(TryLockError::Error(error)) => return Err(host(&path)(error)),
+        }
+        if write_pid {
+            lock.set_len(0).map_err(host(&path))?;
+            lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
+        }
+        Ok(Self {
+            directory: directory.to_owned(),
+            owner,
+            ring: SharedRing::default(),
+            _lock: Arc::new(Held(lock)),
+        })
+    }
+
+    /// The free space of its file system, in bytes.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn free_bytes(&self) -> io::Result<u64> {
+        crate::io::memory::hot_tier::free_bytes(&self.directory)
+    }
+
+    /// The path of the directory.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Creates the folders in the relative path `name`.
+    fn create_folders(&self, name: &str) -> io::Result<()> {
+        name.match_indices('/').try_for_each(|(end, _)| {
+            self.owner.create_directory(&self.directory.join(&name[..end]), 0o777)
+        })
+    }
+}
+
+impl Disk for HostDisk {
+    type File = HostFile;
+
+    fn open(&self, name: &str) -> io::Result<HostFile> {
+        let (mut options, path) = (OpenOptions::new(), self.directory.join(name));
+        options.read(true).write(true);
+        if parse_segment_name(name).is_none() {
+            return options.open(path).map(HostFile::of);
+        }
+        Ok(HostFile { file: open_pinned(&options, &path)?, direct: Some(Direct::new(&self.ring)) })
+    }
+
+    fn create(&self, name: &str) -> io::Result<HostFile> {
+        self.create_folders(name)?;
+        let path = self.directory.join(name);
+        let file = self.owner.create(File::options().read(true).write(true), &path, 0o600)?;
+        overwrite_in_place(&file);
+        Ok(HostFile::of(file))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        list_directory(&self.directory)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.create_folders(to)?;
+        fs::rename(self.directory.join(from), self.directory.join(to))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.directory.join(name))
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            if !is_host_file(&entry.file_name().to_string_lossy()) && entry.file_type()?.is_dir() {
+                File::open(entry.path())?.sync_all()?;
+            }
+        }
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn can_recycle(&self, name: &str) -> bool {
+        can_recycle(&self.directory.join(name))
+    }
+
+    fn space_left(&self) -> io::Result<Option<u64>> {
+        self.free_bytes().map(Some)
+    }
+}
+
+/// Makes a directory with all above it. Its name is on the disk when the one above was synced: else a power loss could take a
+/// node's whole directory with it, and with that what the node has promised.
+fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
+    let above = match directory.parent() {
+        None => return Ok(()),
+        Some(above) if above.as_os_str().is_empty() => Path::new("."),
+        Some(above) => above,
+    };
+    if !above.is_dir() {
+        create_directory(above, owner)?;
+    }
+    owner.create_directory(directory, 0o777)?;
+    match File::open(above).and_then(|above| above.sync_all()) {
+        // Who may not read it has not made anything in it just now.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Names of the files in a directory and in its folders, sorted. Files of the host are left out.
+pub(in crate::io) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if is_host_file(&name) {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            list_folder(&entry.path(), &name, &mut names)?;
+        } else {
+            names.push(name);
+        }
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if is_host_file(&name.to_string_lossy()) {
+            continue;
+        }
+        // A folder in a folder is nothing of ours: listed with a slash, so that it is noticed.
+        let slash = if entry.file_type()?.is_dir() { "/" } else { "" };
+        names.push(format!("{folder}/{}{slash}", name.to_string_lossy()));
+    }
+    Ok(())
+}
+
+/// An open file of a [`HostDisk`].
+#[derive(Debug)]
+pub struct HostFile {
+    file: File,
+    /// Only for a segment that was opened by its node.
+    direct: Option<Direct>,
+}
+
+impl HostFile {
+    /// A file that somebody opened in his own way.
+    pub(in crate::io) fn of(file: File) -> Self {
+        Self { file, direct: None }
+    }
+}
+
+/// Fills `bytes` as far as the file goes; returns how many there were.
+pub(in crate::io) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    let mut done = 0;
+    while done < bytes.len() {
+        let length = background::piece(bytes.len() - done);
+        match file.read_at(&mut bytes[done..done + length], offset + done as u64) {
+            Ok(0) => break,
+            Ok(read) => done += read,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
+impl DurableFile for HostFile {
+    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let mut done = 0;
+        while done < bytes.len() {
+            let length = background::piece(bytes.len() - done);
+            let _paused = self.direct.as_ref().map(Direct::pause);
+            self.file.write_all_at(&bytes[done..done + length], offset + done as u64)?;
+            done += length;
+        }
+        Ok(())
+    }
+
+    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
+        self.direct.as_mut().ok_or(ErrorKind::Unsupported)?.write(&self.file, writes)
+    }
+
+    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+        read_full(&self.file, bytes, offset)
+    }
+
+    fn created(&self) -> Option<u64> {
+        let created = self.file.metadata().ok()?.created().ok()?;
+        let since_epoch = created.duration_since(std::time::UNIX_EPOCH).ok()?;
+        u64::try_from(since_epoch.as_nanos()).ok().filter(|&nanos| nanos != 0)
+    }
+
+    #[allow(unsafe_code)] // a call that the standard library does not have
+    fn reserve(&mut self, length: u64) -> bool {
+        let in_pieces = background::is_entered() && is_in_memory(&self.file);
+        let piece = if in_pieces { RESERVE_BYTES } else { length.max(1) };
+        (0..length).step_by(piece as usize).all(|at| {
+            background::give_way();
+            let (at, bytes) = (at.cast_signed(), piece.min(length - at).cast_signed());
+            // SAFETY: takes numbers only, and the descriptor is open.
+            unsafe { libc::fallocate(self.file.as_raw_fd(), 0, at, bytes) == 0 }
+        })
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn set_length(&mut self, length: u64) -> io::Result<()> {
+        self.file.set_len(length)
+    }
+}
+
+/// Which boot of this machine it is.
+///
+/// # Errors
+/// The host's, or `InvalidData` for text that is no UUID.
+pub fn boot_id() -> io::Result<BootId> {
+    let text = fs::read_to_string(BOOT_ID_PATH)?;
+    let digits: Vec<u8> = text.trim().bytes().filter(|byte| *byte != b'-').collect();
+    let mut id = [0; 16];
+    hex::decode_to_slice(digits, &mut id).map_err(|_| ErrorKind::InvalidData)?;
+    Ok(BootId(id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::disk::test_directory::TestDirectory;
+
+    #[test]
+    fn one_writer_at_a_time_and_the_other_is_told_who() {
+        let directory = TestDirectory::new("files-lock");
+        let first = HostDisk::open(directory.path()).unwrap();
+        let error = HostDisk::open(directory.path()).unwrap_err().to_string();
+        assert!(error.contains(&std::process::id().to_string()), "{error}");
+        drop(first.clone());
+        assert!(HostDisk::open(directory.path()).is_err(), "a clone still holds it");
+        drop(first);
+        assert!(HostDisk::open(directory.path()).is_ok());
+        let held = Held(File::open(directory.path().join(LOCK_NAME)).unwrap());
+        held.0.lock().unwrap();
+        let in_a_child_that_was_just_forked = held.0.try_clone().unwrap();
+        drop(held);
+        assert!(HostDisk::open(directory.path()).is_ok());
+        drop(in_a_child_that_was_just_forked);
+    }
+
+    #[test]
+    fn a_directory_is_made_with_all_above_it_and_a_file_in_its_place_is_an_error() {
+        let directory = TestDirectory::new("files-made");
+        let deep = directory.path().join("a/b/c");
+        drop(HostDisk::open(&deep).unwrap());
+        assert!(deep.join(LOCK_NAME).exists());
+        let file = deep.join("file");
+        fs::write(&file, "").unwrap();
+        for path in [file.clone(), file.join("below")] {
+            let refused = HostDisk::open(&path).unwrap_err();
+            assert!(refused.to_string().contains("files-made"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn files_are_written_read_and_listed_with_one_level_of_folders() {
+        let directory = TestDirectory::new("files-io");
+        let disk = HostDisk::open(directory.path()).unwrap();
+        let mut file = disk.create("quarantine/a").unwrap();
+        file.write_at(b"abc", 5).unwrap();
+        file.sync().unwrap();
+        disk.sync_directory().unwrap();
+        fs::create_dir_all(directory.path().join("lost+found")).unwrap();
+        fs::create_dir_all(directory.path().join("quarantine/deeper")).unwrap();
+        assert_eq!(disk.list().unwrap(), ["lock", "quarantine/a", "quarantine/deeper/"]);
+        assert!(disk.free_bytes().unwrap() > 0);
+        let mut bytes = [1; 16];
+        assert_eq!(disk.open("quarantine/a").unwrap().read_at(&mut bytes, 0).unwrap(), 8);
+        assert_eq!(&bytes[..8], b"\0\0\0\0\0abc");
+        disk.rename("quarantine/a", "b").unwrap();
+        assert_eq!(disk.create("b").unwrap_err().kind(), ErrorKind::AlreadyExists);
+        disk.remove("b").unwrap();
+        assert_eq!(disk.open("b").unwrap_err().kind(), ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn every_boot_has_an_id() {
+        assert_ne!(boot_id().unwrap(), BootId::default());
+    }
+
+    #[test]
+    fn what_is_reserved_has_its_room_reads_as_zeroes_and_leaves_what_was_written() {
+        use std::os::unix::fs::MetadataExt;
+        let directory = TestDirectory::new("reserve");
+        let path = directory.path().join("file");
+        let mut file = HostFile::of(File::create(&path).unwrap());
+        file.write_at(&[7], 0).unwrap();
+        if !file.reserve(1 << 16) {
+            return eprintln!("SKIPPED: this file system reserves nothing");
+        }
+        assert!(fs::metadata(&path).unwrap().blocks() * 512 >= 1 << 16);
+        assert_eq!(fs::read(path).unwrap(), [vec![7], vec![0; 0xFFFF]].concat());
+    }
+
+    #[test]
+    fn in_memory_background_work_reserves_all_of_it_in_pieces() {
+        use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+        let mut options = OpenOptions::new();
+        options.write(true).custom_flags(libc::O_TMPFILE);
+        let Ok(file) = options.open(crate::io::memory::hot_tier::MEMORY_DIRECTORY) else {
+            return eprintln!("SKIPPED: there is no memory file system");
+        };
+        assert!(is_in_memory(&file) && !is_in_memory(&File::open(BOOT_ID_PATH).unwrap()));
+        let (mut file, length) = (HostFile::of(file), 3 * RESERVE_BYTES + 1);
+        background::enter();
+        let reserved = file.reserve(length);
+        background::enter_if(false);
+        let found = file.file.metadata().unwrap();
+        assert!(reserved && found.len() == length && found.blocks() * 512 >= length);
+    }
+}

@@ -1,0 +1,13 @@
+//! Files: the data directory, backups and archives.
+
+pub mod archive;
+pub mod backup_folder;
+mod direct;
+pub(super) mod file_system;
+pub mod files;
+pub(crate) mod host_files;
+pub mod ownership;
+pub mod read_only;
+pub(super) mod recyclable;
+#[cfg(test)]
+pub(crate) mod test_directory;

@@ -1,0 +1,53 @@
+//! Decides whether a segment file can be overwritten without anybody else seeing it change.
+#![allow(unsafe_code)] // system calls that the standard library does not have
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+use super::file_system::overwrites_in_place;
+
+/// `F_SETSIG` of linux/fcntl.h.
+const SET_SIGNAL: libc::c_int = 10;
+
+/// See [`Disk::can_recycle`](crate::journal::Disk::can_recycle).
+pub(in crate::io) fn can_recycle(path: &Path) -> bool {
+    let opened = File::options().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path);
+    opened.is_ok_and(|file| {
+        overwrites_in_place(&file)
+            && is_open_only_here(&file)
+            && file
+                .metadata()
+                .is_ok_and(|found| found.nlink() == 1 && own_blocks(&file, found.len()))
+    })
+}
+
+/// Opens a file that will not be recycled while it is open.
+pub(in crate::io) fn open_pinned(options: &OpenOptions, path: &Path) -> io::Result<File> {
+    let file = options.open(path)?;
+    // The kernel looks up the name before it counts the reader. A name that still exists proves
+    // that the file was not recycled in between.
+    fs::metadata(path).map(|_| file)
+}
+
+/// The kernel grants a write lease only if no process has another descriptor or mapping of the file.
+fn is_open_only_here(file: &File) -> bool {
+    // SAFETY: these commands take numbers only, and the descriptor is open.
+    let set =
+        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) == 0 };
+    // An open during the lease sends a signal. SIGIO would end the process; SIGURG is ignored.
+    set(SET_SIGNAL, libc::SIGURG)
+        && set(libc::F_SETLEASE, libc::F_WRLCK)
+        && set(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
+/// Allocates holes and unshares reflinked blocks, so that no later write needs space.
+fn own_blocks(file: &File, length: u64) -> bool {
+    // SAFETY: takes numbers only, and the descriptor is open.
+    let allocate =
+        |mode| unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, length.cast_signed()) == 0 };
+    allocate(libc::FALLOC_FL_UNSHARE_RANGE)
+        || (io::Error::last_os_error().raw_os_error() == Some(libc::EOPNOTSUPP) && allocate(0))
+}

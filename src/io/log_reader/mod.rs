@@ -1,0 +1,683 @@
+//! Reads a node's log from another thread or process. Start with [`LogReader`].
+
+mod files;
+mod ignored;
+mod place;
+mod repeats;
+mod runs;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use self::files::{Files, Place};
+use self::runs::Runs;
+use super::disk::files::read_full;
+use super::memory::hot_tier::{list_segments, told_tier};
+use super::memory::shared_page::SharedReader;
+use super::process::background::{self, Pace};
+use crate::frame::skip::Skipped;
+use crate::frame::{FrameHeader, Predecessor, run};
+use crate::journal::segment::end_marker::Remainder;
+use crate::journal::segment::header::{Content, HeaderError, SegmentHeader};
+use crate::journal::segment::reader::{
+    Cause, Found, FrameWalker, HeldFrames, LogBytes, Trouble, segment_of_sequence,
+};
+use crate::journal::segment::sync_marker::Seal;
+use crate::journal::segment_name;
+use crate::journal::state::node_state::{
+    NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state,
+};
+use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
+
+pub use ignored::{Ignored, IgnoredCommands};
+pub use place::{Reads, Target};
+pub use repeats::Repeats;
+
+/// Options for [`LogReader::open`]. The default reads committed entries from both tiers.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ReadOptions {
+    /// Also read past the commit position. A new leader may still truncate those entries.
+    pub uncommitted: bool,
+    /// Which copies of the segments to read.
+    pub tiers: Tiers,
+}
+
+/// Which copies of a node's segments a reader uses.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Tiers {
+    /// The in-memory (hot) segments where they exist, otherwise the files on disk.
+    #[default]
+    Both,
+    /// Only the files on disk, up to the position that is synced.
+    Durable,
+}
+
+/// Where a segment file is stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Tier {
+    /// In the data directory, or opened by its own path.
+    Durable,
+    /// In the hot tier (`node.hot_dir`).
+    Hot,
+}
+
+/// A segment file, as listed by [`LogReader::segments`].
+#[derive(Clone, Debug)]
+pub struct SegmentFile {
+    /// Path of the file.
+    pub path: PathBuf,
+    /// The tier that holds the file.
+    pub tier: Tier,
+    /// Log position of its first frame: from the file name, or for a single file from its header.
+    pub base: Position,
+    /// File size in bytes, including the header page.
+    pub bytes: u64,
+    /// The decoded header. [`HeaderError::Blank`] for a segment that is allocated but unused.
+    pub header: Result<SegmentHeader, HeaderError>,
+    /// The newest seal (sync marker) in the header page.
+    pub seal: Option<Seal>,
+}
+
+/// Why a log cannot be opened or refreshed.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The directory has no segment with a valid header.
+    #[error("{}: no log segments found", path.display())]
+    NoSegments {
+        /// The directory that was searched.
+        path: PathBuf,
+    },
+    /// The file is not a log segment, or its header is damaged.
+    #[error("{}: {error}", path.display())]
+    Header {
+        /// The path of the invalid file.
+        path: PathBuf,
+        /// What is wrong with its header page.
+        #[source]
+        error: HeaderError,
+    },
+    /// The directory has segments of two groups.
+    #[error(
+        "{}: belongs to group {:016x}, but the earlier segments belong to group {:016x}",
+        path.display(),
+        found.0,
+        expected.0
+    )]
+    Groups {
+        /// The first file of the second group.
+        path: PathBuf,
+        /// The group id in that file.
+        found: GroupId,
+        /// The group id in the earlier segments.
+        expected: GroupId,
+    },
+    /// A file or directory cannot be read.
+    #[error("{}: {error}", path.display())]
+    Host {
+        /// What was being read.
+        path: PathBuf,
+        /// The operating system's error.
+        #[source]
+        error: io::Error,
+    },
+}
+
+/// Reads the entries of a running or stopped node, and verifies their checksums.
+///
+/// The reader takes no locks and writes nothing, so the node is not affected. By default it stops
+/// at the commit position: the one that a running node publishes, or else the last one recorded in
+/// the files. After a crash the recorded position can lag behind what was committed.
+///
+/// The commands of a [run] are returned one by one. They share a checksum, and their positions are
+/// not byte offsets. An entry ends at its position plus [`FrameHeader::span`].
+///
+/// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
+///
+/// ```no_run
+/// use quorate::io::{LogReader, ReadOptions};
+///
+/// let mut reader = LogReader::open("group/node-0".as_ref(), ReadOptions::default())?;
+/// loop {
+///     while let Some(entry) = reader.next_frame()? {
+///         println!("{}: {} bytes", entry.header.sequence(), entry.payload.len());
+///     }
+///     std::thread::sleep(std::time::Duration::from_millis(10));
+///     reader.keep_up()?;
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct LogReader {
+    path: PathBuf,
+    options: ReadOptions,
+    group: GroupId,
+    /// By base; of one base the durable file first.
+    segments: Vec<SegmentFile>,
+    tier: Option<PathBuf>,
+    shared: Option<SharedReader>,
+    /// Commit position that an orderly stop left in the node state.
+    marked: Option<Commit>,
+    /// What was read below this was committed by then, and is in the log for good.
+    settled: Position,
+    /// See [`LogReader::end_here`].
+    end: Position,
+    walker: FrameWalker<Files>,
+    runs: Runs,
+}
+
+impl LogReader {
+    /// Opens a data directory, a directory of copied segments, or a single segment or quarantine
+    /// file. Reading starts at the oldest entry. A single file is read to its end.
+    ///
+    /// # Errors
+    /// The path is unreadable, or does not hold the log of exactly one group.
+    pub fn open(path: &Path, options: ReadOptions) -> Result<Self, OpenError> {
+        let single = fs::metadata(path).map_err(host(path))?.is_file();
+        let tier = if single { None } else { told_tier(path).ok().filter(|tier| tier.is_dir()) };
+        let segments = if single {
+            let (header, seal, bytes) = read_page(path, None).map_err(host(path))?;
+            let found = header.map_err(|error| OpenError::Header { path: path.into(), error })?;
+            let (path, base) = (path.to_path_buf(), found.before.position);
+            vec![SegmentFile { path, tier: Tier::Durable, base, bytes, header: Ok(found), seal }]
+        } else {
+            list(path, tier.as_deref(), options)?
+        };
+        let first = segments.iter().find_map(|segment| segment.header.ok());
+        let first = first.ok_or_else(|| OpenError::NoSegments { path: path.into() })?;
+        let place = if single {
+            Place::File(path.into(), first.before.position)
+        } else {
+            Place::Directories(directories(path, tier.as_deref(), options))
+        };
+        let cut = first.content == Content::Quarantine;
+        let files = Files { cut, ..Files::new(first.segment_bytes, place) };
+        Ok(Self::over(path, options, segments, tier, first, files))
+    }
+
+    /// A reader of these files, which starts behind what `first` says stands before it.
+    fn over(
+        path: &Path,
+        options: ReadOptions,
+        segments: Vec<SegmentFile>,
+        tier: Option<PathBuf>,
+        first: SegmentHeader,
+        files: Files,
+    ) -> Self {
+        let mut reader = Self {
+            path: path.into(),
+            options,
+            group: first.group,
+            segments,
+            tier,
+            shared: None,
+            marked: None,
+            settled: Position(0),
+            end: Position(u64::MAX),
+            walker: FrameWalker::new(files, first.segment_bytes, first.before),
+            runs: Runs::default(),
+        };
+        reader.find_page();
+        reader.settled = reader.committed();
+        reader
+    }
+
+    /// The group that wrote this log.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The segment size in bytes, without the header page.
+    #[must_use]
+    pub fn segment_bytes(&self) -> u64 {
+        self.walker.source().segment_bytes
+    }
+
+    /// The segment files as of the last [`refresh`](Self::refresh), ordered by base position. A
+    /// segment in both tiers is listed twice, the file on disk first.
+    #[must_use]
+    pub fn segments(&self) -> &[SegmentFile] {
+        &self.segments
+    }
+
+    /// The node's hot-tier directory. `None` if it is gone, or the data directory is a copy.
+    #[must_use]
+    pub fn tier(&self) -> Option<&Path> {
+        self.tier.as_deref()
+    }
+
+    /// The counters that the node publishes. They outlive the node: check [`is_live`](Self::is_live).
+    #[must_use]
+    pub fn shared(&self) -> Option<&SharedReader> {
+        self.shared.as_ref()
+    }
+
+    /// The newest seal, which records how far the log was synced.
+    #[must_use]
+    pub fn seal(&self) -> Option<Seal> {
+        self.segments.iter().filter_map(|segment| segment.seal).max_by_key(Seal::order)
+    }
+
+    /// The commit position that the node publishes, or else the last one recorded in the files.
+    #[must_use]
+    pub fn commit(&self) -> Option<Commit> {
+        self.published().map(SharedReader::commit).or_else(|| self.recorded())
+    }
+
+    /// The node's counters, unless they were left blank by a command that opened the log without running the node.
+    fn published(&self) -> Option<&SharedReader> {
+        let is_valid =
+            |shared: &&SharedReader| shared.commit().0 > Position(0) || shared.node_runs();
+        self.shared.as_ref().filter(is_valid)
+    }
+
+    /// The commit position that the files record: the newest seal, or the mark of an orderly stop.
+    fn recorded(&self) -> Option<Commit> {
+        self.seal().map(|seal| seal.known_commit).max(self.marked)
+    }
+
+    /// Whether a node is running on this data directory.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        self.shared.as_ref().is_some_and(SharedReader::node_runs)
+    }
+
+    /// Whether the [limit](Self::limit) is the commit position.
+    #[must_use]
+    pub fn stops_at_commit(&self) -> bool {
+        !self.options.uncommitted && matches!(self.walker.source().place, Place::Directories(_))
+    }
+
+    /// Freezes the limit until the next [`keep_up`](Self::keep_up), so that a reader that is slower
+    /// than a running node still reaches an end.
+    pub fn end_here(&mut self) {
+        if self.is_live() {
+            self.end = self.limit();
+        }
+    }
+
+    /// The position at which reading currently stops. `u64::MAX` means the end of the files.
+    #[must_use]
+    pub fn limit(&self) -> Position {
+        self.limit_of_log().min(self.end)
+    }
+
+    fn limit_of_log(&self) -> Position {
+        let stops = self.stops_at_commit();
+        let (limit, durable) = match self.published() {
+            Some(shared) if stops => (shared.readable(), shared.durable().position()),
+            // What lies above is being written, or has come out of order: it would look torn.
+            Some(shared) if shared.node_runs() => {
+                (shared.verified().position(), shared.durable().position())
+            }
+            None if stops && self.options.tiers == Tiers::Both => {
+                return self.recorded().map_or(Position(0), Commit::position);
+            }
+            None if stops => {
+                (self.recorded().map_or(Position(0), Commit::position), self.certain())
+            }
+            _ => return Position(u64::MAX),
+        };
+        if self.options.tiers == Tiers::Durable { limit.min(durable) } else { limit }
+    }
+
+    /// The position from which a running node may still truncate entries that were already read.
+    /// `None` if they were all committed, or no node is running.
+    #[must_use]
+    pub fn unsettled(&self) -> Option<Position> {
+        let is_above = self.options.uncommitted && self.settled < self.before().position;
+        (is_above && self.is_live()).then_some(self.settled)
+    }
+
+    /// What a power loss has left for certain: the newest batch may lack parts of what its seal claims.
+    fn certain(&self) -> Position {
+        let sealed = self.seal().map(|seal| seal.certain.position);
+        sealed.max(self.marked.map(Commit::position)).unwrap_or(Position(0))
+    }
+
+    /// The read position, with the sequence number, term and checksum of the entry before it.
+    #[must_use]
+    pub fn before(&self) -> Predecessor {
+        self.runs.inside().unwrap_or(self.walker.before())
+    }
+
+    /// Returns the next frame, padding included, or `None` at the [limit](Self::limit). To follow a
+    /// running node, call [`keep_up`](Self::keep_up) after `None` and try again.
+    ///
+    /// # Errors
+    /// The frame is damaged or unreadable, or retention has deleted it ([`Cause::Gone`]). Without a
+    /// limit the end of the log is an error too: see [`Trouble::may_be_end`].
+    #[inline(always)]
+    pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+        if self.runs.inside().is_some() {
+            return self.next_in_run();
+        }
+        // The words that a node shares are looked at once for many frames: each look takes them away from the core that writes.
+        match self.walker.held_limit() {
+            Some(limit) => Ok(self.runs.enter(self.walker.next_frame(limit)?)),
+            None => self.read_on(),
+        }
+    }
+
+    /// The next frame, of which no byte was read yet.
+    #[inline(never)]
+    fn read_on(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+        let position = self.walker.before().position;
+        if let Some(first) = self.walker.source().gone(position) {
+            return Err(Trouble { position, cause: Cause::Gone(first) });
+        }
+        let committed = self.committed();
+        let found = self.walker.next_frame(self.limit())?;
+        // It chains, so all before it was in the log after that look.
+        if found.is_some() {
+            self.settled = self.settled.max(committed);
+        }
+        Ok(self.runs.enter(found))
+    }
+
+    fn committed(&self) -> Position {
+        self.shared.as_ref().map_or(Position(0), SharedReader::readable)
+    }
+
+    /// Whether retention has deleted the segment that held `position`.
+    #[must_use]
+    pub fn has_left(&self, position: Position) -> bool {
+        self.walker.source().gone(position).is_some()
+    }
+
+    /// Iterates over the frames that are already buffered, up to the next run. This is faster than
+    /// [`next_frame`](Self::next_frame). Call that afterwards to refill the buffer.
+    #[inline(always)]
+    pub fn held_frames(&mut self) -> HeldFrames<'_> {
+        let mut frames = self.walker.held_frames();
+        if !self.runs.stay_packed {
+            frames.stop_at_runs(self.runs.inside().is_some());
+        }
+        frames
+    }
+
+    /// Returns the entries that later skip records name, as far as the log can be read now. The
+    /// reader stays where it is. Pass them to a state before you replay the log into it.
+    pub fn skipped_entries(&mut self) -> Skipped {
+        let (before, end) = (self.before(), self.limit());
+        let mut skipped = Skipped::default();
+        if self.runs.inside().is_some() {
+            let _ = self.next_in_run(); // positions the walker after a restart
+        }
+        while let Ok(Some(found)) = self.walker.next_frame(end) {
+            skipped.note(&found.header, found.payload);
+        }
+        self.restart(before);
+        skipped
+    }
+
+    /// Continues after the entry `before`, which is not verified. Use it to read past damage.
+    pub fn restart(&mut self, before: Predecessor) {
+        self.runs.restart(before);
+        if before.is_between_frames() {
+            self.walker.restart(before);
+        }
+    }
+
+    /// Copies unverified log bytes from `position` on, and returns their number. The range must
+    /// lie within one segment. After the end of the log, a recycled file holds stale bytes.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn bytes_at(&self, position: Position, bytes: &mut [u8]) -> io::Result<usize> {
+        self.walker.source().read(position, bytes)
+    }
+
+    /// Whether the segment holds any data from `position`, a frame boundary, to its end. Zeros and the
+    /// stale bytes of a recycled file are not data. Unreadable bytes are.
+    #[must_use]
+    pub fn has_data_from(&self, position: Position) -> bool {
+        let end = position.segment_base(self.segment_bytes()).plus(self.segment_bytes());
+        Remainder::of(self.walker.source(), position..end, position).data_end.is_some()
+    }
+
+    /// The file that holds `position`, and the offset in that file. For a command inside a run,
+    /// that is the offset of the length before the command.
+    #[must_use]
+    pub fn place_of(&self, position: Position) -> Option<(PathBuf, u64)> {
+        let position = self.stored_at(position).unwrap_or(position);
+        let files = self.walker.source();
+        let place = |path: &Path, base: Position| {
+            let offset = position.0.checked_sub(base.0)?;
+            Some((path.to_path_buf(), SEGMENT_HEADER_BYTES as u64 + offset))
+        };
+        match &files.place {
+            Place::File(path, base) => place(path, *base),
+            Place::Directories(_) => {
+                let base = position.segment_base(files.segment_bytes);
+                let here = |segment: &&SegmentFile| segment.base == base;
+                let hot =
+                    |segment: &&SegmentFile| segment.tier == Tier::Hot && segment.header.is_ok();
+                let found = self.segments.iter().filter(here).find(hot);
+                let found = found.or_else(|| self.segments.iter().find(here))?;
+                place(&found.path, base)
+            }
+        }
+    }
+
+    /// Lists the segments again, and reconnects to a node that has restarted.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open). The reader stays usable.
+    pub fn refresh(&mut self) -> Result<(), OpenError> {
+        if matches!(self.walker.source().place, Place::File(..)) {
+            return Ok(());
+        }
+        let tier = told_tier(&self.path).ok().filter(|tier| tier.is_dir());
+        self.segments = list(&self.path, tier.as_deref(), self.options)?;
+        self.tier = tier;
+        let place = directories(&self.path, self.tier.as_deref(), self.options);
+        let files = self.walker.source_mut();
+        files.place = Place::Directories(place);
+        files.open.take();
+        self.find_page();
+        Ok(())
+    }
+
+    /// Undoes [`end_here`](Self::end_here), and refreshes only if the node has stopped or entered a
+    /// new segment. It is cheap enough to call in a polling loop, but [`seal`](Self::seal) may be stale.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open). The reader stays usable.
+    pub fn keep_up(&mut self) -> Result<(), OpenError> {
+        self.end = Position(u64::MAX);
+        let last = Position(self.limit().0.saturating_sub(1)).segment_base(self.segment_bytes());
+        let is_last = |segment: &SegmentFile| segment.base == last && segment.header.is_ok();
+        if self.is_live() && self.segments.iter().rev().any(is_last) {
+            return Ok(());
+        }
+        self.refresh()
+    }
+
+    /// Moves to the first entry with at least this sequence number.
+    /// Returns false if the [limit](Self::limit) comes first.
+    ///
+    /// # Errors
+    /// A frame on the way is damaged, deleted or unreadable.
+    pub fn seek_sequence(&mut self, sequence: Sequence) -> Result<bool, Trouble> {
+        let starts = self.starts();
+        let number = segment_of_sequence(&starts, sequence).unwrap_or(0);
+        self.seek_from(&starts, number, None, |at, header| {
+            Target::Sequence(sequence).entries_before(at, header)
+        })
+    }
+
+    /// Moves to the first entry whose position is at least `position`.
+    /// Returns false if the [limit](Self::limit) comes first.
+    ///
+    /// To continue after an entry, pass its position plus [`FrameHeader::span`], or plus 1.
+    ///
+    /// # Errors
+    /// A frame on the way is damaged, deleted or unreadable. In a [run], a position that is neither
+    /// a command's nor one more than that gives [`NoEntry`](crate::frame::FrameError::NoEntry).
+    pub fn seek_position(&mut self, position: Position) -> Result<bool, Trouble> {
+        let starts = self.starts();
+        let number = starts.partition_point(|start| start.position <= position).saturating_sub(1);
+        self.seek_from(&starts, number, Some(position), |at, header| {
+            run::entries_below(at, header, position)
+        })
+    }
+
+    /// Moves to the first entry at or after `time`.
+    /// Returns false if the [limit](Self::limit) comes first.
+    ///
+    /// # Errors
+    /// A frame on the way is damaged, deleted or unreadable.
+    pub fn seek_time(&mut self, time: Timestamp) -> Result<bool, Trouble> {
+        let starts = self.starts();
+        let number = self.number_before(&starts, time).saturating_sub(1);
+        self.seek_from(&starts, number, None, |at, header| {
+            Target::Time(time).entries_before(at, header)
+        })
+    }
+
+    /// The timestamp of a segment's first frame, if it is readable.
+    #[must_use]
+    pub fn time_at(&self, start: Position) -> Option<Timestamp> {
+        self.walker.source().time_at(start)
+    }
+
+    /// The start of the last segment that begins before `time`, from which a search for `time` can
+    /// start. `None` if no segment begins that early.
+    #[must_use]
+    pub fn segment_before(&self, time: Timestamp) -> Option<Predecessor> {
+        let starts = self.starts();
+        let number = self.number_before(&starts, time);
+        starts.get(number.checked_sub(1)?).copied()
+    }
+
+    /// How many of these segments begin before `time`.
+    fn number_before(&self, starts: &[Predecessor], time: Timestamp) -> usize {
+        let files = self.walker.source();
+        let earlier = |start: &Predecessor| files.time_at(start.position).is_some_and(|t| t < time);
+        starts.partition_point(earlier)
+    }
+
+    fn seek_from(
+        &mut self,
+        starts: &[Predecessor],
+        number: usize,
+        position: Option<Position>,
+        unwanted: impl Fn(Position, &FrameHeader) -> u64,
+    ) -> Result<bool, Trouble> {
+        let limit = self.limit();
+        if let Some(&start) = starts.get(number) {
+            self.restart(start);
+        }
+        let mut pace = Pace::default();
+        self.advance_past(limit, position, |at, header| {
+            pace.give_way_at(at);
+            unwanted(at, header)
+        })
+    }
+
+    /// What stands before each segment below the limit.
+    fn starts(&self) -> Vec<Predecessor> {
+        let limit = self.limit();
+        let headers = self.segments.iter().filter_map(|segment| segment.header.ok());
+        let mut starts: Vec<_> = headers.map(|header| header.before).collect();
+        starts.retain(|start| start.position < limit);
+        starts.dedup_by_key(|start| start.position);
+        starts
+    }
+
+    fn find_page(&mut self) {
+        background::give_way();
+        if matches!(self.walker.source().place, Place::Directories(_)) {
+            self.marked = clean_mark(&self.path, self.group);
+        }
+        let Some(tier) = &self.tier else {
+            self.shared = None;
+            return;
+        };
+        if !self.shared.as_ref().is_some_and(|shared| shared.is_current(tier)) {
+            self.shared = SharedReader::open(tier).ok();
+        }
+    }
+}
+
+type Page = (Result<SegmentHeader, HeaderError>, Option<Seal>, u64);
+
+/// Header, newest seal and length of a file. With a base: it must be the segment of that name.
+fn read_page(path: &Path, base: Option<Position>) -> io::Result<Page> {
+    let file = File::open(path)?;
+    let mut page = [0; SEGMENT_HEADER_BYTES];
+    let read = read_full(&file, &mut page, 0)?;
+    let header = SegmentHeader::decode(&page[..read]).and_then(|header| match base {
+        Some(expected) if header.before.position != expected => {
+            Err(HeaderError::Base { found: header.before.position, expected })
+        }
+        Some(_) if header.content != Content::Segment => {
+            Err(HeaderError::Field { field: "content", value: header.content as u64 })
+        }
+        _ => Ok(header),
+    });
+    if header.is_err() {
+        fs::metadata(path)?; // a hot file that was given back since it was opened is not damaged, but gone
+    }
+    let seal = header.ok().and_then(|header| Seal::newest(&page, header.group));
+    Ok((header, seal, file.metadata()?.len()))
+}
+
+/// The commit position in the clean mark of the node state, if it is whole and of this group.
+fn clean_mark(data: &Path, group: GroupId) -> Option<Commit> {
+    let bytes = fs::read(data.join(NODE_STATE_NAME)).ok()?;
+    let copies =
+        bytes.chunks(NODE_STATE_COPY_BYTES).filter_map(|copy| decode_node_state(copy).ok());
+    let (state, _) = copies.max_by_key(|&(_, number)| number)?;
+    state.clean_mark.filter(|_| state.group == group).map(|mark| mark.commit)
+}
+
+fn directories(data: &Path, tier: Option<&Path>, options: ReadOptions) -> Vec<(Tier, PathBuf)> {
+    let hot = tier.filter(|_| options.tiers == Tiers::Both).map(|tier| (Tier::Hot, tier.into()));
+    hot.into_iter().chain([(Tier::Durable, data.into())]).collect()
+}
+
+/// The segment files of a node. Hot files of another group are not its own, and left out.
+fn list(
+    data: &Path,
+    tier: Option<&Path>,
+    options: ReadOptions,
+) -> Result<Vec<SegmentFile>, OpenError> {
+    let mut found = Vec::new();
+    let mut group = None;
+    for (tier, directory) in directories(data, tier, options).into_iter().rev() {
+        background::give_way();
+        for base in list_segments(&directory).map_err(host(&directory))? {
+            let path = directory.join(segment_name(base));
+            let (header, seal, bytes) = match read_page(&path, Some(base)) {
+                Ok(page) => page,
+                // Retired since it was listed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(host(&path)(error)),
+            };
+            if let Ok(header) = header {
+                let expected = *group.get_or_insert(header.group);
+                if header.group != expected && tier == Tier::Hot {
+                    continue;
+                }
+                if header.group != expected {
+                    return Err(OpenError::Groups { path, found: header.group, expected });
+                }
+            }
+            found.push(SegmentFile { path, tier, base, bytes, header, seal });
+        }
+    }
+    found.sort_by_key(|segment| (segment.base, segment.tier));
+    Ok(found)
+}
+
+fn host(path: &Path) -> impl Fn(io::Error) -> OpenError + use<> {
+    let path = path.to_path_buf();
+    move |error| OpenError::Host { path: path.clone(), error }
+}
+
+#[cfg(test)]
+mod tests;

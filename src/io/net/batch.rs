@@ -1,0 +1,352 @@
+//! Cuts bytes into datagrams and hands them to the host: straight from the caller's slices, runs of them in one call.
+//!
+//! A run is what segmentation offload (GSO) takes: datagrams of equal length, of which the last may be shorter. Where the host
+//! or the path refuses it, the same datagrams go out one by one.
+
+use core::ops::Range;
+use std::io::{self, IoSlice};
+
+use socket2::{MsgHdr, SockAddr, Socket};
+use zerocopy::little_endian::U64;
+use zerocopy::{Immutable, IntoBytes};
+
+use super::cipher::{Cipher, OVERHEAD_BYTES};
+use super::udp::NetworkCounters;
+use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::keys::KeyKind;
+use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+
+/// Datagrams that the host takes in one run, at most (`UDP_MAX_SEGMENTS` of the oldest kernels that know runs).
+pub(super) const RUN_DATAGRAMS_MAX: usize = 64;
+/// Bytes of one run, at most: the largest UDP payload over IPv6.
+const RUN_BYTES_MAX: usize = 65_487;
+/// Slices per datagram: header, prefix, body, tag.
+const SLICES: usize = 4;
+/// `UDP_SEGMENT`, the option and its control message (`linux/udp.h`).
+const UDP_SEGMENT: i32 = 103;
+
+/// The sending half of a socket.
+#[derive(Debug)]
+pub(super) struct Batcher {
+    headers: Box<[DatagramHeader]>,
+    tags: Box<[U64]>,
+    /// The datagrams of an encrypted run, back to back.
+    ciphertext: Box<[u8]>,
+    offload: bool,
+    /// Error number of the last send that failed.
+    errno: Option<i32>,
+    control: SegmentControl,
+}
+
+/// The control message that says how long the datagrams of a run are.
+#[derive(Clone, Copy, Debug, IntoBytes, Immutable)]
+#[repr(C, align(8))]
+struct SegmentControl {
+    length: u64,
+    level: i32,
+    kind: i32,
+    segment: u16,
+    rest: [u8; 6],
+}
+
+/// Datagrams that are ready to go: their numbered headers lie in the batcher, and so do their tags.
+pub(super) struct Run<'a> {
+    prefix: &'a [u8],
+    bytes: &'a [u8],
+    /// Bytes that the MAC or the encryption adds to each datagram.
+    tag_bytes: usize,
+    encrypted: bool,
+    /// Bytes of the body of each but the last.
+    each: usize,
+    datagrams: usize,
+}
+
+impl Batcher {
+    /// With `offload`, runs go out in one call.
+    pub(super) fn new(template: DatagramHeader, offload: bool) -> Self {
+        Self {
+            headers: vec![template; RUN_DATAGRAMS_MAX].into_boxed_slice(),
+            tags: vec![U64::new(0); RUN_DATAGRAMS_MAX].into_boxed_slice(),
+            ciphertext: vec![0; DATAGRAM_BYTES_MAX].into_boxed_slice(),
+            offload,
+            errno: None,
+            control: SegmentControl {
+                length: 18, // the 16 bytes before and the 2 of the segment's length
+                level: libc::SOL_UDP,
+                kind: UDP_SEGMENT,
+                segment: 0,
+                rest: [0; 6],
+            },
+        }
+    }
+
+    /// Whether runs go out in one call.
+    pub(super) fn offload(&self) -> bool {
+        self.offload
+    }
+
+    /// Error number of the last send that failed.
+    pub(super) fn errno(&self) -> Option<i32> {
+        self.errno
+    }
+
+    /// Takes the next run off `bytes`, with `each` bytes of it in a datagram; the guard numbers its headers and makes its tags.
+    pub(super) fn next_run<'a>(
+        &mut self,
+        guard: &mut Guard,
+        header: &DatagramHeader,
+        prefix: &'a [u8],
+        each: usize,
+        bytes: &mut &'a [u8],
+        offset: u64,
+    ) -> Run<'a> {
+        let sizes = (each, guard.tag_bytes());
+        let run = self.number_run(guard, header, prefix, sizes, bytes, offset);
+        if guard.is_keyed() {
+            for (n, place) in self.tags[..run.datagrams].iter_mut().enumerate() {
+                *place = guard.tag(&self.headers[n], [prefix, run.body(n)]);
+            }
+        }
+        run
+    }
+
+    /// Like [`Batcher::next_run`], but encrypts the datagrams, once for all their recipients.
+    #[inline(never)]
+    pub(super) fn next_encrypted_run<'a>(
+        &mut self,
+        (guard, cipher): (&mut Guard, &mut Cipher),
+        header: &DatagramHeader,
+        prefix: &'a [u8],
+        each: usize,
+        bytes: &mut &'a [u8],
+        offset: u64,
+    ) -> Run<'a> {
+        let run = self.number_run(guard, header, prefix, (each, OVERHEAD_BYTES), bytes, offset);
+        let kind = KeyKind::of(header);
+        for (n, numbered) in self.headers[..run.datagrams].iter().enumerate() {
+            let parts = [numbered.as_bytes(), prefix, run.body(n)];
+            cipher.encrypt(kind, &parts, &mut self.ciphertext[run.place(n)]);
+        }
+        Run { encrypted: true, ..run }
+    }
+
+    #[inline(always)]
+    fn number_run<'a>(
+        &mut self,
+        guard: &mut Guard,
+        header: &DatagramHeader,
+        prefix: &'a [u8],
+        (each, tag_bytes): (usize, usize),
+        bytes: &mut &'a [u8],
+        offset: u64,
+    ) -> Run<'a> {
+        let datagram = DATAGRAM_HEADER_BYTES + prefix.len() + each + tag_bytes;
+        let most = if self.offload { (RUN_BYTES_MAX / datagram).min(RUN_DATAGRAMS_MAX) } else { 1 };
+        let datagrams = bytes.len().div_ceil(each).clamp(1, most.max(1));
+        let (body, rest) = bytes.split_at(bytes.len().min(datagrams * each));
+        *bytes = rest;
+        for (n, place) in self.headers[..datagrams].iter_mut().enumerate() {
+            *place = *header;
+            place.position.set(header.position.get() + offset + (n * each) as u64);
+            if n + 1 < datagrams || !rest.is_empty() {
+                place.flags &= !FLAG_PADS;
+            }
+            guard.number(place);
+        }
+        Run { prefix, bytes: body, tag_bytes, encrypted: false, each, datagrams }
+    }
+
+    /// Sends the run to one address. Returns whether the socket's buffer was full.
+    pub(super) fn transmit(
+        &mut self,
+        socket: &Socket,
+        to: &SockAddr,
+        run: &Run<'_>,
+        counters: &mut NetworkCounters,
+    ) -> bool {
+        let Err(error) = self.try_transmit(socket, to, run, counters) else { return false };
+        self.errno = error.raw_os_error();
+        error.kind() == io::ErrorKind::WouldBlock
+    }
+
+    fn try_transmit(
+        &mut self,
+        socket: &Socket,
+        to: &SockAddr,
+        run: &Run<'_>,
+        counters: &mut NetworkCounters,
+    ) -> io::Result<()> {
+        let (headers, tags, ciphertext) = (&self.headers, &self.tags, &self.ciphertext);
+        let slices_of = |n: usize| {
+            if run.encrypted {
+                let whole: [&[u8]; SLICES] = [&ciphertext[run.place(n)], &[], &[], &[]];
+                whole.map(IoSlice::new)
+            } else {
+                run.slices(&headers[n], &tags[n], n)
+            }
+        };
+        if run.datagrams == 1 {
+            return send_one(socket, to, &slices_of(0), counters);
+        }
+        let mut slices = [IoSlice::new(&[]); SLICES * RUN_DATAGRAMS_MAX];
+        for (n, place) in slices.chunks_exact_mut(SLICES).take(run.datagrams).enumerate() {
+            place.copy_from_slice(&slices_of(n));
+        }
+        let slices = &slices[..SLICES * run.datagrams];
+        if self.offload {
+            let segment = DATAGRAM_HEADER_BYTES + run.prefix.len() + run.each + run.tag_bytes;
+            self.control.segment = segment as u16;
+            let message = MsgHdr::new()
+                .with_addr(to)
+                .with_buffers(slices)
+                .with_control(self.control.as_bytes());
+            counters.send_calls += 1;
+            match retry(|| socket.sendmsg(&message, 0)) {
+                Ok(bytes) => {
+                    counters.sent(run.datagrams, bytes);
+                    return Ok(());
+                }
+                Err(error) => match error.raw_os_error() {
+                    // The interface cannot do it at all.
+                    Some(libc::EIO) => {
+                        counters.offload_refused += 1;
+                        self.offload = false;
+                    }
+                    // These datagrams are longer than this path takes (`EINVAL` from older kernels).
+                    Some(libc::EMSGSIZE | libc::EINVAL) => counters.offload_refused += 1,
+                    _ => {
+                        counters.send_failures += run.datagrams as u64;
+                        return Err(error);
+                    }
+                },
+            }
+        }
+        let mut result = Ok(());
+        for datagram in slices.chunks_exact(SLICES) {
+            result = send_one(socket, to, datagram, counters).and(result);
+        }
+        result
+    }
+}
+
+impl Run<'_> {
+    fn body(&self, n: usize) -> &[u8] {
+        let start = n * self.each;
+        &self.bytes[start..self.bytes.len().min(start + self.each)]
+    }
+
+    /// Where a datagram lies if all are written back to back.
+    fn place(&self, n: usize) -> Range<usize> {
+        let around = DATAGRAM_HEADER_BYTES + self.prefix.len() + self.tag_bytes;
+        let start = n * (around + self.each);
+        start..start + around + self.body(n).len()
+    }
+
+    fn slices<'b>(
+        &'b self,
+        header: &'b DatagramHeader,
+        tag: &'b U64,
+        n: usize,
+    ) -> [IoSlice<'b>; SLICES] {
+        [
+            IoSlice::new(header.as_bytes()),
+            IoSlice::new(self.prefix),
+            IoSlice::new(self.body(n)),
+            IoSlice::new(&tag.as_bytes()[..self.tag_bytes]),
+        ]
+    }
+}
+
+/// Does the host know runs of datagrams?
+pub(super) fn offload_known(socket: &Socket) -> bool {
+    super::socket_option::get::<i32>(socket, libc::SOL_UDP, UDP_SEGMENT).is_ok()
+}
+
+fn send_one(
+    socket: &Socket,
+    to: &SockAddr,
+    slices: &[IoSlice<'_>],
+    counters: &mut NetworkCounters,
+) -> io::Result<()> {
+    let message = MsgHdr::new().with_addr(to).with_buffers(slices);
+    counters.send_calls += 1;
+    let sent = retry(|| socket.sendmsg(&message, 0));
+    let bytes = sent.inspect_err(|_| counters.send_failures += 1)?;
+    counters.sent(1, bytes);
+    Ok(())
+}
+
+/// Once more after a signal.
+fn retry(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stream::transport::datagram::{DatagramKind, FLAG_REPAIR};
+    use crate::types::{GroupId, Leadership};
+    use proptest::prelude::*;
+
+    fn header() -> DatagramHeader {
+        let mut header =
+            DatagramHeader::new(DatagramKind::Data, GroupId(3), None, Leadership::default());
+        header.flags = FLAG_PADS | FLAG_REPAIR;
+        header.position.set(1_000);
+        header
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(200))]
+
+        /// However bytes are cut: in order, without a gap, each datagram with its own position and counter, the flag of the
+        /// padding on the last one only, and no run longer than the host takes.
+        #[test]
+        fn runs_carry_every_byte_once(
+            length in 0_usize..200_000,
+            each in 1_usize..66_000,
+            prefix in 0_usize..64,
+            offload: bool,
+        ) {
+            let length = length.min(each * 300);
+            let bytes: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
+            let prefix = vec![9; prefix];
+            let (mut batcher, mut guard) = (Batcher::new(header(), offload), Guard::default());
+            let (mut rest, mut position, mut counter) = (&bytes[..], 1_000, 0);
+            loop {
+                let offset = (length - rest.len()) as u64;
+                let run = batcher.next_run(&mut guard, &header(), &prefix, each, &mut rest, offset);
+                prop_assert!(run.datagrams == 1 || offload);
+                prop_assert!(run.datagrams <= RUN_DATAGRAMS_MAX);
+                let size = DATAGRAM_HEADER_BYTES + prefix.len() + each;
+                prop_assert!(run.datagrams == 1 || run.datagrams * size <= RUN_BYTES_MAX);
+                for (n, sent) in batcher.headers[..run.datagrams].iter().enumerate() {
+                    let [head, before, body, tag] = run.slices(sent, &batcher.tags[n], n);
+                    prop_assert!(tag.is_empty());
+                    prop_assert_eq!(&head[..], sent.as_bytes());
+                    prop_assert_eq!(&before[..], &prefix[..]);
+                    prop_assert_eq!(sent.position.get(), position);
+                    counter += 1;
+                    prop_assert_eq!(sent.counter.get(), counter);
+                    let start = (position - 1_000) as usize;
+                    prop_assert_eq!(&body[..], &bytes[start..start + body.len()]);
+                    position += body.len() as u64;
+                    let last = position == 1_000 + length as u64;
+                    prop_assert!(body.len() == each || last);
+                    let flags = if last { FLAG_PADS | FLAG_REPAIR } else { FLAG_REPAIR };
+                    prop_assert_eq!(sent.flags, flags);
+                }
+                if rest.is_empty() {
+                    break;
+                }
+            }
+            prop_assert_eq!(position, 1_000 + length as u64);
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Sockets: the UDP network of nodes and clients, with its encryption and fault injection.
+
+mod batch;
+pub mod cipher;
+pub mod error;
+pub mod faults;
+pub mod interface;
+pub mod multicast;
+pub mod peer;
+pub mod port;
+pub(crate) mod probe_socket;
+mod receive_ring;
+pub(crate) mod send_sockets;
+pub mod settings;
+mod socket_option;
+pub mod udp;

@@ -1,0 +1,109 @@
+//! Send-only sockets that share a node's address, so that dead hosts cannot block live ones.
+//!
+//! Linux queues up to 208 KiB for each neighbour that does not answer ARP, and charges it to the
+//! sending socket, whose buffer is often only twice that. Two dead hosts would then stop all
+//! sends. So destinations are spread over several sockets, each with its own buffer. They join
+//! the main socket with `SO_REUSEPORT`, and a filter steers all incoming datagrams to the main
+//! socket. The main socket is bound without that option, so the port stays exclusive.
+
+use core::net::{IpAddr, SocketAddr};
+use std::io;
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use super::socket_option;
+use crate::limits::NODES_MAX;
+
+/// Sockets of one set: one for each member.
+const SOCKETS: usize = NODES_MAX;
+
+/// One set of sockets. An empty set sends everything through the main socket.
+#[derive(Debug, Default)]
+pub(crate) struct SendSockets {
+    sockets: Vec<Socket>,
+    /// How many places each key has moved on from its own socket.
+    moved: [usize; SOCKETS],
+}
+
+impl SendSockets {
+    /// Opens a set beside `main`, which is bound. `prepare` sets each socket's options. The set
+    /// is empty on loopback, which has no ARP.
+    pub(crate) fn open(main: &Socket, prepare: impl Fn(&Socket)) -> io::Result<Self> {
+        let address = main.local_addr()?;
+        if address.as_socket().is_none_or(|address| address.ip().is_loopback()) {
+            return Ok(Self::default());
+        }
+        main.set_reuse_port(true)?;
+        let mut sockets = Vec::with_capacity(SOCKETS);
+        for _ in 0..SOCKETS {
+            let socket = Socket::new(address.domain(), Type::DGRAM, Some(Protocol::UDP))?;
+            socket.set_nonblocking(true)?;
+            socket.set_reuse_port(true)?;
+            if address.domain() == Domain::IPV6 {
+                socket.set_only_v6(true)?;
+            }
+            prepare(&socket);
+            socket.bind(&address)?;
+            if sockets.is_empty() {
+                receive_on_first_socket(main)?;
+            }
+            sockets.push(socket);
+        }
+        Ok(Self { sockets, moved: [0; SOCKETS] })
+    }
+
+    /// The key of a destination that is not known by a node id. Neighbouring hosts differ.
+    pub(crate) fn key_of(address: SocketAddr) -> usize {
+        match address.ip() {
+            IpAddr::V4(ip) => ip.octets()[3].into(),
+            IpAddr::V6(ip) => ip.octets()[15].into(),
+        }
+    }
+
+    /// The socket for the destination with this key.
+    #[inline]
+    pub(crate) fn socket<'a>(&'a self, key: usize, main: &'a Socket) -> &'a Socket {
+        self.sockets.get((key + self.moved[key % SOCKETS]) % SOCKETS).unwrap_or(main)
+    }
+
+    /// Moves a key whose socket is full on to the next socket.
+    pub(crate) fn move_on(&mut self, key: usize) {
+        let moved = &mut self.moved[key % SOCKETS];
+        *moved = (*moved + 1) % SOCKETS;
+    }
+}
+
+/// Attaches the classic BPF program `return 0`, which selects the first socket of the group.
+fn receive_on_first_socket(main: &Socket) -> io::Result<()> {
+    let code = (libc::BPF_RET | libc::BPF_K) as u16;
+    let mut first = libc::sock_filter { code, jt: 0, jf: 0, k: 0 };
+    let program = libc::sock_fprog { len: 1, filter: &raw mut first };
+    socket_option::set(main, libc::SOL_SOCKET, libc::SO_ATTACH_REUSEPORT_CBPF, &program)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn all_sockets_send_from_the_one_port_and_only_the_main_one_receives() {
+        let main = Socket::from(UdpSocket::bind("0.0.0.0:0").unwrap());
+        let set = SendSockets::open(&main, |_| {}).unwrap();
+        let port = main.local_addr().unwrap().as_socket().unwrap().port();
+        assert!(UdpSocket::bind(("0.0.0.0", port)).is_err(), "the port stays exclusive");
+        let receiver = UdpSocket::from(main.try_clone().unwrap());
+        receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        assert_eq!(set.sockets.len(), SOCKETS);
+        for key in 0..SOCKETS {
+            let peer = UdpSocket::bind("127.0.0.1:0").unwrap();
+            set.socket(key, &main).send_to(b"x", &peer.local_addr().unwrap().into()).unwrap();
+            let (_, from) = peer.recv_from(&mut [0]).unwrap();
+            assert_eq!(from.port(), port);
+            peer.send_to(b"y", from).unwrap();
+            assert_eq!(receiver.recv_from(&mut [0]).unwrap().1, peer.local_addr().unwrap());
+        }
+    }
+}

@@ -1,0 +1,650 @@
+//! The network of a host: UDP, to each member or by multicast, with every trap of either handled at the start.
+//!
+//! One socket receives on the data address, and every datagram is sent from that address, so answers come back to it. A node
+//! also has send-only sockets on the same address (see `send_sockets`) and, with multicast, a socket that receives the group.
+
+mod encryption;
+mod shared_memory;
+
+use core::net::SocketAddr;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+
+use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+use zerocopy::{FromBytes, IntoBytes};
+
+use self::encryption::Protection;
+use self::shared_memory::SharedMemory;
+use super::batch::{self, Batcher, Run};
+use super::cipher::OVERHEAD_BYTES;
+use super::error::{NetworkError, SocketOwner};
+use super::faults::{Arrivals, FaultCounters, FaultLayer};
+use super::multicast::{self, Joined};
+use super::receive_ring::{Ring, UDP_GRO};
+use super::send_sockets::SendSockets;
+pub use super::settings::{Gso, Transport, UdpSettings};
+use super::{port, socket_option};
+use crate::io::clock::HostClock;
+use crate::io::process::cpu::Refused;
+use crate::io::shm::Inbox;
+use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX};
+use crate::stream::auth::authenticator::{Guard, KeyRefusals};
+use crate::stream::transport::datagram::{
+    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
+};
+use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
+use crate::types::{GroupId, Leadership, Nanos, NodeId};
+
+/// Least time between two replies to requests with a bad key, in nanoseconds.
+const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;
+
+/// What went in and out so far. Datagrams count on the wire: one to each of two members is two.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct NetworkCounters {
+    /// Datagrams the host took.
+    pub datagrams_sent: u64,
+    /// Their bytes, headers included.
+    pub bytes_sent: u64,
+    /// Calls that took them.
+    pub send_calls: u64,
+    /// Datagrams the host did not take (buffers full, nobody there, no route): dropped, the stream machine repairs them.
+    pub send_failures: u64,
+    /// Datagrams to a node that is no member, or to an address to which nothing can be sent: dropped.
+    pub send_nowhere: u64,
+    /// Runs that the host or the path refused, and that went out one by one.
+    pub offload_refused: u64,
+    /// Datagrams received, before faults.
+    pub datagrams_received: u64,
+    /// Their bytes, headers included.
+    pub bytes_received: u64,
+    /// Calls that asked for them.
+    pub receive_calls: u64,
+    /// Calls that failed (not: found nothing), and datagrams from no address.
+    pub receive_failures: u64,
+    /// Own multicast datagrams, looped back: dropped.
+    pub own_dropped: u64,
+    /// Datagrams longer than a receive buffer: dropped.
+    pub truncated: u64,
+    /// Datagrams that the guard refused.
+    pub refused: KeyRefusals,
+    /// What the fault layer did.
+    pub faults: FaultCounters,
+}
+
+impl NetworkCounters {
+    pub(in crate::io) fn sent(&mut self, datagrams: usize, bytes: usize) {
+        self.datagrams_sent += datagrams as u64;
+        self.bytes_sent += bytes as u64;
+    }
+}
+
+/// [`Network`] over UDP.
+#[derive(Debug)]
+pub struct UdpNetwork {
+    sockets: Sockets,
+    faults: Option<Box<FaultLayer>>,
+    guard: Guard,
+    /// Which datagrams of the last batch the guard let in, and where header and body lie in each; none as long as nobody has
+    /// set a guard.
+    admitted: Option<Vec<(u32, u16, u16)>>,
+    clock: HostClock,
+    refused: Vec<Refused>,
+    bad_key_reply_at: Nanos,
+    /// Its datagrams follow the `admitted` ones in a batch.
+    shared_memory: SharedMemory,
+}
+
+/// The sockets without faults.
+#[derive(Debug)]
+struct Sockets {
+    node: Option<NodeId>,
+    members: Vec<(NodeId, SockAddr)>,
+    group: Option<SockAddr>,
+    /// Only [`Recipients::Group`] multicasts.
+    optional_multicast: bool,
+    to_members: SendSockets,
+    to_clients: SendSockets,
+    datagram_bytes: usize,
+    unicast: Endpoint,
+    multicast: Option<Endpoint>,
+    /// How members are heard that join later, where each is joined by itself.
+    joined: Option<Joined>,
+    batcher: Batcher,
+    protection: Protection,
+    counters: NetworkCounters,
+}
+
+#[derive(Debug)]
+struct Endpoint {
+    socket: Socket,
+    ring: Ring,
+}
+
+impl UdpNetwork {
+    /// Opens the sockets. What the host grants only in part is in [`UdpNetwork::refused`].
+    ///
+    /// # Errors
+    /// A setting that cannot be, or a socket that cannot be had: see [`NetworkError`].
+    pub fn open(settings: &UdpSettings) -> Result<Self, NetworkError> {
+        settings.check()?;
+        let faults = match &settings.faults {
+            Some(faults) => {
+                let faults = faults.for_node(settings.node);
+                Some(Box::new(FaultLayer::new(&faults, settings.datagram_bytes)?))
+            }
+            None => None,
+        };
+        let mut refused = Vec::new();
+        let sockets = Sockets::open(settings, &mut refused)?;
+        Ok(Self {
+            sockets,
+            faults,
+            guard: Guard::default(),
+            admitted: None,
+            clock: HostClock,
+            refused,
+            bad_key_reply_at: Nanos(0),
+            shared_memory: SharedMemory::Off,
+        })
+    }
+
+    /// Leaves the choice between multicast and unicast to the leader, per member.
+    pub(crate) fn make_multicast_optional(&mut self) {
+        self.sockets.optional_multicast = self.sockets.group.is_some();
+    }
+
+    /// Adds to [`UdpNetwork::refused`].
+    pub(crate) fn warn(&mut self, refused: Refused) {
+        self.refused.push(refused);
+    }
+
+    /// Changes the size of the largest datagram sent. It is clamped to the supported range.
+    pub fn set_datagram_bytes(&mut self, datagram_bytes: usize) {
+        self.sockets.datagram_bytes = datagram_bytes.clamp(DATAGRAM_BYTES_MIN, DATAGRAM_BYTES_MAX);
+    }
+
+    /// The error number of the last send that failed.
+    #[must_use]
+    pub fn last_send_errno(&self) -> Option<i32> {
+        self.sockets.batcher.errno()
+    }
+
+    /// Tells a client that its key is wrong, which it could not tell from a dead node otherwise.
+    /// The reply is rate-limited and shorter than the request, so it cannot amplify an attack.
+    #[cold]
+    fn reply_to_bad_key(&mut self, index: usize) {
+        let (from, bytes) = arrived(&self.sockets, self.faults.as_deref(), index);
+        let Ok((request, body)) = DatagramHeader::read_from_prefix(bytes) else { return };
+        let kind = DatagramKind::from_u8(request.kind);
+        let asks = matches!(kind, Some(DatagramKind::Hello | DatagramKind::LocalQuery));
+        let Some(node) = self.sockets.node.filter(|_| asks) else { return };
+        let Ok((HelloBody { nonce, .. }, _)) = HelloBody::read_from_prefix(body) else { return };
+        let now = self.clock.now();
+        if now < self.bad_key_reply_at {
+            return;
+        }
+        self.bad_key_reply_at = now.plus(BAD_KEY_REPLY_NS);
+        let (group, nobody) = (GroupId(request.group.get()), Leadership::default());
+        let header = DatagramHeader::new(DatagramKind::Refuse, group, Some(node), nobody);
+        let body = RefuseBody { nonce, reason: REFUSE_BAD_KEY.into(), reserved: 0.into() };
+        self.send(Destination::Address(from), &header, &[], body.as_bytes());
+    }
+
+    /// What the host did not grant: a warning each.
+    #[must_use]
+    pub fn refused(&self) -> &[Refused] {
+        &self.refused
+    }
+
+    /// From now on this guard signs what goes out, and judges what comes in. Datagrams are encrypted if its keys say so.
+    pub fn set_guard(&mut self, guard: Guard) {
+        let held = self.faults.as_ref().map_or(0, |faults| faults.batch_max());
+        self.admitted = Some(Vec::with_capacity(self.sockets.batch_max() + held));
+        self.sockets.protection = Protection::new(&guard, self.sockets.node);
+        self.guard = guard;
+    }
+
+    pub(crate) fn is_key_refused(&self) -> bool {
+        self.sockets.protection.key_refused
+    }
+
+    /// Whether the datagrams to any peer are encrypted.
+    pub(crate) fn encrypts(&self) -> bool {
+        self.sockets.protection.is_active()
+    }
+
+    /// What went in and out so far.
+    #[must_use]
+    pub fn counters(&self) -> NetworkCounters {
+        let mut counters = self.sockets.counters;
+        counters.refused = self.guard.refusals();
+        if let Some(faults) = &self.faults {
+            counters.faults = faults.counters();
+        }
+        if let Some(inbox) = self.shared_memory.inbox() {
+            counters.datagrams_received += inbox.datagrams_received;
+            counters.bytes_received += inbox.bytes_received;
+            counters.receive_failures += inbox.corrupt_rings;
+        }
+        counters
+    }
+
+    /// The address of the data socket, its port included.
+    ///
+    /// # Errors
+    /// What the host answers.
+    pub fn local_address(&self) -> io::Result<SocketAddr> {
+        let address = self.sockets.unicast.socket.local_addr()?;
+        address.as_socket().ok_or_else(|| io::ErrorKind::Unsupported.into())
+    }
+
+    /// The sockets to wait on. A client that takes them without calling `LiveNetwork::waits` first stops using shared memory.
+    pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        // Lazily, because an idle strategy builds the iterator in every cycle and consumes it only to sleep.
+        let shared_memory = core::iter::once_with(|| self.shared_memory.descriptor());
+        shared_memory.flatten().chain(self.udp_descriptors())
+    }
+
+    fn udp_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let multicast = self.sockets.multicast.iter().map(|endpoint| endpoint.socket.as_fd());
+        core::iter::once(self.sockets.unicast.socket.as_fd()).chain(multicast)
+    }
+
+    /// Whether one datagram to the members reaches all of them.
+    #[must_use]
+    pub fn is_multicast(&self) -> bool {
+        self.sockets.group.is_some() && !self.sockets.optional_multicast
+    }
+
+    /// When the next datagram that the fault layer holds back is due: a deadline for whoever parks.
+    #[must_use]
+    pub fn next_release(&self) -> Option<Nanos> {
+        self.faults.as_ref()?.next_release()
+    }
+
+    /// Datagrams that the host dropped because a receive buffer was full, if it says. A system call per socket.
+    #[must_use]
+    pub fn host_drops(&self) -> Option<u64> {
+        self.udp_descriptors().map(|descriptor| kernel_drops(&descriptor)).sum()
+    }
+
+    /// An option of the data socket, as the host has it.
+    #[cfg(test)]
+    pub(crate) fn option(&self, level: i32, name: i32) -> io::Result<i32> {
+        socket_option::get(&self.sockets.unicast.socket, level, name)
+    }
+
+    /// Whether runs of datagrams go out in one call.
+    #[must_use]
+    pub fn offloads(&self) -> bool {
+        self.sockets.batcher.offload()
+    }
+}
+
+impl Network for UdpNetwork {
+    fn poll(&mut self) -> usize {
+        let Self { sockets, faults, guard, admitted, clock, shared_memory, .. } = self;
+        let mut received = if shared_memory.skips_socket() { 0 } else { sockets.poll() };
+        if let Some(faults) = faults {
+            received = faults.filter(sockets, received, clock.now());
+        }
+        let Some(admitted) = admitted else { return received };
+        if guard.take_renewed() {
+            sockets.protection.renew(guard);
+        }
+        admitted.clear();
+        let mut refused = None;
+        for index in 0..received {
+            let (from, bytes) = arrived(sockets, faults.as_deref(), index);
+            if shared_memory.takes_doorbell(from, bytes) {
+                continue;
+            }
+            if sockets.protection.handles(bytes) {
+                if let Some(text) = sockets.admit_protected(faults.as_deref_mut(), index, guard) {
+                    let (_, bytes) = arrived(sockets, faults.as_deref(), index);
+                    if !shared_memory.takes_offer(sockets, from, &bytes[text.clone()]) {
+                        admitted.push((index as u32, text.start as u16, text.end as u16));
+                    }
+                }
+                continue;
+            }
+            let length = guard.admit(bytes, |node| is_elsewhere(&sockets.members, node, from));
+            match length {
+                Some(length) if shared_memory.takes_offer(sockets, from, &bytes[..length]) => {}
+                Some(length) => admitted.push((index as u32, 0, length as u16)),
+                None => refused = Some(index),
+            }
+        }
+        let count = admitted.len() + shared_memory.poll(guard, admitted.len());
+        if sockets.protection.has_notices() {
+            sockets.send_notices(guard);
+        }
+        if let Some(index) = refused {
+            self.reply_to_bad_key(index);
+        }
+        count
+    }
+    fn expects_more(&self) -> bool {
+        let Sockets { unicast, multicast, .. } = &self.sockets;
+        unicast.ring.expects_more()
+            || multicast.iter().any(|group| group.ring.expects_more())
+            || self.shared_memory.inbox().is_some_and(Inbox::is_full)
+    }
+    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
+        let faults = self.faults.as_deref();
+        let Some(admitted) = &self.admitted else { return arrived(&self.sockets, faults, index) };
+        let Some(&(index, start, end)) = admitted.get(index) else {
+            let inbox = self.shared_memory.inbox().expect("the index is within the batch");
+            return inbox.datagram(index - admitted.len());
+        };
+        let (from, bytes) = arrived(&self.sockets, faults, index as usize);
+        (from, &bytes[usize::from(start)..usize::from(end)])
+    }
+    fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
+        self.send_on_path((Recipients::Destination(to), usize::MAX), header, prefix, bytes);
+    }
+    fn path_options(&self) -> Option<PathOptions> {
+        Some(PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast))
+    }
+    fn send_on_path(
+        &mut self,
+        (to, datagram_bytes): (Recipients<'_>, usize),
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) {
+        let (mut header, mut bytes) = (header, bytes);
+        let mut rest;
+        if let Recipients::Destination(Destination::Address(peer)) = to {
+            let Some(offset) = self.send_through_rings(peer, header, prefix, bytes) else { return };
+            if offset > 0 {
+                rest = *header;
+                rest.position += offset as u64;
+                (header, bytes) = (&rest, &bytes[offset..]);
+            }
+        }
+        let spared = self.sockets.datagram_bytes.saturating_sub(datagram_bytes);
+        let each = self.body_bytes(prefix.len()).saturating_sub(spared);
+        assert!(each > 0, "a prefix that leaves no room for a body");
+        self.sockets.send(&mut self.guard, to, header, (prefix, bytes, each));
+    }
+    fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
+        self.sockets.set_members(members);
+    }
+    fn body_bytes(&self, prefix: usize) -> usize {
+        let added = if self.encrypts() { OVERHEAD_BYTES } else { self.guard.tag_bytes() };
+        let around = DATAGRAM_HEADER_BYTES + prefix + added;
+        self.sockets.datagram_bytes.saturating_sub(around)
+    }
+}
+
+/// Datagrams that the kernel has dropped at a socket. `None` if the descriptor is not a socket.
+pub(crate) fn kernel_drops(socket: &impl AsFd) -> Option<u64> {
+    socket_option::drops(socket).ok().map(u64::from)
+}
+
+/// Whether a member is known to have another address.
+fn is_elsewhere(members: &[(NodeId, SockAddr)], node: NodeId, from: SocketAddr) -> bool {
+    let known = members.iter().find(|(member, _)| *member == node);
+    known.is_some_and(|(_, address)| address.as_socket() != Some(from))
+}
+
+/// A datagram as it came, or as the faults have left it.
+fn arrived<'a>(
+    sockets: &'a Sockets,
+    faults: Option<&'a FaultLayer>,
+    index: usize,
+) -> (SocketAddr, &'a [u8]) {
+    match faults {
+        None => sockets.arrived(index),
+        Some(faults) => faults.datagram(sockets, index),
+    }
+}
+
+impl Sockets {
+    fn open(settings: &UdpSettings, refused: &mut Vec<Refused>) -> Result<Self, NetworkError> {
+        let owner = settings.node.map_or(SocketOwner::Client, SocketOwner::Data);
+        let unicast = open_data_socket(settings.bind, owner)?;
+        let mut group = None;
+        let mut multicast = None;
+        let mut joined = None;
+        if let (Transport::Multicast(multi), Some(node)) = (&settings.transport, settings.node) {
+            let interface = multicast::check(multi, settings.bind, settings.own_address())?;
+            multicast::prepare_sender(&unicast, multi, &interface)?;
+            group = Some(multicast::target(multi.group, &interface));
+            let sources = settings.sources();
+            let owner = SocketOwner::Multicast(node);
+            multicast = Some(multicast::open_receiver(multi, &interface, &sources, owner)?);
+            joined = multi.source_specific.then(|| Joined::new(multi.group, &interface));
+        }
+        let offload = settings.gso == Gso::Auto && batch::offload_known(&unicast);
+        let template =
+            DatagramHeader::new(DatagramKind::Data, GroupId(0), None, Leadership::default());
+        let mut members = Vec::with_capacity(NODES_MAX + 1); // no allocation when they change
+        members.extend(settings.members.iter().map(|&(node, at)| (node, SockAddr::from(at))));
+        let unicast = Endpoint::new(unicast, settings, refused);
+        let mut send_sockets = || {
+            let prepare = |socket: &Socket| {
+                buffers(socket, settings.socket_buffer_bytes, &mut Vec::new());
+                // The kernel may ask any socket of the port whether to coalesce incoming datagrams.
+                receive_offload(socket, settings);
+            };
+            let opened = settings.node.map(|_| SendSockets::open(&unicast.socket, prepare));
+            let what = "separate send buffers for dead hosts";
+            let opened = opened?.map_err(|error| refused.push(Refused::host(what, &error)));
+            opened.ok()
+        };
+        let to_members = send_sockets();
+        let to_clients = to_members.as_ref().and_then(|_| send_sockets());
+        Ok(Self {
+            node: settings.node,
+            optional_multicast: false,
+            to_members: to_members.unwrap_or_default(),
+            to_clients: to_clients.unwrap_or_default(),
+            members,
+            joined,
+            group,
+            datagram_bytes: settings.datagram_bytes,
+            unicast,
+            multicast: multicast.map(|socket| Endpoint::new(socket, settings, refused)),
+            batcher: Batcher::new(template, offload),
+            protection: Protection::default(),
+            counters: NetworkCounters::default(),
+        })
+    }
+}
+
+impl Arrivals for Sockets {
+    fn arrived(&self, index: usize) -> (SocketAddr, &[u8]) {
+        let first = self.unicast.ring.len();
+        match &self.multicast {
+            Some(group) if index >= first => group.ring.datagram(index - first),
+            _ => self.unicast.ring.datagram(index),
+        }
+    }
+}
+
+impl Sockets {
+    fn poll(&mut self) -> usize {
+        let unicast = &mut self.unicast;
+        let received = unicast.ring.receive(unicast.socket.as_fd(), None, &mut self.counters);
+        let Some(group) = &mut self.multicast else { return received };
+        received + group.ring.receive(group.socket.as_fd(), self.node, &mut self.counters)
+    }
+
+    /// Datagrams that one poll hands on, at most.
+    fn batch_max(&self) -> usize {
+        self.unicast.ring.batch_max()
+            + self.multicast.as_ref().map_or(0, |group| group.ring.batch_max())
+    }
+
+    /// Sends `bytes`, with `each` of them and the prefix in a datagram.
+    fn send(
+        &mut self,
+        guard: &mut Guard,
+        to: Recipients<'_>,
+        header: &DatagramHeader,
+        (prefix, bytes, each): (&[u8], &[u8], usize),
+    ) {
+        let to = match to {
+            Recipients::Destination(Destination::Members) if !self.optional_multicast => {
+                if self.group.is_some() { Recipients::Group } else { to }
+            }
+            _ => to,
+        };
+        if self.node.is_none()
+            && header.flags & FLAG_LANE == 0
+            && let Recipients::Destination(Destination::Address(node)) = to
+        {
+            self.protection.ask(node);
+        }
+        let mut rest = bytes;
+        loop {
+            let offset = (bytes.len() - rest.len()) as u64;
+            let run = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
+                let keys = (&mut *guard, cipher);
+                self.batcher.next_encrypted_run(keys, header, prefix, each, &mut rest, offset)
+            } else {
+                self.batcher.next_run(guard, header, prefix, each, &mut rest, offset)
+            };
+            match to {
+                Recipients::Group => self.send_to_group(&run),
+                Recipients::Destination(Destination::Members) => {
+                    for index in 0..self.members.len() {
+                        if Some(self.members[index].0) != self.node {
+                            self.send_to_member(index, &run);
+                        }
+                    }
+                }
+                Recipients::Destination(Destination::Node(node)) => self.send_to_node(node, &run),
+                Recipients::Nodes(nodes) => nodes.iter().for_each(|n| self.send_to_node(*n, &run)),
+                Recipients::Destination(Destination::Address(to)) => self.send_to_client(to, &run),
+            }
+            if rest.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn send_to_group(&mut self, run: &Run<'_>) {
+        match &self.group {
+            Some(group) => {
+                self.batcher.transmit(&self.unicast.socket, group, run, &mut self.counters);
+            }
+            None => self.counters.send_nowhere += 1,
+        }
+    }
+
+    fn send_to_node(&mut self, node: NodeId, run: &Run<'_>) {
+        match self.members.iter().position(|member| member.0 == node) {
+            Some(index) => self.send_to_member(index, run),
+            None => self.counters.send_nowhere += 1,
+        }
+    }
+
+    fn send_to_member(&mut self, index: usize, run: &Run<'_>) {
+        let (node, address) = &self.members[index];
+        let socket = self.to_members.socket(node.0.into(), &self.unicast.socket);
+        self.batcher.transmit(socket, address, run, &mut self.counters);
+    }
+
+    fn send_to_client(&mut self, to: SocketAddr, run: &Run<'_>) {
+        if to.port() == 0 || to.ip().is_unspecified() {
+            self.counters.send_nowhere += 1;
+            return;
+        }
+        let key = SendSockets::key_of(to);
+        let socket = self.to_clients.socket(key, &self.unicast.socket);
+        if self.batcher.transmit(socket, &to.into(), run, &mut self.counters) {
+            self.to_clients.move_on(key);
+        }
+    }
+
+    fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
+        self.members.clear();
+        // A member whose name is not resolved yet has an unspecified address.
+        for (node, address) in members.filter(|(_, address)| !address.ip().is_unspecified()) {
+            self.members.push((node, address.into()));
+            if let (Some(joined), Some(group)) = (&self.joined, &self.multicast) {
+                // A source that is heard already is refused, and one that cannot be is asked for what it lacks by nobody: its
+                // repairs come by unicast.
+                let _ = joined.hear(&group.socket, address.ip());
+            }
+        }
+    }
+}
+
+impl Endpoint {
+    fn new(socket: Socket, settings: &UdpSettings, refused: &mut Vec<Refused>) -> Self {
+        buffers(&socket, settings.socket_buffer_bytes, refused);
+        if settings.busy_poll_us > 0 {
+            let micros = settings.busy_poll_us.cast_signed();
+            if let Err(error) =
+                socket_option::set(&socket, libc::SOL_SOCKET, libc::SO_BUSY_POLL, &micros)
+            {
+                refused.push(Refused::host("busy polling of the network card", &error));
+            }
+        }
+        let ring = Ring::new(settings.receive_batch, receive_offload(&socket, settings));
+        Self { socket, ring }
+    }
+}
+
+/// Turns receive offload on, if the settings and the kernel allow it.
+fn receive_offload(socket: &Socket, settings: &UdpSettings) -> bool {
+    settings.gso == Gso::Auto && socket_option::set(socket, libc::SOL_UDP, UDP_GRO, &1_i32).is_ok()
+}
+
+/// One socket per data address: without `SO_REUSEADDR`, or two nodes could take datagrams from each other.
+fn open_data_socket(bind_to: SocketAddr, owner: SocketOwner) -> Result<Socket, NetworkError> {
+    let failed = |error: io::Error| NetworkError::Host {
+        what: "open the data socket",
+        code: error.raw_os_error().unwrap_or(0),
+    };
+    let socket = Socket::new(Domain::for_address(bind_to), Type::DGRAM, Some(Protocol::UDP))
+        .map_err(failed)?;
+    socket.set_nonblocking(true).map_err(failed)?;
+    // Bound to all addresses it would else get what any other process joined on the same port.
+    multicast::hear_only_own_groups(&socket, bind_to).map_err(failed)?;
+    bind(&socket, &bind_to.into(), bind_to, owner)?;
+    Ok(socket)
+}
+
+/// Binds, or says who wanted what and why not.
+pub(in crate::io) fn bind(
+    socket: &Socket,
+    to: &SockAddr,
+    address: SocketAddr,
+    owner: SocketOwner,
+) -> Result<(), NetworkError> {
+    socket.bind(to).map_err(|error| match error.raw_os_error().unwrap_or(0) {
+        libc::EADDRINUSE => {
+            let holder = port::holder(port::Protocol::Udp, address);
+            NetworkError::PortTaken { owner, address, holder }
+        }
+        libc::EADDRNOTAVAIL => NetworkError::AddressNotHere { owner, address },
+        code => NetworkError::BindRefused { owner, address, code },
+    })
+}
+
+/// Asks for socket buffers, by force where that is allowed, and notes what was not given.
+fn buffers(socket: &Socket, bytes: usize, refused: &mut Vec<Refused>) {
+    let asked = i32::try_from(bytes).unwrap_or(i32::MAX);
+    let kinds = [
+        ("receive buffer", libc::SO_RCVBUF, libc::SO_RCVBUFFORCE, "net.core.rmem_max"),
+        ("send buffer", libc::SO_SNDBUF, libc::SO_SNDBUFFORCE, "net.core.wmem_max"),
+    ];
+    for (what, plain, force, limit) in kinds {
+        let set = socket_option::set(socket, libc::SOL_SOCKET, force, &asked)
+            .or_else(|_| socket_option::set(socket, libc::SOL_SOCKET, plain, &asked));
+        // The host reports twice what it grants: it counts its own bookkeeping in.
+        let given =
+            socket_option::get::<i32>(socket, libc::SOL_SOCKET, plain).map_or(0, |twice| twice / 2);
+        if let Err(error) = set {
+            refused.push(Refused::host(what, &error));
+        } else if given < asked {
+            let why = format!("{given} bytes of {asked} ({limit})");
+            refused.push(Refused { what: what.into(), why });
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Routes the channel datagrams of a [`UdpNetwork`] through shared memory when the peer is on the same host.
+
+use core::net::SocketAddr;
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+use socket2::{MsgHdr, SockAddr};
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::{SendSockets, Sockets, UdpNetwork};
+use crate::io::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
+use crate::link::Wake;
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::transport::network::{Destination, Recipients};
+use crate::types::GroupId;
+
+#[derive(Debug)]
+pub(super) enum SharedMemory {
+    Off,
+    Node(Box<NodeSide>),
+    Client(Box<ClientSide>),
+}
+
+impl SharedMemory {
+    #[inline]
+    pub(super) fn inbox(&self) -> Option<&Inbox> {
+        match self {
+            Self::Off => None,
+            Self::Node(node) => Some(&node.inbox),
+            Self::Client(client) => Some(&client.inbox),
+        }
+    }
+
+    /// Starts a poll. Returns whether the UDP socket need not be read.
+    #[inline]
+    pub(super) fn skips_socket(&mut self) -> bool {
+        if let Self::Client(client) = self { client.skips_socket() } else { false }
+    }
+
+    /// Consumes a UDP datagram if it is a doorbell.
+    #[inline]
+    pub(super) fn takes_doorbell(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
+        let is_doorbell = datagram == DOORBELL;
+        if is_doorbell && let Self::Node(node) = self {
+            node.on_doorbell(from);
+        }
+        is_doorbell
+    }
+
+    /// Lets a node see the hellos and offers among the UDP datagrams that passed the guard. Consumes offers, even if it does not
+    /// accept any.
+    #[inline]
+    pub(super) fn takes_offer(
+        &mut self,
+        sockets: &Sockets,
+        from: SocketAddr,
+        datagram: &[u8],
+    ) -> bool {
+        const SUSPECTS: [u8; 2] = [DatagramKind::Hello as u8, DatagramKind::Heartbeat as u8];
+        let is_suspect = DatagramHeader::ref_from_prefix(datagram)
+            .is_ok_and(|(header, _)| SUSPECTS.contains(&header.kind) && header.node().is_none());
+        is_suspect && self.inspect(sockets, from, datagram)
+    }
+
+    #[cold]
+    fn inspect(&mut self, sockets: &Sockets, from: SocketAddr, datagram: &[u8]) -> bool {
+        let offer = Offer::parse(datagram);
+        if let Self::Node(node) = self
+            // A follower forwards the channels of many clients from its own address.
+            && sockets.members.iter().all(|(_, member)| member.as_socket() != Some(from))
+        {
+            node.inspect(from, datagram, offer);
+        }
+        offer.is_some()
+    }
+
+    /// Ends a poll that has received `from_socket` datagrams by UDP. Returns how many came through the rings.
+    #[inline]
+    pub(super) fn poll(&mut self, guard: &mut Guard, from_socket: usize) -> usize {
+        match self {
+            Self::Off => {}
+            Self::Node(node) => node.poll(guard),
+            Self::Client(client) => client.poll(guard, from_socket > 0),
+        }
+        self.inbox().map_or(0, Inbox::len)
+    }
+
+    pub(super) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        if let Self::Client(client) = self { client.descriptor() } else { None }
+    }
+}
+
+impl UdpNetwork {
+    /// Injected faults apply to UDP alone, and the rings rely on the guard.
+    fn allows_shared_memory(&self) -> bool {
+        self.faults.is_none() && self.admitted.is_some()
+    }
+
+    /// Lets a node accept the offers of clients on its host. `wake` wakes the thread that polls.
+    pub(crate) fn serve_shared_memory(
+        &mut self,
+        group: GroupId,
+        wake: Arc<dyn Wake>,
+    ) -> io::Result<()> {
+        if self.allows_shared_memory() && self.sockets.node.is_some() {
+            self.shared_memory = SharedMemory::Node(Box::new(NodeSide::start(group, wake)?));
+        }
+        Ok(())
+    }
+
+    /// Makes a client start or stop offering shared memory.
+    pub(crate) fn set_shared_memory(&mut self, enabled: bool) {
+        let offers = matches!(&self.shared_memory, SharedMemory::Client(c) if !c.is_udp_only());
+        if self.sockets.node.is_some() || (enabled && offers) {
+            return;
+        }
+        self.shared_memory = match self.local_address() {
+            Ok(address) if enabled && self.allows_shared_memory() => {
+                SharedMemory::Client(Box::new(ClientSide::new(address.port())))
+            }
+            _ => SharedMemory::Off,
+        };
+    }
+
+    pub(crate) fn shared_memory(&self) -> SharedMemoryCounters {
+        let peers = match &self.shared_memory {
+            SharedMemory::Off => 0,
+            SharedMemory::Node(node) => node.clients(),
+            SharedMemory::Client(client) => client.is_attached().into(),
+        };
+        let inbox = self.shared_memory.inbox();
+        SharedMemoryCounters {
+            peers,
+            datagrams_received: inbox.map_or(0, |i| i.datagrams_received),
+        }
+    }
+
+    /// Asks the peers for doorbells, before the thread sleeps. Returns whether there is work instead.
+    pub(crate) fn waits(&self) -> bool {
+        match &self.shared_memory {
+            SharedMemory::Off => false,
+            SharedMemory::Node(node) => node.waits(),
+            SharedMemory::Client(client) => client.waits(),
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn scanned_rings(&self) -> u32 {
+        if let SharedMemory::Node(node) = &self.shared_memory { node.scanned() } else { 0 }
+    }
+
+    /// Sends as much as possible through rings. Returns the offset in `bytes` from which UDP must take over, if it must.
+    pub(super) fn send_through_rings(
+        &mut self,
+        to: SocketAddr,
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) -> Option<usize> {
+        let Self { shared_memory, sockets, guard, .. } = self;
+        let route = match shared_memory {
+            SharedMemory::Client(client) => client.route(to, header),
+            SharedMemory::Node(node) if header.flags & FLAG_LANE != 0 => {
+                node.rings_to(to).map_or(Route::Udp, Route::Rings)
+            }
+            _ => Route::Udp,
+        };
+        match route {
+            Route::Udp => Some(0),
+            Route::Offer(offer) => {
+                // To a node of version 0.1.0, a heartbeat at position 0 says nothing.
+                let mut header = *header;
+                (header.kind, header.flags) = (DatagramKind::Heartbeat as u8, FLAG_LANE);
+                header.position.set(0);
+                let (lane, body) = (prefix.get(..size_of::<LaneHeader>()), offer.as_bytes());
+                let to = Recipients::Destination(Destination::Address(to));
+                sockets.send(guard, to, &header, (lane.unwrap_or(prefix), body, body.len()));
+                Some(0)
+            }
+            Route::Rings(rings) => {
+                let rest = rings.send(guard, header, (prefix, bytes), &mut sockets.counters);
+                if rings.peer_sleeps() {
+                    sockets.ring_doorbell(to);
+                }
+                rest
+            }
+        }
+    }
+}
+
+impl Sockets {
+    /// A lost doorbell is made up for by the one that follows the next retransmission.
+    fn ring_doorbell(&mut self, to: SocketAddr) {
+        let socket = self.to_clients.socket(SendSockets::key_of(to), &self.unicast.socket);
+        let (address, buffers) = (SockAddr::from(to), [IoSlice::new(DOORBELL)]);
+        self.counters.send_calls += 1;
+        let _ = socket.sendmsg(&MsgHdr::new().with_addr(&address).with_buffers(&buffers), 0);
+    }
+}

@@ -1,0 +1,224 @@
+//! Processes and CPUs: what a program that starts others, or that places its threads, asks of the host.
+
+#![allow(unsafe_code)] // each block with its proof
+
+pub mod background;
+pub mod cpu;
+pub(crate) mod host_process;
+pub(crate) mod open_files;
+pub(crate) mod panic_shield;
+pub mod screen;
+#[cfg(feature = "cli")]
+pub(crate) mod unread;
+
+use std::fs;
+use std::io;
+use std::mem::size_of;
+use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
+use std::process::{Command, ExitStatus};
+
+/// Makes the kernel kill this process (SIGKILL) when the thread that started it ends. `parent` is the process that is
+/// expected to be the parent: if that has already gone, this says so instead of waiting for a death that was missed.
+///
+/// # Errors
+/// What the host says, or `NotFound` when the parent is no longer `parent`.
+pub fn die_with_parent(parent: u32) -> io::Result<()> {
+    let signal = libc::c_ulong::from(libc::SIGKILL.unsigned_abs());
+    // SAFETY: PR_SET_PDEATHSIG takes one integer and touches no memory of ours.
+    if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    if parent_id() == parent {
+        Ok(())
+    } else {
+        Err(io::Error::new(io::ErrorKind::NotFound, "the parent process has already ended"))
+    }
+}
+
+/// What `command` starts leads a session of its own, so that all of it can be ended at once, is killed when the thread that
+/// starts it ends, and writes its errors where it writes everything else.
+pub fn contain(command: &mut Command) {
+    let parent = std::process::id();
+    let begin = move || {
+        let killed = libc::c_ulong::from(libc::SIGKILL.unsigned_abs());
+        // SAFETY: takes nothing, and only fails for one that leads a group, which a new process does not.
+        unsafe { libc::setsid() };
+        // SAFETY: two numbers; both are open, or nothing changes.
+        unsafe { libc::dup2(1, 2) };
+        // SAFETY: PR_SET_PDEATHSIG takes one integer and touches no memory of ours.
+        if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, killed) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // It may have ended just before.
+        if parent_id() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    };
+    // SAFETY: between fork and exec it makes system calls only: it neither allocates nor locks.
+    unsafe { command.pre_exec(begin) };
+}
+
+/// Whoever loses its parent below this process becomes its child, and nobody's else.
+///
+/// # Errors
+/// The host's.
+pub fn adopt_orphans() -> io::Result<()> {
+    // SAFETY: PR_SET_CHILD_SUBREAPER takes one integer and touches no memory of ours.
+    let done = unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
+    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// A child that has ended and was not [reaped](reap) yet: its number is still its own.
+#[must_use]
+pub fn ended_child() -> Option<u32> {
+    // SAFETY: `siginfo_t` is made of integers, for which all zeros is a value.
+    let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
+    let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
+    // SAFETY: `info` is ours and lives longer than the call.
+    let found = unsafe { libc::waitid(libc::P_ALL, 0, &raw mut info, options) };
+    // SAFETY: waitid filled it in, or left the zeros.
+    let pid = if found == 0 { unsafe { info.si_pid() } } else { 0 };
+    u32::try_from(pid).ok().filter(|pid| *pid != 0)
+}
+
+/// Takes note of the end of a child. None: it has not ended, or is none.
+#[must_use]
+pub fn reap(pid: u32) -> Option<ExitStatus> {
+    let mut status = 0;
+    // SAFETY: `status` is ours and lives longer than the call.
+    let found = unsafe { libc::waitpid(pid.cast_signed(), &raw mut status, libc::WNOHANG) };
+    (found > 0).then(|| ExitStatus::from_raw(status))
+}
+
+/// Asks a whole group of processes, or kills it.
+pub fn end_group(leader: u32, kills: bool) {
+    signal(-leader.cast_signed(), kills);
+}
+
+/// Kills one process.
+pub fn kill(pid: u32) {
+    signal(pid.cast_signed(), true);
+}
+
+fn signal(whom: i32, kills: bool) {
+    // 0, 1 and -1 would be this group, the first process, and everybody.
+    if whom.unsigned_abs() > 1 {
+        let signal = if kills { libc::SIGKILL } else { libc::SIGTERM };
+        // SAFETY: two numbers. Who has ended already needs no signal.
+        unsafe { libc::kill(whom, signal) };
+    }
+}
+
+/// A process that runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Relative {
+    pub pid: u32,
+    /// Its parent's.
+    pub parent: u32,
+    /// That of its group.
+    pub group: u32,
+}
+
+/// All processes of the host that have not ended.
+///
+/// # Errors
+/// The host's: `/proc` cannot be read.
+pub fn running() -> io::Result<Vec<Relative>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir("/proc")? {
+        let name = entry?.file_name();
+        let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
+        // It may have ended since.
+        let Ok(text) = fs::read_to_string(format!("/proc/{pid}/stat")) else { continue };
+        // The name in front may have anything in it.
+        let Some((_, rest)) = text.rsplit_once(") ") else { continue };
+        let mut words = rest.split(' ');
+        let state = words.next().unwrap_or_default();
+        let mut number = || words.next().and_then(|word| word.parse().ok());
+        if let (Some(parent), Some(group)) = (number(), number())
+            && !["Z", "X"].contains(&state)
+        {
+            found.push(Relative { pid, parent, group });
+        }
+    }
+    Ok(found)
+}
+
+/// Lets this thread, and what it starts afterwards, run on these CPUs only.
+///
+/// # Errors
+/// `InvalidInput` for a CPU number beyond what the host's interface can express; else what the host says (for example,
+/// when none of them exists).
+pub fn run_on(cpus: &[usize]) -> io::Result<()> {
+    // SAFETY: `cpu_set_t` is an array of integers, for which all zeros is a value.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    for &cpu in cpus {
+        if cpu >= libc::CPU_SETSIZE.unsigned_abs() as usize {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "no such CPU"));
+        }
+        // SAFETY: the index is below CPU_SETSIZE, as just checked.
+        unsafe { libc::CPU_SET(cpu, &mut set) };
+    }
+    // SAFETY: `set` is ours and as long as we say; 0 is this thread.
+    if unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// What a process has in memory, mapped segments included, bytes. None: it does not run.
+#[must_use]
+pub fn resident_bytes(process: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(memory.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::process::cpu::allowed_cpus;
+
+    #[test]
+    fn a_thread_can_be_put_on_one_cpu_and_sees_it() {
+        let worker = std::thread::spawn(|| {
+            let before = allowed_cpus();
+            let one = *before.last().expect("a running thread has a CPU");
+            run_on(&[one]).expect("a CPU that is allowed can be chosen");
+            (one, allowed_cpus())
+        });
+        let (one, after) = worker.join().expect("no panic");
+        assert_eq!(after, [one]);
+    }
+
+    #[test]
+    fn a_cpu_that_cannot_be_is_refused() {
+        let refused = run_on(&[usize::MAX]).expect_err("no machine has that CPU");
+        assert_eq!(refused.kind(), io::ErrorKind::InvalidInput);
+        assert!(run_on(&[]).is_err(), "nowhere to run is refused by the host");
+    }
+
+    #[test]
+    fn a_group_ends_with_all_that_it_started() {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "sleep 600 & sleep 600 & wait"]).stdout(std::process::Stdio::null());
+        contain(&mut command);
+        let mut child = command.spawn().expect("there is a shell");
+        let pid = child.id();
+        let of_it = || running().expect("/proc").iter().filter(|of| of.group == pid).count();
+        while of_it() < 3 {
+            std::thread::yield_now();
+        }
+        end_group(pid, true);
+        assert!(!child.wait().expect("it was started").success());
+        while of_it() > 0 {
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn a_wrong_parent_is_noticed() {
+        let parent = parent_id();
+        let worker = std::thread::spawn(move || die_with_parent(parent.wrapping_add(1)));
+        let error = worker.join().expect("no panic").expect_err("that is not the parent");
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    }
+}

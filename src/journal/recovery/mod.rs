@@ -1,0 +1,364 @@
+//! Restores the log after a stop, a crash or a power loss. Runs once, before any thread starts.
+//!
+//! 1. **Scan** (read-only). Read the header page and seals (sync markers) of every segment file.
+//!    Follow the checksum chain from the start of the log through the files, and then through the
+//!    hot tier if it survived. Old segments may be skipped ([`RecoverySettings::read_back_bytes`]).
+//!    Where the chain stops, [`self::table`] decides what to do.
+//! 2. **Record** the start, and any loss of acknowledged entries, in the node state.
+//! 3. **Settle**. Save truncated bytes to `quarantine/`. Rewrite everything above the certain
+//!    position into new files that replace the old ones. Seal the log and record its extent in the
+//!    node state. The whole log is now durable and certain.
+//! 4. **Rebuild** the hot segments from the segment files.
+//!
+//! Raft assumes that stable storage keeps everything that a node acknowledged (Figure 2). Here a
+//! node that may have lost such entries starts as provisional instead.
+//!
+//! # Invariants
+//!
+//! * Entries below the certain position are never truncated. If neither tier has them intact,
+//!   recovery fails before it writes anything.
+//! * A possible loss is durable in the node state before anything is truncated.
+//! * Bytes above the certain position are rewritten, not synced again in place. After a failed
+//!   sync, the old pages may be readable without being on disk.
+//! * A crash in any step leaves a directory that the next run handles in the same way.
+
+mod by_hand;
+#[cfg(test)]
+mod by_hand_tests;
+mod damage;
+mod give_up;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+mod members;
+#[cfg(test)]
+mod members_tests;
+pub mod new_generation;
+mod rebuild;
+mod report;
+mod rollback;
+#[cfg(test)]
+mod rollback_tests;
+#[cfg(test)]
+mod rot_tests;
+mod scan;
+#[cfg(test)]
+mod seal_tests;
+mod seals;
+mod settle;
+pub mod table;
+#[cfg(test)]
+mod tests;
+
+use core::fmt;
+use std::io;
+
+pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee, foresee_cut};
+pub use damage::DamagedRange;
+pub use give_up::give_up_all;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) use members::{is_logged_voter, readable_members};
+pub use report::{CutReport, RecoveryReport};
+pub(crate) use rollback::Rollback;
+
+use self::table::{Decision, Finding, Zone};
+use super::backup::RESTORE_MARK;
+use super::hot::terms::TermStartAt;
+use super::segment::header::HeaderError;
+use super::state::node_state::{
+    BootId, NodeState, NodeStateError, NodeStateStore, StartDecision, StartInput,
+};
+use super::storage::{Disk, HotTier};
+use super::sync::SyncerStart;
+use crate::frame::{FrameError, Predecessor};
+use crate::limits::WINDOW_BYTES_DEFAULT;
+use crate::link::Identity;
+use crate::mutants::{Mutant, Mutants};
+use crate::types::{Commit, Durable, GroupId, Incarnation, Leadership, NodeId, Position};
+
+/// The configuration that recovery needs.
+#[derive(Clone, Debug)]
+pub struct RecoverySettings {
+    /// The group that the log must belong to.
+    pub group: GroupId,
+    /// This node's id.
+    pub node: NodeId,
+    /// Payload bytes of a segment. The same on every node of the group.
+    pub segment_bytes: u64,
+    /// The lowest position that must be present, unless a snapshot covers the missing prefix.
+    pub log_start: Position,
+    /// Bytes below the tail to load into the hot tier: at least two replication windows.
+    pub hot_bytes: u64,
+    /// How many bytes below the oldest snapshot are still verified frame by frame. In older segments
+    /// only the header page is checked. Start-up does not need their frames, and the scrub reads them.
+    pub read_back_bytes: u64,
+    /// Other file names allowed in the data directory. A name that ends in `/` is a prefix.
+    pub known_names: Vec<String>,
+    /// Planted bugs, which tests use to prove that a violation is detected.
+    pub mutants: Mutants,
+}
+
+impl RecoverySettings {
+    /// Default settings, for a log that starts at position 0 and is verified in full.
+    #[must_use]
+    pub fn new(group: GroupId, node: NodeId, segment_bytes: u64) -> Self {
+        Self {
+            group,
+            node,
+            segment_bytes,
+            log_start: Position(0),
+            hot_bytes: 2 * WINDOW_BYTES_DEFAULT,
+            read_back_bytes: u64::MAX,
+            known_names: Vec::new(),
+            mutants: Mutants::NONE,
+        }
+    }
+}
+
+/// Values that the host supplies for this start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Boot {
+    /// Identifies the current boot of the machine.
+    pub boot_id: BootId,
+    /// See [`StartInput::first_incarnation`].
+    pub first_incarnation: Incarnation,
+}
+
+/// The result of recovery: a complete, durable and certain log, and the started node's state.
+#[derive(Debug)]
+pub struct Recovered<M, V> {
+    /// End of the log.
+    pub tail: Predecessor,
+    /// Leadership of the last frame.
+    pub last: Leadership,
+    /// The term start entries, oldest first.
+    pub terms: Vec<TermStartAt>,
+    /// The last commit position that this node recorded, capped at the tail.
+    pub known_commit: Commit,
+    /// The durable position. It equals the tail.
+    pub durable: Durable,
+    /// Hot segments, contiguous, the last one holding the tail.
+    pub segments: Vec<(Position, M, V)>,
+    /// The initial state of the sync thread.
+    pub sync: SyncerStart,
+    /// The node state as written for this start.
+    pub state: NodeState,
+    /// The node has no state from an earlier run.
+    pub stateless: bool,
+    /// What recovery found and did.
+    pub report: RecoveryReport,
+}
+
+impl<M, V> Recovered<M, V> {
+    /// The identity and voter status that the core thread starts with.
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        Identity {
+            node: self.state.node,
+            incarnation: self.state.incarnation,
+            provisional: self.state.provisional,
+            stateless: self.stateless,
+            generation: self.last.generation,
+            fence: self.state.leadership.term,
+        }
+    }
+}
+
+/// Why recovery failed. The node does not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// The data directory contains an unknown file.
+    #[error("{}: {}", name.escape_debug(), foreign_file_advice(name))]
+    ForeignFile {
+        /// The file name.
+        name: String,
+    },
+    /// A segment file does not belong to this log.
+    #[error("{name}: {error}")]
+    Header {
+        /// The file name.
+        name: String,
+        /// What is wrong with its header.
+        #[source]
+        error: HeaderError,
+    },
+    /// The start of the log is missing, and no snapshot covers it.
+    #[error(
+        "{name}: the log before position {lowest} is missing, and no snapshot covers it; restore \
+         the missing segments or a snapshot, or empty the data directory to copy everything from \
+         the group"
+    )]
+    NoStart {
+        /// The oldest segment file that exists.
+        name: String,
+        /// Its base position.
+        lowest: Position,
+    },
+    /// Durable entries are corrupt or missing. They are never truncated, and must be repaired.
+    #[error(
+        "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
+         that has these entries is running, or empty the data directory to copy everything from \
+         the group",
+        super::indented(ranges)
+    )]
+    Damage {
+        /// The damaged ranges, in order. A very long list is cut short.
+        ranges: Vec<DamagedRange>,
+        /// The certain position: the log is known to have been synced up to here.
+        certain: Predecessor,
+    },
+    /// The node state cannot be used.
+    #[error("{0}")]
+    NodeState(#[source] NodeStateError),
+    /// An I/O operation failed.
+    #[error("{action}: {error}")]
+    Io {
+        /// The operation and its target.
+        action: String,
+        /// The underlying error.
+        #[source]
+        error: io::Error,
+    },
+}
+
+fn foreign_file_advice(name: &str) -> &'static str {
+    if name == RESTORE_MARK {
+        "a restore into this directory was interrupted; run `quorate restore` again"
+    } else {
+        "not a file of this node; move it out of the data directory, or choose another directory"
+    }
+}
+
+/// Recovers this node's log. `disk` must be locked against other processes.
+///
+/// # Errors
+/// [`RecoveryError`]. Nothing that could be needed has been removed.
+pub fn recover<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    node_state: &NodeStateStore<D::File>,
+    boot: Boot,
+) -> Result<Recovered<H::Memory, H::View>, RecoveryError> {
+    recover_with_rollback(disk, hot, settings, node_state, boot).map(|(recovered, _)| recovered)
+}
+
+/// The result of recovery on the hot tier `H`.
+type RecoveredOn<H> = Recovered<<H as HotTier>::Memory, <H as HotTier>::View>;
+
+/// Like [`recover`], and also returns the rollback that made the node provisional, if any.
+pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    node_state: &NodeStateStore<D::File>,
+    boot: Boot,
+) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
+    assert_eq!(node_state.owner(), (settings.group, settings.node), "one node, one state");
+    let previous = node_state.state();
+    let (scan, start, rollback) = judge(disk, hot, settings, previous.as_ref(), boot)?;
+    if settings.mutants.has(Mutant::KeepCleanMark) && previous.is_some() {
+        node_state.assume_start(&start.state);
+    } else {
+        node_state.record_start(disk, &start.state).map_err(RecoveryError::NodeState)?;
+    }
+    let mut report = RecoveryReport::new(&scan, previous.as_ref(), &start);
+    let seal_number = settle::settle(disk, settings, &scan, &mut report)?;
+    let tail = scan.tail;
+    node_state.record_extent(tail.position, scan.marks.epoch).map_err(RecoveryError::NodeState)?;
+    let last = Leadership { generation: scan.generation(), term: tail.term };
+    let known_commit = Commit(scan.marks.commit.position().min(tail.position));
+    let sync = SyncerStart {
+        durable: tail,
+        log_start: scan.log_start,
+        seal_number,
+        epoch: scan.marks.epoch,
+        generation: scan.first_generation,
+        terms: scan.terms.iter().collect(),
+    };
+    let segments = rebuild::rebuild(disk, hot, settings, scan, start.hot_intact)?;
+    let recovered = Recovered {
+        tail,
+        last,
+        terms: sync.terms.clone(),
+        known_commit,
+        durable: Durable(tail.position),
+        segments,
+        sync,
+        state: start.state,
+        stateless: start.stateless,
+        report,
+    };
+    Ok((recovered, rollback))
+}
+
+/// The result of a scan, with the segments of hot tier `H` that it opened.
+type Scanned<H> = scan::Scan<<H as HotTier>::Memory, <H as HotTier>::View>;
+
+/// Scans the log and decides the node's voter status and incarnation. Writes nothing.
+fn judge<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    previous: Option<&NodeState>,
+    boot: Boot,
+) -> Result<(Scanned<H>, StartDecision, Option<Rollback>), RecoveryError> {
+    let same_tier = is_same_tier(previous, hot, boot);
+    let mut scan = scan::examine(disk, hot, settings, previous, same_tier)?;
+    if scan.decision == Decision::Damage {
+        return Err(damaged(disk, settings, &scan));
+    }
+    let rollback = rollback::detect(disk, settings, previous, &scan)?;
+    if rollback.is_some() {
+        // The lost seals may have claimed more than the log now holds.
+        (scan.zone, scan.decision) = (Zone::Claimed, Decision::CutProvisional);
+    }
+    let input = StartInput {
+        boot_id: boot.boot_id,
+        hot_tier_id: hot.id(),
+        hot_whole: scan.hot_whole,
+        promise_lost: scan.decision == Decision::CutProvisional,
+        tail: scan.tail.position,
+        first_incarnation: boot.first_incarnation,
+    };
+    let mut start = NodeState::start(previous, settings.group, settings.node, input);
+    if rollback == Some(Rollback::Copied) {
+        // After the copy was made, the node may have used later incarnations and reported more of
+        // this log as committed.
+        start.state.incarnation = start.state.incarnation.max(boot.first_incarnation);
+        start.state.unsure_to = scan.tail.position;
+    }
+    Ok((scan, start, rollback))
+}
+
+/// Whether the node last started with this hot tier, during the current boot of the machine.
+fn is_same_tier<H: HotTier>(previous: Option<&NodeState>, hot: &H, boot: Boot) -> bool {
+    previous.is_some_and(|state| state.boot_id == boot.boot_id && state.hot_tier_id == hot.id())
+}
+
+fn damaged<D: Disk, M, V>(
+    disk: &D,
+    settings: &RecoverySettings,
+    scan: &scan::Scan<M, V>,
+) -> RecoveryError {
+    let ranges = damage::ranges(disk, settings, scan);
+    RecoveryError::Damage { ranges, certain: scan.marks.certain }
+}
+
+/// Returns a function that adds the operation and its target to an I/O error.
+fn io_error(action: &str, name: impl fmt::Display) -> impl FnOnce(io::Error) -> RecoveryError {
+    let action = format!("{action} {name}");
+    move |error| RecoveryError::Io { action, error }
+}
+
+/// Why the checksum chain stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Stop {
+    finding: Finding,
+    frame: Option<FrameError>,
+}
+
+impl Stop {
+    const fn new(finding: Finding) -> Self {
+        Self { finding, frame: None }
+    }
+}

@@ -1,0 +1,110 @@
+//! Opens a new generation at the end of a stopped node's log, for a forced recovery by an operator
+//! or for a designated primary that continues alone. Raft has no equivalent.
+//!
+//! Two entries are appended: a term start in the new generation, and its member list.
+//!
+//! # Invariants
+//!
+//! * The new generation is stored in the node state before the entries are appended. A crash in
+//!   between leaves a node that cannot be elected, on which the operation can be repeated.
+
+use std::io;
+
+use zerocopy::IntoBytes;
+
+use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order};
+use crate::frame::Kind;
+use crate::frame::lineage::UncertainTail;
+use crate::frame::members::MemberList;
+use crate::frame::payload::TermStart;
+use crate::journal::hot::HotLog;
+use crate::journal::segment::file::file_bytes;
+use crate::journal::segment::files::LogFiles;
+use crate::journal::state::node_state::NodeStateStore;
+use crate::journal::storage::{Disk, HotTier};
+use crate::types::{Commit, Leadership, NodeId, Position, Timestamp};
+
+/// The parameters of the new generation.
+#[derive(Clone, Copy, Debug)]
+pub struct Opening<'a> {
+    /// The new generation, and its first term.
+    pub leadership: Leadership,
+    /// The node that opens the generation.
+    pub leader: NodeId,
+    /// Version of its service.
+    pub service_version: u32,
+    /// The new generation's members.
+    pub list: &'a MemberList,
+    /// The timestamp of the two entries. It must not be earlier than the last entry's.
+    pub time: Timestamp,
+}
+
+impl Opening<'_> {
+    /// Stores the generation in the node state, appends the two entries to `log` in the hot tier,
+    /// runs recovery to make them durable, and records a clean shutdown.
+    ///
+    /// # Errors
+    /// The errors of a normal start. The node state may already hold the new generation.
+    pub fn append<D: Disk, H: HotTier>(
+        &self,
+        log: HotLog<H::Memory>,
+        disk: &D,
+        hot: &mut H,
+        recovery: &RecoverySettings,
+        store: &NodeStateStore<D::File>,
+        boot: Boot,
+    ) -> Result<InOrder, RecoveryError> {
+        self.append_after((log, None), disk, hot, recovery, store, boot)
+    }
+
+    /// As [`Opening::append`]. After `known_commit`, the other members may have committed other
+    /// entries than the log has. It is `None` if they cannot commit without this node.
+    pub(crate) fn append_after<D: Disk, H: HotTier>(
+        &self,
+        (mut log, known_commit): (HotLog<H::Memory>, Option<Commit>),
+        disk: &D,
+        hot: &mut H,
+        recovery: &RecoverySettings,
+        store: &NodeStateStore<D::File>,
+        boot: Boot,
+    ) -> Result<InOrder, RecoveryError> {
+        let promise = store.update(|state| state.found(self.leadership));
+        promise.map_err(RecoveryError::NodeState)?;
+        let opening = TermStart {
+            generation: self.leadership.generation.to_u64().into(),
+            base: log.tail().position.0.into(),
+            service_version: self.service_version.into(),
+            leader: self.leader.0.into(),
+            reserved: 0.into(),
+        };
+        let uncertain = known_commit.map(|commit| {
+            let files = LogFiles::new(disk, recovery.segment_bytes);
+            let last = files.predecessor_at(recovery.group, commit.0).ok().flatten();
+            let last = last.map(|last| (last.sequence, last.position));
+            UncertainTail::after(last.unwrap_or_default(), log.tail())
+        });
+        let opening = [opening.as_bytes(), uncertain.as_slice().as_bytes()].concat();
+        let entries = [(Kind::TermStart, &opening[..]), (Kind::Membership, self.list.payload())];
+        for (kind, payload) in entries {
+            if !log.room_for(payload.len()) {
+                let base = log.end_of_room();
+                let made = make_segment(hot, base, log.segment_bytes());
+                let memory = made.map_err(|error| {
+                    let action = "creating a hot segment".to_owned();
+                    RecoveryError::Io { action, error }
+                })?;
+                assert!(log.add_segment(base, memory).is_ok(), "it is the next one");
+            }
+            let appended = log.append(kind, self.leadership.term, self.time, &[payload]);
+            appended.expect("a segment has room for a list");
+        }
+        drop(log);
+        bring_in_order(disk, hot, recovery, store, boot)
+    }
+}
+
+fn make_segment<H: HotTier>(hot: &mut H, base: Position, bytes: u64) -> io::Result<H::Memory> {
+    hot.create(base)?;
+    hot.populate(base, 0, file_bytes(bytes))?;
+    hot.open(base).map(|(memory, _)| memory)
+}

@@ -1,0 +1,117 @@
+//! The service and the settings with which a log was applied. Replaying it with others can change
+//! the result of a command.
+//!
+//! A node records them at each start. A backup copies them to a file of its own, which a restore
+//! puts back and which binds the first start.
+
+use core::fmt::{self, Write};
+use std::io::{self, ErrorKind};
+
+use crate::journal::Disk;
+use crate::journal::storage::small_file;
+use crate::text::escape;
+
+const OF_NODE: &str = "snapshots/.replay-settings";
+pub(in crate::journal) const OF_BACKUP: &str = "snapshots/.backup-description";
+/// The key for the number of output messages that a backup lacks.
+pub(in crate::journal) const MISSING_MESSAGES: &str = "missing_messages";
+
+/// Named values: `service`, configuration keys, and in a backup `service_version`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Description(Vec<(String, String)>);
+
+/// A configuration differs from a backup in settings that affect replay.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "replaying the backup with other settings could change its history: {0}. Use the backup's \
+     values on every node"
+)]
+pub struct OtherSettings(String);
+
+impl Description {
+    /// Reads the description of a backup or a data directory. Data of 0.1.1 and earlier has none.
+    ///
+    /// # Errors
+    /// The file is unreadable or malformed.
+    pub fn read(disk: &impl Disk) -> io::Result<Option<Self>> {
+        Self::of_backup(disk)?.map_or_else(|| Self::in_file(disk, OF_NODE), |found| Ok(Some(found)))
+    }
+
+    /// As [`Description::read`], but `None` once a node has started on the data.
+    ///
+    /// # Errors
+    /// The file is unreadable or malformed.
+    pub fn of_backup(disk: &impl Disk) -> io::Result<Option<Self>> {
+        Self::in_file(disk, OF_BACKUP)
+    }
+
+    fn in_file(disk: &impl Disk, name: &str) -> io::Result<Option<Self>> {
+        let Some(bytes) = small_file::read(disk, name)? else { return Ok(None) };
+        let mut description = Self::default();
+        for (line, number) in String::from_utf8_lossy(&bytes).lines().zip(1..) {
+            let (key, value) = line.split_once(' ').ok_or_else(|| {
+                let text = format!("{name}:{number}: expected a key and a value");
+                io::Error::new(ErrorKind::InvalidData, text)
+            })?;
+            description.0.push((key.to_owned(), value.to_owned()));
+        }
+        Ok(Some(description))
+    }
+
+    /// Stores the description of a node that has replayed its log.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn record(&self, disk: &impl Disk) -> io::Result<()> {
+        if Self::in_file(disk, OF_NODE).ok().flatten().as_ref() != Some(self) {
+            small_file::replace(disk, OF_NODE, self.encode().as_bytes())?;
+        }
+        small_file::remove(disk, OF_BACKUP)
+    }
+
+    /// Returns the value of a key such as `group.sessions_max`.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.values().find(|(known, _)| *known == key).map(|(_, value)| value)
+    }
+
+    /// Describes the holes in a backup's output streams, if it has any.
+    #[must_use]
+    pub fn output_holes(&self) -> Option<String> {
+        let missing: u64 = self.get(MISSING_MESSAGES)?.parse().ok()?;
+        Some(format!("{missing} messages are missing from the backup's output streams"))
+    }
+
+    /// Iterates over the keys and their values.
+    pub fn values(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    pub(crate) fn set(&mut self, key: &str, value: impl fmt::Display) {
+        self.0.retain(|(known, _)| known != key);
+        self.0.push((key.to_owned(), value.to_string().replace('\n', " ")));
+    }
+
+    /// Compares the configuration keys that both descriptions have.
+    ///
+    /// # Errors
+    /// Names every difference.
+    pub fn check_settings(&self, configured: &Self) -> Result<(), OtherSettings> {
+        let differences: Vec<_> = configured
+            .values()
+            .filter(|(key, _)| key.starts_with("group."))
+            .filter_map(|(key, own)| {
+                let recorded = escape::text(self.get(key).filter(|value| *value != own)?);
+                Some(format!("{key} is {recorded} in the backup, but {own} here"))
+            })
+            .collect();
+        if differences.is_empty() { Ok(()) } else { Err(OtherSettings(differences.join("; "))) }
+    }
+
+    pub(in crate::journal) fn encode(&self) -> String {
+        self.values().fold(String::new(), |mut text, (key, value)| {
+            let _ = writeln!(text, "{key} {value}");
+            text
+        })
+    }
+}

@@ -1,0 +1,7 @@
+//! The small files beside the log: the term and vote, and what a node records about its service.
+
+pub mod description;
+pub mod divergence;
+pub mod node_state;
+pub(crate) mod replay_hashes;
+pub mod service_name;

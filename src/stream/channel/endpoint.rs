@@ -1,0 +1,559 @@
+//! One end of a client channel (*lane*), on a node or a client: a receiver with its input buffer, a
+//! sender, and status reporting. The caller owns the outgoing bytes, which are in the shared pool on
+//! a node and in a ring on a client.
+//!
+//! Every datagram acknowledges the opposite direction in its header's `commit` field. A separate
+//! status is needed only if nothing else is sent soon, if the window has grown by half its size, or
+//! periodically to measure the round trip.
+
+use core::net::SocketAddr;
+
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::buffers::{BadMessage, LaneIn, Message, Messages};
+use super::pool::Pool;
+use super::reply_time::ReplyTime;
+use crate::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
+use crate::stream::auth::channel_mac::ChannelMac;
+use crate::stream::auth::replay::LaneWindow;
+use crate::stream::transport::datagram::{
+    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, LaneHeader, NakRange, StatusBody,
+};
+use crate::stream::transport::flow::{Pace, Report};
+use crate::stream::transport::nak::Medium;
+use crate::stream::transport::network::{Destination, Network, Recipients};
+use crate::stream::transport::path_mtu::PathMtu;
+use crate::stream::transport::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
+use crate::stream::transport::sender::{Sender, SenderSettings, Transmit};
+use crate::types::{Nanos, Position, Received, SessionId};
+
+/// Interval between statuses while data arrives, in nanoseconds. Only statuses measure the
+/// round trip.
+const STATUS_EVERY_NS: u64 = 20 * Nanos::MILLISECOND;
+
+/// After that interval, so many more sends pass first. A slow client would otherwise add a status to each.
+const STATUS_EVERY_SENDS: u8 = 15;
+
+/// A longer round trip is that of a distant peer, and says nothing about the next peer.
+const NEARBY_NS: u64 = 10 * Nanos::MILLISECOND;
+
+/// Settings of a [`LaneEnd`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct EndSettings {
+    /// Receive window beyond the consumed position, in bytes. The peer's is assumed to be the same.
+    pub window_bytes: u64,
+    /// How long an acknowledgement may wait to be piggybacked on another datagram, in nanoseconds.
+    pub status_delay_ns: u64,
+    /// Longest interval between heartbeats while bytes are unacknowledged, in nanoseconds.
+    pub heartbeat_ns: u64,
+    /// Idle time after which a keep-alive heartbeat is sent, in nanoseconds; `u64::MAX` disables it.
+    pub keep_alive_ns: u64,
+    /// Initial round-trip estimate, in nanoseconds.
+    pub round_trip_ns: u64,
+}
+
+impl Default for EndSettings {
+    /// The settings of a node: immediate acknowledgements and no keep-alives.
+    fn default() -> Self {
+        Self {
+            window_bytes: LANE_WINDOW_BYTES_DEFAULT,
+            status_delay_ns: 0,
+            heartbeat_ns: 250 * Nanos::MILLISECOND,
+            keep_alive_ns: u64::MAX,
+            round_trip_ns: 200 * Nanos::MICROSECOND,
+        }
+    }
+}
+
+/// Why a datagram was dropped. The caller counts each reason.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum LaneError {
+    /// It is not a channel datagram, or its kind is not valid on a channel.
+    Kind,
+    /// Its body is malformed, or the channel's MAC is wrong.
+    Body,
+    /// This node has no open channel for the session.
+    UnknownSession { session: SessionId },
+    /// Its epoch is not that of the session's current channel.
+    StaleEpoch,
+    /// Its source address is not the peer's.
+    ForeignAddress,
+    /// The replay window rejected it.
+    Replayed,
+    /// It acknowledges bytes that were never sent.
+    Future,
+    /// Its bytes are beyond the window, or would exceed the gap limit.
+    NoRoom,
+    /// The pool has no memory for its bytes.
+    PoolEmpty,
+}
+
+/// The source of a channel's outgoing bytes.
+pub trait Outgoing {
+    /// Returns a non-empty prefix of the channel's bytes in `from..to`.
+    fn bytes(&mut self, from: Position, to: Position) -> &[u8];
+}
+
+/// One end of a client channel.
+#[derive(Clone, Debug)]
+pub struct LaneEnd {
+    session: SessionId,
+    epoch: u64,
+    peer: SocketAddr,
+    window_bytes: u64,
+    status_delay_ns: u64,
+    came: LaneWindow,
+    /// Present if the session is authenticated.
+    mac: Option<ChannelMac>,
+    receiver: Receiver,
+    input: LaneIn,
+    sender: Sender,
+    path: PathMtu,
+    /// When the last valid datagram arrived.
+    last_received: Nanos,
+    /// The peer's newest send stamp, and when it arrived.
+    echo: (Nanos, Nanos),
+    /// Deadline for the next acknowledgement; `u64::MAX` if none is pending.
+    status_due: Nanos,
+    /// When the last status was sent.
+    status_sent: Nanos,
+    /// The sends that remain before a periodic status.
+    status_in: u8,
+    /// The window end that was last advertised.
+    advertised_window_end: Position,
+}
+
+impl LaneEnd {
+    /// Creates an unconnected end. `lane` identifies it to the pool.
+    #[must_use]
+    pub fn new(settings: &EndSettings, lane: u32, seed: u64) -> Self {
+        let receiver = ReceiverSettings {
+            window_bytes: settings.window_bytes,
+            medium: Medium::Unicast,
+            round_trip_ns: settings.round_trip_ns,
+            gaps_max: LANE_GAPS_MAX,
+            seed,
+        };
+        let sender = SenderSettings {
+            receivers: 1,
+            pace: Pace::All,
+            window_bytes: settings.window_bytes,
+            burst_bytes: settings.window_bytes,
+            heartbeat_ns: settings.heartbeat_ns,
+            idle_heartbeat_ns: settings.keep_alive_ns,
+            round_trip_ns: settings.round_trip_ns,
+            multicast: false,
+            repairs_max: LANE_REPAIRS_MAX,
+        };
+        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+        let mut end = Self {
+            session: SessionId(0),
+            epoch: 0,
+            peer: nowhere,
+            window_bytes: settings.window_bytes,
+            status_delay_ns: settings.status_delay_ns,
+            came: LaneWindow::default(),
+            mac: None,
+            receiver: Receiver::new(receiver, Position(0)),
+            input: LaneIn::new(lane),
+            sender: Sender::new(sender, Position(0)),
+            path: PathMtu::new(usize::MAX),
+            last_received: Nanos(0),
+            echo: (Nanos(0), Nanos(0)),
+            status_due: Nanos(u64::MAX),
+            status_sent: Nanos(0),
+            status_in: 0,
+            advertised_window_end: Position(0),
+        };
+        end.begin(Nanos(0), SessionId(0), 0, nowhere);
+        end
+    }
+    /// Starts a new channel, with both directions at position 0. The caller must have cleared the buffers.
+    pub fn begin(&mut self, now: Nanos, session: SessionId, epoch: u64, peer: SocketAddr) {
+        if peer != self.peer {
+            self.path = PathMtu::new(usize::MAX);
+            if self.sender.round_trip(0).smoothed_ns() > NEARBY_NS {
+                let initial_ns = self.sender.forget_round_trips();
+                self.receiver.forget_round_trip(initial_ns);
+            }
+        }
+        self.path.restart();
+        (self.session, self.epoch, self.peer) = (session, epoch, peer);
+        (self.came, self.mac) = (LaneWindow::default(), None);
+        self.receiver.restart(Position(0));
+        self.receiver.set_limit(now, Position(self.window_bytes));
+        self.sender.restart(Position(0), Position(0));
+        self.sender.spoke(now);
+        self.last_received = now;
+        self.echo = (Nanos(0), now);
+        self.status_due = Nanos(u64::MAX);
+        (self.status_sent, self.status_in) = (now, 0);
+        self.advertised_window_end = self.receiver.window_end();
+    }
+    /// Makes the lane that has just begun send and require this MAC.
+    pub(crate) fn protect(&mut self, mac: ChannelMac) {
+        self.mac = Some(mac);
+    }
+    pub(crate) fn mac(&self) -> Option<&ChannelMac> {
+        self.mac.as_ref()
+    }
+    pub(super) fn mac_mut(&mut self) -> Option<&mut ChannelMac> {
+        self.mac.as_mut()
+    }
+    /// Allows for the peer's delay of acknowledgements before anything is repeated.
+    #[inline(always)]
+    pub(crate) fn set_reply_time(&mut self, time: ReplyTime) {
+        self.sender.ack_delay_ns = time.long_ns();
+    }
+    /// Sets how long an acknowledgement may wait for a datagram to carry it.
+    #[inline(always)]
+    pub(super) fn set_status_delay(&mut self, delay_ns: u64) {
+        self.status_delay_ns = delay_ns;
+    }
+    /// Lets the pending acknowledgement wait for `delay_ns`, unless it is urgent.
+    #[inline(always)]
+    pub(crate) fn delay_status(&mut self, now: Nanos, delay_ns: u64) {
+        if self.status_due > now {
+            self.status_due = self.status_due.max(now.plus(delay_ns));
+        }
+    }
+    /// Appends bytes to the input of a carried session, which gets no datagrams.
+    pub(super) fn feed(
+        &mut self,
+        now: Nanos,
+        pool: &mut Pool,
+        bytes: &[u8],
+    ) -> Result<(), LaneError> {
+        // The first piece extends the window to the end of a long message.
+        bytes.chunks((self.window_bytes as usize).div_ceil(2)).try_for_each(|piece| {
+            self.on_data(now, (self.receiver.received().position(), 0), piece, pool)
+        })
+    }
+    /// Returns the input buffer's chunks to the pool.
+    pub fn clear_input(&mut self, pool: &mut Pool) {
+        self.input.clear(pool);
+    }
+
+    /// Checks a datagram against the replay window and records its counter. Returns true without a
+    /// check if no MAC covers the counter, or if the channel has its own MAC.
+    pub fn is_new(&mut self, header: &DatagramHeader) -> bool {
+        // On a lane with a MAC the window holds the counters that the MAC covers.
+        self.mac.is_some() || self.came.take_datagram(header)
+    }
+
+    /// Processes a datagram of this channel. `body` is what follows the [`LaneHeader`].
+    ///
+    /// # Errors
+    /// Why it was dropped. After `NoRoom` or `PoolEmpty`, its acknowledgement still takes effect.
+    pub fn on_datagram(
+        &mut self,
+        now: Nanos,
+        header: &DatagramHeader,
+        kind: DatagramKind,
+        body: &[u8],
+        pool: &mut Pool,
+    ) -> Result<(), LaneError> {
+        let (is_new, body) = match &self.mac {
+            None => (self.came.take_datagram(header), body),
+            Some(mac) => {
+                let (counter, body) = mac.open(header, body).ok_or(LaneError::Body)?;
+                (self.came.take(counter), body)
+            }
+        };
+        if !is_new {
+            return Err(LaneError::Replayed);
+        }
+        if header.commit() > self.sender.next() {
+            return Err(LaneError::Future);
+        }
+        let outcome = match kind {
+            DatagramKind::Data => self.on_data(now, (header.position(), header.flags), body, pool),
+            DatagramKind::Heartbeat => {
+                self.receiver.on_tail(now, header.position());
+                // This may be a window probe: the last window update may have been lost.
+                self.advertised_window_end = Position(0);
+                self.status_due = now;
+                Ok(())
+            }
+            DatagramKind::Nak => self.on_nak(now, header.commit(), body),
+            DatagramKind::Status => {
+                let (status, _) = StatusBody::ref_from_prefix(body).map_err(|_| LaneError::Body)?;
+                self.path.on_status(header.commit(), Nanos(status.echo.get()));
+                self.on_report(now, &Report::from(status))
+            }
+            _ => return Err(LaneError::Kind),
+        };
+        if matches!(outcome, Err(LaneError::Body | LaneError::Future)) {
+            return outcome;
+        }
+        self.on_report(now, &Report::received(Received(header.commit())))?;
+        self.last_received = now;
+        if header.stamp() > self.echo.0 {
+            self.echo = (header.stamp(), now);
+        }
+        outcome
+    }
+
+    /// The first unconsumed message, if it is complete.
+    ///
+    /// # Errors
+    /// The peer sent an invalid message length.
+    #[inline]
+    pub fn message<'p>(&self, pool: &'p Pool) -> Result<Option<Message<'p>>, BadMessage> {
+        self.input.message(pool, self.receiver.received().position())
+    }
+    /// Whether [`LaneEnd::message`] would return a message or an error.
+    #[must_use]
+    #[inline]
+    pub fn has_message(&self) -> bool {
+        self.input.has_message(self.receiver.received().position())
+    }
+    /// Consumes the first message, which must be complete.
+    pub fn consume(&mut self, now: Nanos, pool: &mut Pool) {
+        self.consume_run(now, pool, self.input.front_span());
+    }
+    /// Iterates over the complete messages, in order.
+    #[inline(always)]
+    pub(crate) fn messages<'p>(&self, pool: &'p Pool) -> Messages<'p> {
+        self.input.messages(pool, self.receiver.received().position())
+    }
+    /// Consumes several messages. `bytes` is the sum of their spans.
+    pub(crate) fn consume_run(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
+        self.input.consume_run(pool, self.receiver.received().position(), bytes);
+        self.move_window(now, pool);
+    }
+
+    /// Makes the bytes up to `tail` available for sending.
+    #[inline]
+    pub fn set_tail(&mut self, tail: Position) {
+        self.sender.set_tail(tail);
+    }
+    /// The peer has received all bytes below this position.
+    #[must_use]
+    #[inline]
+    pub fn acknowledged(&self) -> Position {
+        self.sender.acknowledged()
+    }
+
+    /// Makes the next [`LaneEnd::transmit`] acknowledge the received bytes.
+    pub fn acknowledge_now(&mut self) {
+        self.status_due = Nanos(0);
+    }
+
+    /// Makes the next [`LaneEnd::transmit`] send a heartbeat, which the other end answers at once.
+    pub(crate) fn probe(&mut self) {
+        self.sender.speak_now();
+    }
+
+    /// Sends everything that is due, and returns the number of sends. `template` supplies the
+    /// header's group, node, leadership and incarnation.
+    pub fn transmit<N: Network>(
+        &mut self,
+        now: Nanos,
+        network: &mut N,
+        template: &DatagramHeader,
+        output: &mut impl Outgoing,
+    ) -> usize {
+        let lane = LaneHeader { session: self.session.0.into(), epoch: self.epoch.into() };
+        let to = Destination::Address(self.peer);
+        let mut header = *template;
+        header.flags |= FLAG_LANE;
+        header.stamp = now.0.into();
+        header.commit = self.receiver.received().position().0.into();
+        let plain = header.flags;
+        let mut calls = 0;
+        let limit = self.path.datagram_bytes();
+        let mut send = |header: &DatagramHeader, bytes: &[u8]| {
+            if let Some(mac) = &mut self.mac {
+                mac.send(network, (to, limit), header, &lane, bytes);
+            } else if limit == usize::MAX {
+                network.send(to, header, lane.as_bytes(), bytes);
+            } else {
+                let path = (Recipients::Destination(to), limit);
+                network.send_on_path(path, header, lane.as_bytes(), bytes);
+            }
+            calls += 1;
+        };
+        while let Some(transmit) = self.sender.poll(now) {
+            let (from, to, flags) = match transmit {
+                Transmit::Fresh { from, to } => (from, to, plain),
+                Transmit::Repair { from, to, .. } => (from, to, plain | FLAG_REPAIR),
+                Transmit::Heartbeat { tail } => {
+                    (header.kind, header.flags) = (DatagramKind::Heartbeat as u8, plain);
+                    header.position = tail.0.into();
+                    send(&header, &[]);
+                    continue;
+                }
+            };
+            (header.kind, header.flags) = (DatagramKind::Data as u8, flags);
+            let mut at = from;
+            while at < to {
+                let bytes = output.bytes(at, to);
+                header.position = at.0.into();
+                send(&header, bytes);
+                at = at.plus(bytes.len() as u64);
+            }
+        }
+        header.flags = plain;
+        while let Some(ReceiverOutput::Nak(ranges)) = self.receiver.poll(now) {
+            header.kind = DatagramKind::Nak as u8;
+            header.position = 0.into();
+            send(&header, ranges.as_bytes());
+        }
+        if self.status_due == Nanos(u64::MAX) {
+            return calls;
+        }
+        let spoke = calls > 0;
+        if spoke && !self.window_update_is_due() && !self.status_is_due(now) {
+            // The datagrams just sent carried the acknowledgement, so no status is needed.
+            self.status_due = Nanos(u64::MAX);
+        } else if spoke || now >= self.status_due {
+            header.kind = DatagramKind::Status as u8;
+            header.position = header.commit;
+            let (status, window_end) = self.status(now);
+            match &mut self.mac {
+                Some(mac) => mac.send(network, (to, limit), &header, &lane, status.as_bytes()),
+                None => network.send(to, &header, lane.as_bytes(), status.as_bytes()),
+            }
+            calls += 1;
+            (self.status_sent, self.advertised_window_end) = (now, window_end);
+            self.status_in = STATUS_EVERY_SENDS;
+            self.status_due = Nanos(u64::MAX);
+        }
+        calls
+    }
+    /// When [`LaneEnd::transmit`] next has work; 0 means now.
+    #[must_use]
+    #[inline]
+    pub fn deadline(&self) -> Nanos {
+        let nak = self.receiver.deadline().unwrap_or(Nanos(u64::MAX));
+        self.sender.deadline().min(nak).min(self.status_due)
+    }
+
+    #[must_use]
+    pub fn session(&self) -> SessionId {
+        self.session
+    }
+    /// Distinguishes this channel from earlier ones of the same session.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        self.epoch
+    }
+    #[must_use]
+    pub fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+    /// Largest datagram that the path to the other end is known to carry; `usize::MAX` if it has
+    /// dropped none.
+    #[must_use]
+    pub fn datagram_bytes(&self) -> usize {
+        self.path.datagram_bytes()
+    }
+    /// When the last valid datagram arrived.
+    #[must_use]
+    pub fn heard(&self) -> Nanos {
+        self.last_received
+    }
+    #[must_use]
+    pub fn sender(&self) -> &Sender {
+        &self.sender
+    }
+    #[must_use]
+    pub fn receiver(&self) -> &Receiver {
+        &self.receiver
+    }
+
+    #[inline(always)]
+    fn on_data(
+        &mut self,
+        now: Nanos,
+        (from, flags): (Position, u8),
+        body: &[u8],
+        pool: &mut Pool,
+    ) -> Result<(), LaneError> {
+        // Acknowledge duplicates too, or the peer would retransmit them forever.
+        self.status_due = self.status_due.min(now.plus(self.status_delay_ns));
+        let Some(to) = from.0.checked_add(body.len() as u64).map(Position) else {
+            return Err(LaneError::Body);
+        };
+        let before = self.receiver.received().position();
+        if to > before && to <= self.receiver.window_end() {
+            let covered = self.input.cover(pool, to, from <= before);
+            covered.map_err(|_| LaneError::PoolEmpty)?;
+        }
+        let repair = flags & FLAG_REPAIR != 0;
+        let input = &mut self.input;
+        let outcome = self.receiver.on_data(now, from, to, repair, |start, end| {
+            let bytes = &body[start.since(from) as usize..end.since(from) as usize];
+            input.place(pool, start, bytes);
+        });
+        match outcome {
+            DataOutcome::Placed { .. } => self.move_window(now, pool),
+            DataOutcome::Duplicate => {}
+            DataOutcome::BeyondWindow | DataOutcome::TooManyGaps => return Err(LaneError::NoRoom),
+        }
+        Ok(())
+    }
+
+    fn on_nak(&mut self, now: Nanos, received: Position, body: &[u8]) -> Result<(), LaneError> {
+        let ranges = <[NakRange]>::ref_from_bytes(body).map_err(|_| LaneError::Body)?;
+        self.path.on_nak(now, received, ranges);
+        self.sender.on_nak(now, 0, ranges);
+        Ok(())
+    }
+
+    fn on_report(&mut self, now: Nanos, report: &Report) -> Result<(), LaneError> {
+        let before = self.sender.last_echo(0);
+        if !self.sender.on_status(now, 0, report) {
+            return Err(LaneError::Future);
+        }
+        if self.sender.last_echo(0) != before {
+            // Both directions share one path, so the receiver can use the sender's measurement.
+            self.receiver.hint_round_trip(self.sender.round_trip(0).smoothed_ns());
+        }
+        // Acknowledged bytes are never requested again.
+        self.sender.set_lowest(self.sender.acknowledged());
+        Ok(())
+    }
+
+    /// Advances the window to `window_bytes` after the consumed position. It extends further if the
+    /// first message is larger than that, so that the message can complete.
+    fn move_window(&mut self, now: Nanos, pool: &Pool) {
+        let received = self.receiver.received().position();
+        let front = self.input.look(pool, received).unwrap_or(Position(0));
+        let room = self.input.consumed().plus(self.window_bytes);
+        self.receiver.set_limit(now, room.max(front));
+        if self.window_update_is_due() {
+            self.status_due = self.status_due.min(now);
+        }
+    }
+    fn window_update_is_due(&self) -> bool {
+        self.receiver.window_end().since(self.advertised_window_end) >= self.window_bytes / 2
+    }
+    /// Counts a send, and returns whether a periodic status must follow it.
+    #[inline]
+    fn status_is_due(&mut self, now: Nanos) -> bool {
+        if now.since(self.status_sent) < STATUS_EVERY_NS {
+            return false;
+        }
+        self.status_in = self.status_in.saturating_sub(1);
+        self.status_in == 0
+    }
+
+    fn status(&self, now: Nanos) -> (StatusBody, Position) {
+        let received = self.receiver.received().position();
+        let window_end = self.receiver.window_end();
+        let body = StatusBody {
+            received: received.0.into(),
+            verified: received.0.into(),
+            durable: 0.into(),
+            promised: 0.into(),
+            window_end: window_end.0.into(),
+            echo: self.echo.0.0.into(),
+            held: now.since(self.echo.1).into(),
+            flags: 0.into(),
+            reserved: 0.into(),
+        };
+        (body, window_end)
+    }
+}

@@ -1,0 +1,477 @@
+//! The memory pool that all client channels (*lanes*) share: fixed-size chunks, linked into chains
+//! through a separate array.
+//!
+//! # Invariants
+//!
+//! These keep ten thousand channels within one memory bound, and keep any one from blocking the rest.
+//!
+//! * A channel that holds nothing gets one chunk as long as any is free outside the reserve.
+//! * Otherwise a channel grows to at most a quarter of the free chunks. Channels that never free
+//!   theirs (a client that died with replies in flight) thus leave memory for the others.
+//! * A reserve for one message of the maximum size is exempt from that limit. One channel at a time
+//!   may use it, so that partly received messages cannot deadlock.
+
+use core::ops::Range;
+
+use super::lazy_buffer::Room;
+use crate::limits::LANE_MESSAGE_BYTES_MAX;
+use crate::types::Position;
+
+/// No chunk.
+const NONE: u32 = u32::MAX;
+
+/// The pool refused an allocation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct PoolEmpty;
+
+/// A fixed set of chunks with a free list.
+#[derive(Clone, Debug)]
+pub struct Pool {
+    memory: Room,
+    /// For each chunk, the next one in its chain or in the free list.
+    links: Box<[u32]>,
+    chunk_bytes: usize,
+    /// The base-2 logarithm of `chunk_bytes`.
+    chunk_shift: u32,
+    free: u32,
+    free_count: usize,
+    /// Chunks kept for the lane that holds the permit.
+    reserve: usize,
+    /// The channel that may currently use the reserve.
+    permit: Option<u32>,
+}
+
+/// The priority of an allocation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Claim {
+    /// Subject to the quota, and may not use the reserve.
+    Ordinary,
+    /// Completes the first message of channel `.0`. May use the reserve if no other channel does.
+    Front(u32),
+}
+
+impl Pool {
+    /// A pool of about `bytes` in chunks of `chunk_bytes` (a power of two).
+    #[must_use]
+    pub fn new(bytes: usize, chunk_bytes: usize) -> Self {
+        assert!(chunk_bytes.is_power_of_two() && chunk_bytes >= 64);
+        // Two extra chunks, because a message may start and end in the middle of one.
+        let reserve = LANE_MESSAGE_BYTES_MAX / chunk_bytes + 2;
+        let count = (bytes / chunk_bytes).max(2 * reserve);
+        assert!(count < NONE as usize);
+        let mut links: Box<[u32]> = (1..=count as u32).collect();
+        links[count - 1] = NONE;
+        Self {
+            memory: Room::new(count * chunk_bytes),
+            links,
+            chunk_bytes,
+            chunk_shift: chunk_bytes.trailing_zeros(),
+            free: 0,
+            free_count: count,
+            reserve,
+            permit: None,
+        }
+    }
+    /// Number of free chunks, including the reserve.
+    #[must_use]
+    pub fn free_count(&self) -> usize {
+        self.free_count
+    }
+    #[must_use]
+    pub fn chunk_count(&self) -> usize {
+        self.links.len()
+    }
+    #[must_use]
+    pub fn chunk_bytes(&self) -> usize {
+        self.chunk_bytes
+    }
+
+    /// Whether a chain that holds `held` chunks may have `more`.
+    fn allows(&self, held: usize, more: usize) -> bool {
+        let free = self.free_count.saturating_sub(self.reserve);
+        let share = if held == 0 && more == 1 { free } else { free / 4 };
+        more <= free && held + more <= share.max(1)
+    }
+    fn take(&mut self) -> u32 {
+        let chunk = self.free;
+        assert!(chunk != NONE, "the caller asked whether there is one");
+        self.free = self.links[chunk as usize];
+        self.links[chunk as usize] = NONE;
+        self.free_count -= 1;
+        self.part_mut(chunk, 0, self.chunk_bytes); // initialises the chunk, so that it can be read
+        chunk
+    }
+    fn give_back(&mut self, chunk: u32) {
+        self.links[chunk as usize] = self.free;
+        self.free = chunk;
+        self.free_count += 1;
+    }
+    /// `length` bytes of a chunk from `offset`. The caller keeps the range inside the chunk.
+    #[inline(always)]
+    fn part(&self, chunk: u32, offset: usize, length: usize) -> &[u8] {
+        &self.memory[self.start(chunk, offset)..][..length]
+    }
+    #[inline(always)]
+    fn part_mut(&mut self, chunk: u32, offset: usize, length: usize) -> &mut [u8] {
+        let start = self.start(chunk, offset);
+        self.memory.part(start..start + length)
+    }
+    #[inline(always)]
+    fn start(&self, chunk: u32, offset: usize) -> usize {
+        (chunk as usize).wrapping_shl(self.chunk_shift) | offset
+    }
+    /// Releases the reserve for other channels, if `lane` holds the permit.
+    #[inline]
+    pub(crate) fn return_permit(&mut self, lane: u32) {
+        if self.permit == Some(lane) {
+            self.permit = None;
+        }
+    }
+}
+
+/// A linked list of chunks that stores a range of a channel's stream.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Chain {
+    /// Position of the first byte of the first chunk.
+    base: Position,
+    first: u32,
+    last: u32,
+    count: usize,
+    /// Index in the chain and id of the last chunk used. Access is mostly sequential.
+    recent: (usize, u32),
+}
+
+impl Chain {
+    /// An empty chain at `start`.
+    #[inline]
+    pub(crate) fn new(start: Position) -> Self {
+        Self { base: start, first: NONE, last: NONE, count: 0, recent: (0, NONE) }
+    }
+    /// Allocates chunks for all positions below `to`, or none on failure.
+    #[inline]
+    pub(crate) fn cover(
+        &mut self,
+        pool: &mut Pool,
+        to: Position,
+        claim: Claim,
+    ) -> Result<(), PoolEmpty> {
+        let (needed, held) =
+            (to.since(self.base) as usize, self.count.wrapping_shl(pool.chunk_shift));
+        if needed <= held {
+            return Ok(());
+        }
+        self.extend(pool, ((needed - held - 1) >> pool.chunk_shift) + 1, claim)
+    }
+    fn extend(&mut self, pool: &mut Pool, more: usize, claim: Claim) -> Result<(), PoolEmpty> {
+        if !pool.allows(self.count, more) {
+            let Claim::Front(lane) = claim else { return Err(PoolEmpty) };
+            if pool.permit.is_some_and(|holder| holder != lane) || more > pool.free_count {
+                return Err(PoolEmpty);
+            }
+            pool.permit = Some(lane);
+        }
+        for _ in 0..more {
+            let chunk = pool.take();
+            if self.count == 0 {
+                self.first = chunk;
+                self.recent = (0, chunk);
+            } else {
+                pool.links[self.last as usize] = chunk;
+            }
+            self.last = chunk;
+            self.count += 1;
+        }
+        Ok(())
+    }
+    /// Copies `bytes` to position `at`. The chain must cover the range.
+    #[inline]
+    pub(crate) fn write(&mut self, pool: &mut Pool, at: Position, mut bytes: &[u8]) {
+        let mut at = at;
+        while !bytes.is_empty() {
+            let (chunk, offset) = self.find(pool, at);
+            let room = pool.chunk_bytes - offset;
+            let (now, rest) = bytes.split_at(room.min(bytes.len()));
+            pool.part_mut(chunk, offset, now.len()).copy_from_slice(now);
+            at = at.plus(now.len() as u64);
+            bytes = rest;
+        }
+    }
+    /// The `length` bytes at `at`, to be written, if one chunk holds them all.
+    #[inline(always)]
+    pub(crate) fn slice_mut<'p>(
+        &mut self,
+        pool: &'p mut Pool,
+        at: Position,
+        length: usize,
+    ) -> Option<&'p mut [u8]> {
+        let (_, chunk, offset) = self.locate(pool, at);
+        if length > pool.chunk_bytes.wrapping_sub(offset) {
+            return None;
+        }
+        Some(pool.part_mut(chunk, offset, length))
+    }
+    /// The longest prefix of `from..to` that is in one chunk.
+    #[inline]
+    pub(crate) fn slice<'p>(&mut self, pool: &'p Pool, from: Position, to: Position) -> &'p [u8] {
+        let (chunk, offset) = self.find(pool, from);
+        pool.part(chunk, offset, (pool.chunk_bytes - offset).min(to.since(from) as usize))
+    }
+    /// All bytes of `from..to`, piece by piece.
+    #[inline(always)]
+    pub(crate) fn parts<'p>(&self, pool: &'p Pool, from: Position, to: Position) -> Parts<'p> {
+        if from == to {
+            return Parts { pool, front: &[], chunk: NONE, later: 0 };
+        }
+        let (_, chunk, offset) = self.locate(pool, from);
+        let length = to.since(from) as usize;
+        let front = pool.part(chunk, offset, length.min(pool.chunk_bytes.wrapping_sub(offset)));
+        Parts { pool, front, chunk, later: length - front.len() }
+    }
+    /// Frees the chunks that are entirely below `position`.
+    pub(crate) fn release(&mut self, pool: &mut Pool, position: Position) {
+        let chunk_bytes = pool.chunk_bytes as u64;
+        while self.count > 0 && self.base.plus(chunk_bytes) <= position {
+            let chunk = self.first;
+            self.first = pool.links[chunk as usize];
+            pool.give_back(chunk);
+            self.base = self.base.plus(chunk_bytes);
+            self.count -= 1;
+            self.recent = match self.recent {
+                (index, recent) if index > 0 => (index - 1, recent),
+                _ => (0, self.first),
+            };
+        }
+        if self.count == 0 {
+            (self.first, self.last, self.recent) = (NONE, NONE, (0, NONE));
+        }
+    }
+    /// Frees all chunks and restarts at `start`.
+    #[inline]
+    pub(crate) fn clear(&mut self, pool: &mut Pool, start: Position) {
+        while self.count > 0 {
+            let next = pool.links[self.first as usize];
+            pool.give_back(self.first);
+            self.first = next;
+            self.count -= 1;
+        }
+        *self = Self::new(start);
+    }
+
+    #[inline(always)]
+    fn find(&mut self, pool: &Pool, at: Position) -> (u32, usize) {
+        let (index, chunk, offset) = self.locate(pool, at);
+        self.recent = (index, chunk);
+        (chunk, offset)
+    }
+    /// The index in the chain of the chunk that holds `at`, that chunk, and the offset in it.
+    #[inline(always)]
+    fn locate(&self, pool: &Pool, at: Position) -> (usize, u32, usize) {
+        let offset = at.since(self.base) as usize;
+        let index = offset.wrapping_shr(pool.chunk_shift);
+        let chunk =
+            if index.wrapping_add(1) == self.count { self.last } else { self.walk(pool, index) };
+        (index, chunk, offset & pool.chunk_bytes.wrapping_sub(1))
+    }
+    fn walk(&self, pool: &Pool, index: usize) -> u32 {
+        assert!(index < self.count, "the chain has no chunk {index}");
+        let (at, chunk) = if index < self.recent.0 { (0, self.first) } else { self.recent };
+        (at..index).fold(chunk, |chunk, _| pool.links[chunk as usize])
+    }
+}
+
+/// The bytes of a message, piece by piece, in order.
+#[derive(Clone, Debug)]
+pub struct Parts<'p> {
+    pool: &'p Pool,
+    /// The first piece. It is empty only if `later` is 0.
+    front: &'p [u8],
+    /// The chunk that holds `front`.
+    chunk: u32,
+    /// Bytes in the following chunks.
+    later: usize,
+}
+
+impl<'p> Parts<'p> {
+    /// Bytes left.
+    #[inline]
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.front.len().wrapping_add(self.later)
+    }
+    /// Whether none are left.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.front.is_empty()
+    }
+    /// The remaining bytes as one slice, if they are in one chunk.
+    #[inline]
+    #[must_use]
+    pub fn contiguous(&self) -> Option<&'p [u8]> {
+        (self.later == 0).then_some(self.front)
+    }
+    /// Copies the remaining bytes to the start of `buffer`, which must be large enough.
+    #[inline(always)]
+    pub fn copy_to(self, buffer: &mut [u8]) {
+        let (front, rest) = buffer.split_at_mut(self.front.len());
+        front.copy_from_slice(self.front);
+        if self.later > 0 {
+            copy_after(self.pool, self.chunk, &mut rest[..self.later]);
+        }
+    }
+    /// A copy of the first `N` bytes, or `None` if there are fewer. `N` is at most the chunk size.
+    #[inline(always)]
+    pub(crate) fn first_bytes<const N: usize>(&self) -> Option<[u8; N]> {
+        match self.front.first_chunk() {
+            Some(bytes) => Some(*bytes),
+            None if self.later == 0 => None,
+            None => self.clone().gather(),
+        }
+    }
+    #[cold]
+    fn gather<const N: usize>(self) -> Option<[u8; N]> {
+        let mut bytes = [0; N];
+        self.split_across(N, 0..N)?.0.copy_to(&mut bytes);
+        Some(bytes)
+    }
+    /// Removes the first `length` bytes and returns the range `part` of them; `None` if there are fewer.
+    #[inline(always)]
+    pub(crate) fn split_front(&mut self, length: usize, part: Range<usize>) -> Option<Self> {
+        if length < self.front.len() || (length == self.front.len() && self.later == 0) {
+            let (taken, rest) = self.front.split_at(length);
+            self.front = rest;
+            return Some(Self { front: &taken[part], later: 0, ..*self });
+        }
+        let (part, rest) = self.clone().split_across(length, part)?;
+        *self = rest;
+        Some(part)
+    }
+    /// Returns the range `part`, and the bytes after the first `length`.
+    #[inline(never)]
+    fn split_across(mut self, length: usize, part: Range<usize>) -> Option<(Self, Self)> {
+        if length > self.len() {
+            return None;
+        }
+        self.advance(part.start);
+        let front = &self.front[..part.len().min(self.front.len())];
+        let taken = Self { front, later: part.len() - front.len(), ..self };
+        self.advance(length - part.start);
+        Some((taken, self))
+    }
+    /// Skips `length` bytes, which must not exceed the remaining length.
+    fn advance(&mut self, mut length: usize) {
+        while length >= self.front.len() && self.later > 0 {
+            length -= self.front.len();
+            self.chunk = self.pool.links[self.chunk as usize];
+            self.front = self.pool.part(self.chunk, 0, self.later.min(self.pool.chunk_bytes));
+            self.later -= self.front.len();
+        }
+        self.front = &self.front[length..];
+    }
+}
+
+/// Fills `buffer` from the chunks that follow `chunk`.
+fn copy_after(pool: &Pool, mut chunk: u32, buffer: &mut [u8]) {
+    for piece in buffer.chunks_mut(pool.chunk_bytes) {
+        chunk = pool.links[chunk as usize];
+        piece.copy_from_slice(pool.part(chunk, 0, piece.len()));
+    }
+}
+
+impl<'p> Iterator for Parts<'p> {
+    type Item = &'p [u8];
+
+    fn next(&mut self) -> Option<&'p [u8]> {
+        let part = Some(self.front).filter(|front| !front.is_empty())?;
+        self.advance(part.len());
+        Some(part)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn pool() -> Pool {
+        Pool::new(8 << 20, 2048)
+    }
+
+    #[test]
+    fn one_lane_gets_at_most_a_quarter_of_what_is_free_and_the_first_chunk_always() {
+        let mut pool = pool();
+        let free = (pool.free_count() - pool.reserve) as u64;
+        let mut greedy = Chain::new(Position(0));
+        let quarter = free / 4 * 2048;
+        assert_eq!(greedy.cover(&mut pool, Position(quarter + 1), Claim::Ordinary), Err(PoolEmpty));
+        assert_eq!(greedy.cover(&mut pool, Position(quarter), Claim::Ordinary), Ok(()));
+        let mut chains = Vec::new();
+        loop {
+            let mut chain = Chain::new(Position(0));
+            if chain.cover(&mut pool, Position(2048), Claim::Ordinary).is_err() {
+                break;
+            }
+            chains.push(chain);
+        }
+        assert_eq!(pool.free_count(), pool.reserve, "only the reserve is left");
+        assert_eq!(chains.len() as u64, free - free / 4);
+    }
+
+    #[test]
+    fn the_reserve_completes_one_message_at_a_time() {
+        let mut pool = pool();
+        let mut chains = vec![Chain::new(Position(0)); 20_000];
+        for chain in &mut chains {
+            let _ = chain.cover(&mut pool, Position(1), Claim::Ordinary);
+        }
+        let end = Position(LANE_MESSAGE_BYTES_MAX as u64);
+        assert_eq!(chains[0].cover(&mut pool, end, Claim::Ordinary), Err(PoolEmpty));
+        assert_eq!(chains[0].cover(&mut pool, Position(9_000), Claim::Front(0)), Ok(()));
+        assert_eq!(chains[1].cover(&mut pool, Position(9_000), Claim::Front(1)), Err(PoolEmpty));
+        assert_eq!(chains[0].cover(&mut pool, end, Claim::Front(0)), Ok(()));
+        chains[0].clear(&mut pool, Position(0));
+        pool.return_permit(0);
+        assert_eq!(chains[1].cover(&mut pool, end, Claim::Front(1)), Ok(()));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn a_chain_holds_what_was_written_and_gives_everything_back(
+            pieces in prop::collection::vec((0_usize..3, 1_usize..5_000), 1..40),
+        ) {
+            let mut pool = Pool::new(8 << 20, 256);
+            let all = pool.free_count();
+            let (mut chain, mut base, mut model) = (Chain::new(Position(0)), 0, Vec::new());
+            for (index, (act, bytes)) in pieces.into_iter().enumerate() {
+                let end = base + model.len() as u64;
+                if act > 0 {
+                    let piece = vec![index as u8; bytes];
+                    chain.cover(&mut pool, Position(end + bytes as u64), Claim::Ordinary)
+                        .expect("room");
+                    chain.write(&mut pool, Position(end), &piece);
+                    model.extend(piece);
+                } else {
+                    let gone = bytes.min(model.len());
+                    model.drain(..gone);
+                    base += gone as u64;
+                    chain.release(&mut pool, Position(base));
+                }
+                let end = base + model.len() as u64;
+                let parts = chain.parts(&pool, Position(base), Position(end));
+                prop_assert_eq!(parts.len(), model.len());
+                let mut copy = vec![0; model.len()];
+                parts.copy_to(&mut copy);
+                prop_assert_eq!(&copy, &model);
+                if !model.is_empty() {
+                    let middle = model.len() / 2;
+                    let from = Position(base + middle as u64);
+                    let slice = chain.slice(&pool, from, Position(end));
+                    prop_assert_eq!(slice, &model[middle..middle + slice.len()]);
+                }
+            }
+            chain.clear(&mut pool, Position(0));
+            prop_assert_eq!(pool.free_count(), all);
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The reliable stream itself: datagrams, the sender and the receiver, retransmission and flow control.
+
+pub mod datagram;
+pub mod flow;
+mod gaps;
+pub(crate) mod multicast_trust;
+pub mod nak;
+pub mod network;
+pub(crate) mod path_mtu;
+pub mod receiver;
+pub mod round_trip;
+pub mod sender;
