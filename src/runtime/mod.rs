@@ -52,7 +52,7 @@ pub use engine::{
 };
 pub use environment::{Environment, Host};
 pub use names::{BadEndpoint, Endpoint};
-pub use node::control::membership::{member_json, members_json};
+pub use node::control::cluster::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};
 #[cfg(feature = "cli")]

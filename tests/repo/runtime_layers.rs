@@ -28,7 +28,15 @@ const ORDER: &[&[&str]] = &[
 ];
 
 /// Folders of handlers. A handler may not import the folder's `mod.rs`, or a handler that imports it.
-const HANDLERS: &[&str] = &["runtime::node::control", "runtime::edge::leader"];
+const HANDLERS: &[&str] = &[
+    "runtime::node::control",
+    "runtime::node::control::admin",
+    "runtime::node::control::cluster",
+    "runtime::node::control::monitor",
+    "runtime::node::control::security",
+    "runtime::node::control::storage",
+    "runtime::edge::leader",
+];
 
 /// The module path of a file below `src`.
 fn module_of(source: &Source) -> Vec<&str> {

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::io::net::peer::Peer;
 
-/// Connections at once.
+/// The most connections that are open at once.
 const CONNECTIONS_MAX: usize = 16;
 /// Longest request line, bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 4096;
@@ -24,7 +24,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The listening side, polled by the control thread.
 #[derive(Debug)]
-pub(crate) struct Admin {
+pub(crate) struct AdminSocket {
     listener: UnixListener,
     path: PathBuf,
     connections: HashMap<usize, Connection>,
@@ -39,9 +39,9 @@ struct Connection {
     answer: Vec<u8>,
 }
 
-impl Admin {
-    /// Listens at `path`, for this user only or, with `others`, for whoever reaches it: what they may is judged by order. A
-    /// socket that a dead node left behind is replaced: the caller holds the data directory's lock.
+impl AdminSocket {
+    /// Listens at `path`. With `others`, any user may connect, and each command is authorized on its own.
+    /// The caller holds the data directory's lock, so an existing socket is a dead node's, and is replaced.
     pub(crate) fn open(
         path: &Path,
         others: bool,
@@ -70,7 +70,7 @@ impl Admin {
             if self.connections.len() >= CONNECTIONS_MAX
                 && let Some(oldest) = self.connections.keys().min().copied()
             {
-                // Whoever sits there and says nothing keeps nobody out.
+                // Idle connections must not lock out a new caller.
                 self.connections.remove(&oldest);
             }
             let token = self.next_token;
@@ -85,7 +85,7 @@ impl Admin {
         }
     }
 
-    /// A connection can be read or written: answers whole request lines with what `answer` gives.
+    /// Serves a connection that has become readable or writable. `answer` is called for each complete line.
     pub(crate) fn ready(&mut self, token: Token, mut answer: impl FnMut(&Peer, &str) -> String) {
         let Some(connection) = self.connections.get_mut(&token.0) else { return };
         if connection.exchange(&mut answer).is_err() {
@@ -132,7 +132,7 @@ impl Connection {
     }
 }
 
-impl Drop for Admin {
+impl Drop for AdminSocket {
     fn drop(&mut self) {
         // Left behind, it would only be replaced at the next start.
         let _ = std::fs::remove_file(&self.path);
@@ -151,7 +151,7 @@ pub fn ask(path: &Path, request: &str) -> io::Result<String> {
     read_answer(stream)
 }
 
-/// A signal breaks off a read that has a time-out, also one that is handled: the answer is still wanted.
+/// Any signal interrupts a read that has a timeout, so this relies on `read_line` to retry.
 fn read_answer(stream: impl Read) -> io::Result<String> {
     let mut answer = String::new();
     BufReader::new(stream).read_line(&mut answer)?;

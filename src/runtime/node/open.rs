@@ -31,7 +31,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, Transport, ViewOf,
 };
-use crate::runtime::node::control::key_reload::KeyHandler;
+use crate::runtime::node::control::security::keys::KeyHandler;
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
@@ -256,7 +256,7 @@ fn first_incarnation() -> Incarnation {
 
 /// How a node is reached: its networks, and where its events go.
 pub(super) struct Front<E: Transport> {
-    pub(super) sources: Sources<E::Control>,
+    pub(super) sources: Sources,
     /// Ends a sleep of the control thread.
     pub(super) control_waker: Arc<dyn Wake>,
     pub(super) network: E::Network,

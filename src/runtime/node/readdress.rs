@@ -6,7 +6,7 @@ use crate::frame::members::ListedMember;
 use crate::io::disk::files::HostDisk;
 use crate::journal::recovery::readable_members;
 use crate::runtime::config::Settings;
-use crate::runtime::node::control::address_book::{READDRESS_MARKER, write_marker};
+use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, write_marker};
 use crate::types::Position;
 
 /// Makes the node use the configuration's member addresses instead of the logged ones from its

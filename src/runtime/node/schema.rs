@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::NodeError;
-use super::control::service_version::report_stop;
+use super::control::cluster::service_version::report_stop;
 use crate::frame::versions::ApplyStop;
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};

@@ -5,7 +5,7 @@ use crate::io::disk::read_only::BesideDisk;
 use crate::journal::recovery::{RecoveryError, readable_members};
 use crate::runtime::admin::members::Member;
 use crate::runtime::config::Settings;
-use crate::runtime::node::control::address_book::{READDRESS_MARKER, configured};
+use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, configured};
 use crate::types::Position;
 
 /// The current members according to the node's log. Empty if the configured ones still apply.

@@ -9,28 +9,24 @@ use crossbeam_channel::{Sender, bounded};
 use super::catch_up::CatchUpHandler;
 use super::catch_up::transport::CatchUpTransport;
 use super::checked_time::CheckedTime;
-use super::control::clock_monitor::ClockMonitor;
-use super::control::cluster_settings::ClusterSettings;
-use super::control::cluster_view::ClusterView;
-use super::control::core_link::CoreLink;
-use super::control::crash_watch::CrashWatch;
-use super::control::drop_stats::DropStats;
-use super::control::exports::Exports;
-use super::control::feature_level::LevelHandler;
-use super::control::group_survey::GroupSurvey;
-use super::control::health::HealthHandler;
+use super::control::admin::Admin;
 #[cfg(feature = "http")]
-use super::control::http::HttpHandler;
-use super::control::identities::IdentityHandler;
-use super::control::latency::LatencyHandler;
-use super::control::membership::Membership;
-use super::control::network_monitor::NetworkMonitor;
-use super::control::overwrite::OverwriteHandler;
-use super::control::recovery::RecoveryHandler;
-use super::control::restart::Restart;
-use super::control::service_monitor::ServiceMonitor;
-use super::control::shutdown::GroupStop;
-use super::control::skip::SkipHandler;
+use super::control::admin::http::HttpHandler;
+use super::control::cluster::Cluster;
+use super::control::cluster::feature_level::LevelHandler;
+use super::control::cluster::membership::Membership;
+use super::control::cluster::overwrite::OverwriteHandler;
+use super::control::cluster::settings::ClusterSettings;
+use super::control::cluster::skip::SkipHandler;
+use super::control::core_link::CoreLink;
+use super::control::monitor::Monitor;
+use super::control::monitor::clock::ClockMonitor;
+use super::control::monitor::network::NetworkMonitor;
+use super::control::security::Security;
+use super::control::security::identities::IdentityHandler;
+use super::control::storage::NodeStorage;
+use super::control::storage::disk::NodeDisk;
+use super::control::storage::restart::DivergenceRecord;
 use super::control::subscribers::SubscriberHandler;
 use super::control::{ControlThread, Ended, Sources};
 use super::maintenance::recording::recording;
@@ -77,10 +73,7 @@ use crate::replica::members::in_force;
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{Core, CoreSettings, Start};
-use crate::runtime::admin::authorization::Access;
-use crate::runtime::admin::forward::Forwarded;
 use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
-use crate::runtime::doctor::Responder;
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::edge::leader::log_server::LogServer;
 use crate::runtime::edge::net::listener::EdgeListener;
@@ -166,7 +159,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let time = CheckedTime::default();
     let (retention_work, retention) =
         retention_parts::<E>(settings, &disk, &shared, output.store.floor(), time.clone());
-    let restart = Restart::new(disk.clone(), core_settings.segment_bytes);
+    let segment_bytes = core_settings.segment_bytes;
+    let control_disk = NodeDisk { disk: disk.clone(), store: Arc::clone(&store), segment_bytes };
     let snapshot_at = newest.as_ref().map(|stamp| stamp.before.position);
     let runs = RunSearch::new(settings, (disk.clone(), Arc::clone(&shared)), &state, snapshot_at);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
@@ -226,53 +220,45 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         (None, None)
     };
     let (output_threads, output) = output_threads(output.store, bells.output, time, &ended);
+    let run_queue = RunQueueWatch::new(Arc::clone(&core_number), shared_cpu);
+    let durations = Arc::clone(&sync_thread.durations);
     let control_thread = ControlThread {
         group: settings.group.id,
-        identity,
         controller,
-        crash_watch: CrashWatch::new(settings),
-        view: ClusterView::new(HostClock.now()),
-        health: HealthHandler::new(settings.timing.heartbeat_ns),
-        disk_activity: Arc::clone(&sync_thread.activity),
-        latency: LatencyHandler::new(Arc::clone(&sync_thread.durations)),
-        members,
-        settings: cluster_settings,
-        levels: level_handler,
-        recording,
-        output,
-        skips: skips.0,
-        guard,
-        service: ServiceMonitor::new(),
-        group_stop: GroupStop::default(),
-        restart,
-        recovery: RecoveryHandler::new(settings, forced),
-        overwrite,
-        locations,
-        catch_up: lane,
-        snapshots,
-        retention,
-        network: monitor,
-        wall,
-        run_queue: RunQueueWatch::new(Arc::clone(&core_number), shared_cpu),
-        dropped: DropStats::default(),
-        keys,
-        identities,
-        subscribers,
-        #[cfg(feature = "http")]
-        http,
-        monitoring,
-        responder: Responder::new(settings),
-        access: Access::new(settings.access.clone()),
-        forwarded: Forwarded::default(),
-        survey: GroupSurvey::default(),
-        exports: Exports::new(settings),
+        admin: Admin::new(
+            settings,
+            #[cfg(feature = "http")]
+            http,
+        ),
+        cluster: Cluster::new(
+            settings,
+            members,
+            cluster_settings,
+            level_handler,
+            skips.0,
+            overwrite,
+            forced,
+        ),
+        monitor: Monitor::new(settings, identity, monitoring, monitor, wall, run_queue, durations),
+        security: Security { keys, identities },
+        storage: NodeStorage {
+            disk: Box::new(control_disk),
+            divergence: DivergenceRecord::default(),
+            snapshots,
+            retention,
+            recording,
+            output,
+            activity: Arc::clone(&sync_thread.activity),
+            allocator: from_keeper,
+            sync_failures: bounded(1),
+        },
         core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
-        store,
+        catch_up: lane,
+        locations,
+        subscribers,
         shared,
-        clock: HostClock,
         events,
-        allocator: from_keeper,
-        sync_failures: bounded(1),
+        guard,
         stop: Arc::clone(&options.stop),
         ended,
         sleepers,
@@ -557,8 +543,8 @@ pub(super) struct Threads<E: Environment, S> {
     carrier: Option<CatchUpTransport<E::Disk>>,
     server: Option<Server>,
     edges: Edges<E::Disk>,
-    control_thread: ControlThread<E>,
-    sources: Sources<E::Control>,
+    control_thread: ControlThread,
+    sources: Sources,
     core_number: Arc<AtomicU32>,
     /// Locked until those are gone who write the log.
     lock: HostDisk,
@@ -603,9 +589,9 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         let mut others = Vec::new();
         let (core_cpu, fifo) = (placement.core_cpu, placement.scheduling == Scheduling::Fifo);
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
-        let panics = control_thread.service.query_panics();
+        let panics = control_thread.monitor.service.query_panics();
         // The queries of the built-in services do not panic, and need no worker.
-        let is_built_in = control_thread.identity.service.parse::<ServiceKind>().is_ok();
+        let is_built_in = control_thread.monitor.identity.service.parse::<ServiceKind>().is_ok();
         others.push(named("core").spawn(move || {
             core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
             core.leave_background();
@@ -621,7 +607,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             });
         })?);
         let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
-        let (failures, sync_lock) = (control_thread.sync_failures.0.clone(), lock.clone());
+        let (failures, sync_lock) = (control_thread.storage.sync_failures.0.clone(), lock.clone());
         others.push(named("sync").spawn(move || {
             pin(sync_cpu, &told);
             drop(told);
@@ -666,7 +652,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         if let Some(crew) = edges.crew {
             others.push(named("modules").spawn(crew)?);
         }
-        control_thread.monitoring.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
+        control_thread.monitor.probes.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
         let (control_cpu, told) = (placement.control_cpu, refusals);
         let control = named("control").spawn(move || {
             pin(control_cpu, &told);

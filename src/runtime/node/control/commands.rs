@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use super::cluster_settings::ClusterSettings;
+use super::cluster::settings::ClusterSettings;
+use super::cluster::{membership, service_version, sites, skip, upgrade};
 use super::thread::ControlThread;
-use super::{membership, service_version, sites, skip, upgrade};
 use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
 use crate::frame::levels::LEVEL_4;
@@ -17,14 +17,12 @@ use crate::runtime::admin::authorization::{Condition, Permission};
 use crate::runtime::admin::commands::{
     Command, NOT_LEADER, Request, answer, invalid, refused, short_name,
 };
-use crate::runtime::edge::leader::CorePort;
-use crate::runtime::environment::Storage;
 use crate::runtime::node::catch_up::transport::{Passed, TransferCommand};
 use crate::runtime::telemetry::stages;
 use crate::text::escape;
 use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
 
-impl<E: Storage> ControlThread<E> {
+impl ControlThread {
     /// Answers one line from the admin socket.
     pub(super) fn answer(&mut self, peer: &Peer, line: &str, now: Nanos) -> Value {
         self.answer_as(&peer.name(), line, now, |node, request| node.permission(peer, request))
@@ -35,7 +33,12 @@ impl<E: Storage> ControlThread<E> {
     pub(super) fn serve_http(&mut self, now: Nanos) {
         use crate::frame::locations::RecordKind;
         use crate::runtime::http::bridge::{Job, Sample};
-        match self.http.as_mut().and_then(|http| http.poll(now, &self.keys, &mut self.events)) {
+        match self
+            .admin
+            .http
+            .as_mut()
+            .and_then(|http| http.poll(now, &self.security.keys, &mut self.events))
+        {
             // A command whose caller was told of a timeout must not run later.
             Some(Job::Command { caller, line, reply }) if !reply.is_closed() => {
                 let answer = self.answer_as(&caller.name, &line, now, |_, request| {
@@ -44,7 +47,8 @@ impl<E: Storage> ControlThread<E> {
                 let _ = reply.send(answer);
             }
             Some(Job::Sample { reply }) if !reply.is_closed() => {
-                let (status, members) = (self.status(now), self.members.status(&self.controller));
+                let (status, members) =
+                    (self.status(now), self.cluster.members.status(&self.controller));
                 let records = self.locations.known.all();
                 let records =
                     records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
@@ -52,7 +56,7 @@ impl<E: Storage> ControlThread<E> {
                 let _ = reply.send(Sample { status, members, locations });
             }
             Some(Job::Streams { reply }) if !reply.is_closed() => {
-                let streams = self.http.as_ref().map(|http| http.output.streams());
+                let streams = self.admin.http.as_ref().map(|http| http.output.streams());
                 let roster = self.subscribers.as_ref().map(|all| all.state().lock().roster.clone());
                 let _ = reply.send((streams.unwrap_or_default(), roster.unwrap_or_default()));
             }
@@ -74,7 +78,9 @@ impl<E: Storage> ControlThread<E> {
         };
         let condition = match permission(self, &request) {
             Ok(condition) => condition,
-            Err(role) => return self.access.deny(now, who, request.name, role, &mut self.events),
+            Err(role) => {
+                return self.admin.access.deny(now, who, request.name, role, &mut self.events);
+            }
         };
         if for_leader.is_none() || !request.is_for_leader() || self.controller.election().leads() {
             return self.decide(&request, condition.as_ref(), who, now);
@@ -102,8 +108,8 @@ impl<E: Storage> ControlThread<E> {
                     self.catch_up.order(from, reply);
                 }
                 Passed::Said { from, number, text } => {
-                    self.survey.answered(from, number, &text);
-                    self.forwarded.answered(from, number, text);
+                    self.admin.survey.answered(from, number, &text);
+                    self.admin.forwarded.answered(from, number, text);
                 }
             }
         }
@@ -135,7 +141,7 @@ impl<E: Storage> ControlThread<E> {
         now: Nanos,
     ) -> Value {
         if let Some(role) = condition.and_then(|condition| self.missing_role(request, condition)) {
-            return self.access.deny(now, who, request.name, role, &mut self.events);
+            return self.admin.access.deny(now, who, request.name, role, &mut self.events);
         }
         let answer = match condition {
             Some(Condition::KeepsDurability) => {
@@ -158,28 +164,24 @@ impl<E: Storage> ControlThread<E> {
         let who = short_name(who);
         match command {
             Command::Status => {
-                self.group_stop.on_status(now, argument);
+                self.cluster.group_stop.on_status(now, argument);
                 answer(&self.status(now))
             }
-            Command::Members => answer(&self.members.status(&self.controller)),
+            Command::Members => answer(&self.cluster.members.status(&self.controller)),
             Command::Group => {
                 let own = self.status(now);
-                self.survey.request(now, own, self.keys.certificates.is_used())
+                self.admin.survey.request(now, own, self.security.has_certificate())
             }
-            Command::Export => self.exports.answer(argument, &self.keys.certificates),
+            Command::Export => {
+                self.admin.exports.answer(argument, &self.security.keys.certificates)
+            }
             Command::Member => membership::request(now, argument, &mut self.controller),
             Command::Sites => sites::list(now, &self.controller),
             Command::Site => sites::request(now, request.line, &mut self.controller)
                 .unwrap_or_else(|error| error),
             Command::Locations => self.locations.json(now, argument),
             Command::Location => {
-                let (link, waker) = (&self.core.channels, &*self.core.waker);
-                let core = CorePort {
-                    link,
-                    waker,
-                    leads: self.controller.election().leads(),
-                    feature_level: self.controller.levels().in_force(),
-                };
+                let core = self.core.port(&self.controller);
                 self.locations.change_location(core, argument, who, now)
             }
             Command::Tasks => self.locations.tasks.json(argument),
@@ -187,7 +189,7 @@ impl<E: Storage> ControlThread<E> {
                 self.locations.task(now, name, argument)
             }
             Command::Stop => self.request_stop(argument, who, now),
-            Command::Snapshot => self.snapshots.request(),
+            Command::Snapshot => self.storage.snapshots.request(),
             Command::Set => match service_version::value_in(argument) {
                 Some(value) => service_version::request(&mut self.controller, value, who),
                 None => ClusterSettings::set(&mut self.controller, argument, who),
@@ -196,7 +198,7 @@ impl<E: Storage> ControlThread<E> {
                 skip::request(&mut self.controller, command == Command::Skip, argument, who)
             }
             Command::Recover => self.recover(argument, who, now),
-            Command::ReloadKeys => self.keys.reload(&mut self.events),
+            Command::ReloadKeys => self.security.keys.reload(&mut self.events),
             Command::StepDown => transfer_answer(self.controller.step_down(now)),
             Command::Transfer => match argument.trim().parse().map(NodeId) {
                 Ok(node) if self.controller.overwrite().never_leads(node) => refused(format!(
@@ -205,17 +207,23 @@ impl<E: Storage> ControlThread<E> {
                 Ok(node) => transfer_answer(self.controller.transfer(now, node).map(|()| node)),
                 Err(_) => usage("transfer NODE", argument),
             },
-            Command::Identities => self.identities.view(argument).unwrap_or_else(|error| error),
-            Command::Credential => self.identities.derive(argument).unwrap_or_else(|error| error),
+            Command::Identities => {
+                self.security.identities.view(argument).unwrap_or_else(|error| error)
+            }
+            Command::Credential => {
+                self.security.identities.derive(argument).unwrap_or_else(|error| error)
+            }
             Command::Identity => {
                 let node =
                     (self.controller.election().leads(), self.controller.levels().in_force());
-                let answer = self.identities.request((argument, who), node, &self.core);
+                let answer = self.security.identities.request((argument, who), node, &self.core);
                 answer.unwrap_or_else(|error| error)
             }
-            Command::Relayed => {
-                self.survey.result(argument).unwrap_or_else(|| self.forwarded.answer(now, argument))
-            }
+            Command::Relayed => self
+                .admin
+                .survey
+                .result(argument)
+                .unwrap_or_else(|| self.admin.forwarded.answer(now, argument)),
             Command::Upgrade => answer(&self.upgrade(now).status()),
             Command::FinalizeUpgrade => match self.upgrade(now).may_finalize() {
                 Ok(is_needed) => upgrade::finalize(&mut self.controller, is_needed),
@@ -232,16 +240,17 @@ impl<E: Storage> ControlThread<E> {
             controller: &self.controller,
             locations: &self.locations,
             words: self.shared.words(),
-            may_pack: self.levels.may_pack,
+            may_pack: self.cluster.levels.may_pack,
         }
     }
 
     fn recover(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
         let words = self.shared.words();
         let last = Glance::of(words).recency.last;
-        let astray = self.store.state().is_some_and(|state| state.is_astray(last));
-        let node = (words, &self.members.addresses, astray);
-        let answer = self.recovery.request(now, (argument, who), &mut self.controller, node);
+        let astray = self.storage.disk.state().is_some_and(|state| state.is_astray(last));
+        let node = (words, &self.cluster.members.addresses, astray);
+        let answer =
+            self.cluster.recovery.request(now, (argument, who), &mut self.controller, node);
         answer.unwrap_or_else(|error| error)
     }
 
@@ -251,7 +260,7 @@ impl<E: Storage> ControlThread<E> {
                 self.stop.store(true, Ordering::Release);
                 json!({"stopping": true})
             }
-            "group" => self.group_stop.request(now, who, &mut self.controller),
+            "group" => self.cluster.group_stop.request(now, who, &mut self.controller),
             _ => usage("stop [group]", argument),
         }
     }
@@ -261,7 +270,7 @@ impl<E: Storage> ControlThread<E> {
             return refused("this node was removed from the group");
         }
         // Without certificates the leader cannot tell who forwards a command.
-        match self.view.leader().filter(|_| self.keys.certificates.is_used()) {
+        match self.monitor.view.leader().filter(|_| self.security.has_certificate()) {
             Some(leader) => self.forward(leader, who, line, now),
             None => refused(NOT_LEADER),
         }
@@ -269,7 +278,7 @@ impl<E: Storage> ControlThread<E> {
 
     /// Sends a command to another node. The answer holds the number to pass to `relayed`.
     fn forward(&mut self, to: NodeId, who: &str, line: &str, now: Nanos) -> Value {
-        let number = self.forwarded.begin(now, to);
+        let number = self.admin.forwarded.begin(now, to);
         self.catch_up.order(to, TransferCommand::PassOn(to, number, format!("{who}\n{line}")));
         json!({"relayed": number})
     }
@@ -280,7 +289,7 @@ impl<E: Storage> ControlThread<E> {
             return usage("frame NODE POSITION", argument);
         };
         let (node, from) = (NodeId(node), Position(from));
-        let number = self.forwarded.begin(now, node);
+        let number = self.admin.forwarded.begin(now, node);
         let to = from.plus(FRAME_HEADER_BYTES as u64);
         let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
         self.catch_up.order(node, TransferCommand::Ask(node, LaneRequest::Range(range)));
@@ -292,7 +301,7 @@ impl<E: Storage> ControlThread<E> {
         let Some((node, entry)) = pair::<u16, String>(argument) else {
             return usage("stages NODE ENTRY CHECKSUM", argument);
         };
-        if !self.keys.certificates.is_used() {
+        if !self.security.has_certificate() {
             return invalid("asking another node requires certificates; set keys.certificate");
         }
         self.forward(NodeId(node), who, &format!("stages {entry}"), now)

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::control::controller::Controller;
 use crate::link::{ControlLink, ControlToCore, Wake};
+use crate::runtime::edge::leader::CorePort;
 
 /// The core empties its mailbox every duty cycle, so one that stays full this long means that the core has ended.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -15,6 +17,13 @@ pub(crate) struct CoreLink {
 }
 
 impl CoreLink {
+    /// What the location handler needs to append records.
+    pub(super) fn port(&self, controller: &Controller) -> CorePort<'_> {
+        let (leads, feature_level) =
+            (controller.election().leads(), controller.levels().in_force());
+        CorePort { link: &self.channels, waker: &*self.waker, leads, feature_level }
+    }
+
     /// Sends a message and wakes the core.
     pub(super) fn send(&self, message: ControlToCore) {
         self.try_send(message);

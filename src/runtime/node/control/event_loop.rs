@@ -1,33 +1,40 @@
-//! The control thread's loop: sleeps in `poll`, and feeds the controller and the handlers.
+//! The control thread's loop: sleeps in `poll`, and then runs one duty cycle.
+//!
+//! A cycle first gives the controller all input, then lets it decide, and does slow work last:
+//!
+//! 1. Member lists and addresses, because they decide whose datagrams count.
+//! 2. The core's status, and the datagrams of the control port.
+//! 3. The wall clock, which must be checked before the core is told to lead.
+//! 4. The reports of the other threads, and the core's notifications.
+//! 5. The monitors, so that admin commands see the result of all that input.
+//! 6. Catch-up traffic, client identities and the limit on intake.
+//! 7. The commands at the admin socket.
+//! 8. The controller's timers, and then all its outputs.
+//! 9. One job of the HTTP thread, which must not delay the outputs of an election.
+//! 10. Reloads, surveys and subscribers, on which no decision waits.
 
-use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use serde_json::json;
 
-use super::disk_health::report_allocator;
+use super::cluster::{membership, service_version, upgrade};
 use super::ended::Ended;
-use super::network_monitor::NetworkMonitor;
-use super::sources::Sources;
+use super::sources::{ControlPort, Sources};
+use super::storage::restart;
 use super::thread::ControlThread;
-use super::{membership, service_version, upgrade};
-use crate::control::controller::{Admission, Input};
-use crate::control::datagram::Datagram;
+use crate::control::controller::Input;
 use crate::control::election::Glance;
-use crate::control::message::ControlDatagram;
 use crate::control::output::Stop;
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
+use crate::io::clock::HostClock;
 use crate::io::process::cpu::Refused;
 use crate::io::wake::Waker;
 use crate::journal::state::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl, ThreadOf};
 use crate::runtime::admin::vitals::Phase;
-use crate::runtime::doctor::NodeState;
-use crate::runtime::edge::leader::CorePort;
-use crate::runtime::environment::{ControlNetwork, Storage};
 use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::{EventCode, Severity};
 use crate::types::{Commit, Nanos, Timestamp};
@@ -37,20 +44,17 @@ const SLEEP_NS: u64 = 50 * Nanos::MILLISECOND;
 /// How long an orderly stop waits for the disk before the node ends without a clean mark, ns.
 const STOP_TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 
-impl<E: Storage> ControlThread<E> {
+impl ControlThread {
     /// Runs until the node is stopped or must stop. `refused` brings the scheduling requests that the host denied.
-    pub(crate) fn run<C: ControlNetwork>(
-        mut self,
-        mut sources: Sources<C>,
-        refused: &Receiver<Refused>,
-    ) -> Ended {
-        let (mut cycles, mut now) = (Cycles::new(ThreadOf::Control), self.clock.now());
-        let started = self.wall.reader().timestamp(now);
+    pub(crate) fn run(mut self, mut sources: Sources, refused: &Receiver<Refused>) -> Ended {
+        let (mut cycles, mut now) = (Cycles::new(ThreadOf::Control), HostClock.now());
+        let started = self.monitor.clock.reader().timestamp(now);
         self.shared.words().started.store(started.0, Ordering::Relaxed);
+        self.cluster.recovery.uses_ip = sources.network.has_tcp_catch_up();
         self.receive_lists(now);
         self.update_addresses(now);
         let ended = loop {
-            let done = self.clock.now();
+            let done = HostClock.now();
             cycles.took(true, done.since(now));
             self.publish_liveness(&cycles, done);
             if let Err(error) = sources.wait(self.sleep(done)) {
@@ -58,17 +62,21 @@ impl<E: Storage> ControlThread<E> {
                 self.events.emit(EventCode::POLL_FAILED, text, json!({"error": error.to_string()}));
                 break Ended::Halted;
             }
-            now = self.clock.now();
+            now = HostClock.now();
             if let Some(ended) = self.cycle(&mut sources, refused, now) {
                 break ended;
             }
         };
-        self.levels.follow_gate(now, &mut self.controller);
+        self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Stopped);
-        self.carry_out(&mut sources.network);
-        self.overwrite.hand_over(&self.controller);
+        self.carry_out(&mut *sources.network);
+        self.cluster.overwrite.hand_over(&self.controller);
         let restarts = matches!(ended, Ended::Renewed | Ended::Alone);
-        self.monitoring.vitals.enter(if restarts { Phase::Restarting } else { Phase::Stopping });
+        self.monitor.probes.vitals.enter(if restarts {
+            Phase::Restarting
+        } else {
+            Phase::Stopping
+        });
         let failed = matches!(ended, Ended::Unsynced | Ended::Halted);
         self.events.emit_as(
             if failed { Severity::Error } else { Severity::Info },
@@ -83,35 +91,61 @@ impl<E: Storage> ControlThread<E> {
         ended
     }
 
-    /// One duty cycle. Returns `Some` if the node ends.
-    fn cycle<C: ControlNetwork>(
+    /// One duty cycle, in the order that the module's header explains. Returns `Some` if the node ends.
+    fn cycle(
         &mut self,
-        sources: &mut Sources<C>,
+        sources: &mut Sources,
         refused: &Receiver<Refused>,
         now: Nanos,
     ) -> Option<Ended> {
         if self.guard.has_panicked() {
             return Some(Ended::Halted);
         }
-        self.receive_lists(now);
-        let (controller, words) = (&mut self.controller, self.shared.words());
-        if self.members.follow_addresses(now, controller, words, &self.core, &mut self.events) {
-            self.update_addresses(now);
-        }
-        self.levels.follow_gate(now, &mut self.controller);
-        self.controller.handle(now, Input::Sample(Glance::of(self.shared.words())));
-        self.receive_datagrams(&mut sources.network, now);
-        // Before any order to lead goes to the core.
-        let cluster_time = Timestamp(self.shared.words().cluster_time.load(Ordering::Relaxed));
-        self.wall.update(&self.controller.members().members(), cluster_time, &mut self.events);
+        self.follow_members(now);
+        self.receive_election_input(&mut *sources.network, now);
+        self.check_wall_clock();
         self.report_other_threads(now, refused);
         self.receive_from_core(now);
-        self.locations.take_locations(now, &self.core.channels, &mut self.events);
-        self.monitor(now);
-        if self.settings.has_changed_durability() {
-            self.controller.ignore_configured_durability();
+        let (words, addresses) = (self.shared.words(), &self.cluster.members.addresses);
+        self.monitor.observe(now, words, &self.controller, addresses, &mut self.events);
+        self.receive_from_catch_up(now);
+        self.share_identities();
+        self.limit_intake(now);
+        sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
+        self.run_timers(sources, now);
+        let stop = self.carry_out(&mut *sources.network);
+        #[cfg(feature = "http")]
+        let stop = stop.or_else(|| {
+            self.serve_http(now);
+            self.carry_out(&mut *sources.network)
+        });
+        self.do_background_work(now);
+        self.end(now, stop.max(self.cluster.group_stop.due(now)))
+    }
+
+    fn follow_members(&mut self, now: Nanos) {
+        self.receive_lists(now);
+        let (members, words) = (&mut self.cluster.members, self.shared.words());
+        if members.follow_addresses(now, &mut self.controller, words, &self.core, &mut self.events)
+        {
+            self.update_addresses(now);
         }
-        while let Some(input) = self.catch_up.receive(now, &mut self.forwarded) {
+    }
+
+    fn receive_election_input(&mut self, network: &mut dyn ControlPort, now: Nanos) {
+        self.cluster.levels.follow_gate(now, &mut self.controller);
+        self.controller.handle(now, Input::Sample(Glance::of(self.shared.words())));
+        self.receive_datagrams(network, now);
+    }
+
+    fn check_wall_clock(&mut self) {
+        let cluster_time = Timestamp(self.shared.words().cluster_time.load(Ordering::Relaxed));
+        let members = self.controller.members().members();
+        self.monitor.clock.update(&members, cluster_time, &mut self.events);
+    }
+
+    fn receive_from_catch_up(&mut self, now: Nanos) {
+        while let Some(input) = self.catch_up.receive(now, &mut self.admin.forwarded) {
             self.controller.handle(now, Input::CatchUp(input));
         }
         self.receive_forwarded(now);
@@ -119,40 +153,42 @@ impl<E: Storage> ControlThread<E> {
         if let Some(tail) = self.controller.recovered_tail() {
             self.guard.unapplied.caught_up(tail);
         }
-        self.identities.poll(self.keys.guard.keys(), &self.core, &mut self.events);
-        let limit = self.snapshots.backlog.poll(now, &mut self.events);
+    }
+
+    fn share_identities(&mut self) {
+        let keys = self.security.keys.guard.keys();
+        self.security.identities.poll(keys, &self.core, &mut self.events);
+    }
+
+    /// Tells the controller how much log this node's snapshots can keep up with.
+    fn limit_intake(&mut self, now: Nanos) {
+        let limit = self.storage.snapshots.backlog.poll(now, &mut self.events);
         self.controller.handle(now, Input::Backlog(limit));
-        self.recovery.uses_ip = sources.network.has_tcp_catch_up();
-        sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
+    }
+
+    /// Lets the controller and the location handler act on the time that has passed.
+    fn run_timers(&mut self, sources: &Sources, now: Nanos) {
         if sources.network.has_tcp_catch_up() {
-            let members = self.members.addresses.located();
-            self.crash_watch
-                .poll(now, &mut self.controller, members, |stream| sources.watch(stream));
+            let (watch, members) = (&mut self.cluster.crash_watch, &self.cluster.members);
+            let members = members.addresses.located();
+            watch.poll(now, &mut self.controller, members, |stream| sources.watch(stream));
         }
         self.follow_upgrade(now);
         self.controller.handle(now, Input::Tick);
-        let (election, levels) = (self.controller.election(), self.controller.levels());
-        self.crash_watch.report(election, &mut self.events);
-        let (link, waker) = (&self.core.channels, &*self.core.waker);
-        let core =
-            CorePort { link, waker, leads: election.leads(), feature_level: levels.in_force() };
+        let (election, core) = (self.controller.election(), self.core.port(&self.controller));
+        self.cluster.crash_watch.report(election, &mut self.events);
         self.locations.charge_locations(now, core, election.hears(now), &mut self.events);
-        let stop = self.carry_out(&mut sources.network);
-        // After the election's outputs, which a slow command must not delay.
-        #[cfg(feature = "http")]
-        let stop = stop.or_else(|| {
-            self.serve_http(now);
-            self.carry_out(&mut sources.network)
-        });
-        self.keys.look(now, self.controller.levels().in_use(), &mut self.events);
-        self.survey.poll(now, (&self.controller, &self.members), &mut self.catch_up);
+    }
+
+    fn do_background_work(&mut self, now: Nanos) {
         let verdict = self.currency(now);
+        let (keys, events) = (&mut self.security.keys, &mut self.events);
+        keys.advance(now, self.controller.levels().in_use(), events);
+        self.admin.survey.poll(now, &self.controller, &self.cluster.members, &mut self.catch_up);
         if let Some(subscribers) = &mut self.subscribers {
-            let members = self.controller.members().list();
-            subscribers.look(now, (&self.keys, members), verdict, &mut self.events);
+            subscribers.update(now, keys, self.controller.members().list(), verdict, events);
         }
-        self.keys.certificates.look(now, &self.catch_up, &self.locations, &mut self.events);
-        self.end(now, stop.max(self.group_stop.due(now)))
+        keys.certificates.distribute_and_report(now, &self.catch_up, &self.locations, events);
     }
 
     /// Warns of edges that may not read runs, and finalizes an upgrade if the node is set to.
@@ -160,7 +196,7 @@ impl<E: Storage> ControlThread<E> {
         if self.shared.words().packs_runs.load(Ordering::Relaxed) != 0 {
             self.locations.report_old_edges(&mut self.events);
         }
-        if self.levels.finalizes_automatically && self.upgrade(now).is_ready() {
+        if self.cluster.levels.finalizes_automatically && self.upgrade(now).is_ready() {
             let answer = upgrade::finalize(&mut self.controller, true);
             self.events.order("node.auto_finalize", "upgrade-finalize", &answer);
         }
@@ -174,7 +210,7 @@ impl<E: Storage> ControlThread<E> {
         }
         match stop {
             Some(Stop::Halt) => {
-                self.report_storage();
+                self.storage.report_failures(&mut self.events);
                 Some(Ended::Halted)
             }
             Some(Stop::CannotApply) => {
@@ -186,9 +222,12 @@ impl<E: Storage> ControlThread<E> {
                 Some(self.stop_core(now))
             }
             Some(Stop::Restart(reason)) => Some(match self.stop_core(now) {
-                Ended::Orderly => {
-                    self.restart.prepare(reason, self.shared.words(), &mut self.events)
-                }
+                Ended::Orderly => restart::prepare(
+                    reason,
+                    &*self.storage.disk,
+                    self.shared.words(),
+                    &mut self.events,
+                ),
                 failed => failed,
             }),
             Some(Stop::Cluster(..)) | None => None,
@@ -199,26 +238,10 @@ impl<E: Storage> ControlThread<E> {
         for refused in refused.try_iter() {
             self.events.host_refused(refused.to_string());
         }
-        self.report_storage();
+        self.storage.report_failures(&mut self.events);
         self.events.report_dropped();
-        self.snapshots.report(&mut self.events);
-        self.retention.report(&mut self.events);
+        self.storage.report_maintenance(now, &mut self.events);
         self.catch_up.repairs.truncations.report(&mut self.events);
-        self.recording.report(&mut self.events);
-        self.output.report(now, &mut self.events);
-    }
-
-    /// Updates what the status and the metrics show.
-    fn monitor(&mut self, now: Nanos) {
-        let (words, election) = (self.shared.words(), self.controller.election());
-        self.run_queue.look(now);
-        self.service.look(now, words, election, &mut self.events);
-        self.view.look(words, &self.controller);
-        self.health.lag.look(election.leads(), self.view.quorum(), words);
-        self.health.lacks_space = election.lacks_space();
-        self.latency.look(now, election.leads(), words);
-        self.network.look(now, words, &self.members.addresses, &mut self.events);
-        NetworkMonitor::share_absent_voters(words, election, self.controller.members());
     }
 
     /// The time until the next deadline of any state machine.
@@ -231,7 +254,7 @@ impl<E: Storage> ControlThread<E> {
         let words = self.shared.words();
         cycles.share(words);
         words.clock.store(now.0, Ordering::Relaxed);
-        words.time.store(self.wall.reader().timestamp(now).0, Ordering::Relaxed);
+        words.time.store(self.monitor.clock.reader().timestamp(now).0, Ordering::Relaxed);
     }
 
     /// Passes each new member list from the core to the controller and the handlers.
@@ -240,29 +263,29 @@ impl<E: Storage> ControlThread<E> {
             membership::adopt(now, &list, &mut self.controller, &mut self.events);
             let (own, list) = (self.controller.members().own(), self.controller.members().list());
             self.catch_up.repairs.set_nodes(own, list.members().map(ListedMember::node));
-            self.retention.set_nodes(own, list.members().map(ListedMember::node));
-            self.keys.certificates.set_members(list, &self.catch_up);
+            self.storage.retention.set_nodes(own, list.members().map(ListedMember::node));
+            self.security.keys.certificates.set_members(list, &self.catch_up);
             self.update_addresses(now);
         }
     }
 
     /// Passes the members' current addresses to the core, the controller and the catch-up transport.
     fn update_addresses(&mut self, now: Nanos) {
-        for message in self.members.addresses.update(self.controller.members()) {
+        for message in self.cluster.members.addresses.update(self.controller.members()) {
             self.core.send(message);
         }
-        self.controller.handle(now, Input::Addresses(self.members.addresses.located()));
-        self.catch_up.set_addresses(self.members.addresses.located());
+        self.controller.handle(now, Input::Addresses(self.cluster.members.addresses.located()));
+        self.catch_up.set_addresses(self.cluster.members.addresses.located());
     }
 
     fn receive_from_core(&mut self, now: Nanos) {
         while let Ok(notification) = self.core.channels.from_core.try_recv() {
             self.receive_lists(now); // the core may have sent a list before this message
-            self.settings.on_core(&notification);
+            self.cluster.settings.on_core(&notification);
             service_version::report(&notification, &mut self.events);
             self.catch_up.repairs.truncations.on_core(&notification);
-            self.restart.on_core(&notification, &mut self.events);
-            self.view.on_core(&notification);
+            self.storage.divergence.on_core(&notification, &*self.storage.disk, &mut self.events);
+            self.monitor.view.on_core(&notification);
             if let CoreToControl::Opened(leadership) = notification {
                 let (link, start) =
                     (&self.core.channels, self.controller.election().edge_waits_start(now));
@@ -270,81 +293,10 @@ impl<E: Storage> ControlThread<E> {
             }
             self.controller.handle(now, Input::Core(notification));
         }
-    }
-
-    fn report_storage(&mut self) {
-        for event in self.allocator.try_iter() {
-            report_allocator(event, &mut self.events);
+        self.locations.take_locations(now, &self.core.channels, &mut self.events);
+        if self.cluster.settings.has_changed_durability() {
+            self.controller.ignore_configured_durability();
         }
-        for failure in self.sync_failures.1.try_iter() {
-            self.events.emit(EventCode::DISK_FAILED, &failure, json!({"error": failure}));
-        }
-    }
-
-    fn receive_datagrams(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
-        let mut buffer = [0; 2048];
-        while let Some((length, from)) = network.receive(&mut buffer) {
-            let bytes = &mut buffer[..length];
-            let answered = self.answer_doctor(network, bytes, from, now);
-            if !answered.unwrap_or_else(|| self.receive_datagram(bytes, from, now)) {
-                self.shared.words().control_refused.fetch_add(1, Ordering::Relaxed);
-            }
-        }
-        self.dropped.report(now, &mut self.events);
-        self.keys.report_refusals(now, self.shared.words(), &mut self.events);
-    }
-
-    /// Replies if `bytes` is a request of `quorate doctor`, and returns whether it is authentic. `None` for other datagrams.
-    fn answer_doctor(
-        &mut self,
-        network: &mut impl ControlNetwork,
-        bytes: &[u8],
-        from: SocketAddr,
-        now: Nanos,
-    ) -> Option<bool> {
-        let state = || NodeState {
-            node: self.controller.members().own(),
-            leader: self.view.leader(),
-            hears: self.controller.election().present().collect(),
-            tls: self.keys.certificates.is_used(),
-        };
-        let credentials = (self.group, self.keys.guard.keys());
-        self.responder.answer(now, bytes, credentials, state, |reply| network.send(from, reply))
-    }
-
-    /// Returns whether the datagram was accepted.
-    fn receive_datagram(&mut self, bytes: &mut [u8], from: SocketAddr, now: Nanos) -> bool {
-        let addresses = &mut self.members.addresses;
-        let is_elsewhere = |node| addresses.control_address(node).is_some_and(|at| at != from);
-        let is_listed = |node| addresses.control_address(node) == Some(from);
-        let Some(bytes) = self.keys.admit(now, bytes, is_elsewhere, is_listed) else {
-            return false;
-        };
-        let datagram = match Datagram::decode(bytes, self.group) {
-            Ok(datagram) => datagram,
-            Err(error) => {
-                self.dropped.count(error);
-                return false;
-            }
-        };
-        let is_misplaced = matches!(datagram, Datagram::Election(..))
-            && !addresses.hear(now, (datagram.sender(), from), &mut self.events);
-        let admission = if is_misplaced {
-            Admission::Rejected
-        } else {
-            self.controller.receive(now, from, &datagram)
-        };
-        match (admission, &datagram) {
-            (Admission::Rejected, _) => self.dropped.count_stranger(),
-            (Admission::Admitted, Datagram::Election(envelope, _)) => {
-                if let Some(wall) = ControlDatagram::clock(bytes) {
-                    self.wall.hear(envelope.from, wall);
-                }
-                self.retention.hear(envelope);
-            }
-            _ => {}
-        }
-        admission != Admission::Rejected
     }
 
     /// An orderly stop: the core stops acknowledging, the sync thread writes the rest, and the clean mark is written last.
@@ -352,7 +304,7 @@ impl<E: Storage> ControlThread<E> {
         self.core.send(ControlToCore::Stop);
         let deadline = now.plus(STOP_TIMEOUT_NS);
         let mut end: Option<(Predecessor, Commit)> = None;
-        while self.clock.now() < deadline {
+        while HostClock.now() < deadline {
             self.core.channels.pass_over_lists();
             if let Ok(CoreToControl::Stopped { tail, commit }) =
                 self.core.channels.from_core.recv_timeout(Duration::from_millis(1))
@@ -369,8 +321,8 @@ impl<E: Storage> ControlThread<E> {
                 && durable.0 >= tail.position
             {
                 let mark = CleanMark { tail, commit };
-                let write = || self.store.update(|state| state.stop(mark, durable));
-                let Err(error) = self.monitoring.vitals.on_disk(write) else {
+                let write = || self.storage.disk.update_state(&|state| state.stop(mark, durable));
+                let Err(error) = self.monitor.probes.vitals.on_disk(write) else {
                     return Ended::Orderly;
                 };
                 self.report_state_failure("the clean-shutdown mark", &error);

@@ -1,49 +1,40 @@
 //! The control thread: drives the controller, answers admin commands, and does everything else
 //! that may block or allocate.
 //!
-//! `thread` holds the state, one handler per concern. `event_loop`, `outputs`, `commands` and `status` drive it. The other files
-//! are the handlers: they receive what they need as arguments, and never import those five.
+//! The thread's state is [`ControlThread`]. Most of it lies in five folders, each with one struct:
+//!
+//! | Folder | Concern |
+//! |---|---|
+//! | `admin` | Who may send admin commands, and the commands that wait for other nodes |
+//! | `cluster` | Members, settings, sites, upgrades and forced recovery |
+//! | `monitor` | What the status, the health probes and the events report |
+//! | `security` | Keys, certificates and client identities |
+//! | `storage` | The node state, and the reports of the threads that use the disk |
+//!
+//! The handlers in those folders receive what they need as arguments. The driver calls them:
+//! `event_loop` states the order of a duty cycle, `datagrams` reads the control port, `commands`
+//! and `permissions` answer admin commands, `outputs` carries out the controller's decisions, and
+//! `status` assembles the status.
+//!
+//! Nothing here is generic over the environment or the service, apart from constructors and two
+//! thin adapters, so a user's program does not compile this thread again.
 
-pub(crate) mod address_book;
-pub(crate) mod certificate_reload;
-pub(crate) mod clock_monitor;
-pub(crate) mod cluster_settings;
-pub(crate) mod cluster_view;
+pub(crate) mod admin;
+pub(crate) mod cluster;
 mod commands;
 pub(crate) mod core_link;
-pub(crate) mod crash_watch;
-mod disk_health;
-pub(crate) mod drop_stats;
-mod encryption;
+mod datagrams;
 mod ended;
 mod event_loop;
-pub(crate) mod exports;
-pub(crate) mod feature_level;
-pub(crate) mod group_survey;
-pub(crate) mod health;
-#[cfg(feature = "http")]
-pub(crate) mod http;
-pub(crate) mod identities;
-pub(crate) mod key_reload;
-pub(crate) mod latency;
-mod member_request;
-pub(crate) mod membership;
-pub(crate) mod network_monitor;
+pub(crate) mod monitor;
 mod outputs;
-pub(crate) mod overwrite;
 mod permissions;
-pub(crate) mod recovery;
-pub(crate) mod restart;
-pub(crate) mod service_monitor;
-pub(crate) mod service_version;
-pub(crate) mod shutdown;
-mod sites;
-pub(crate) mod skip;
+pub(crate) mod security;
 mod sources;
 mod status;
+pub(crate) mod storage;
 pub(crate) mod subscribers;
 mod thread;
-mod upgrade;
 
 pub use self::ended::Ended;
 pub(crate) use self::sources::{Bell, Sources};

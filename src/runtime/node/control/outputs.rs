@@ -6,20 +6,20 @@ use std::sync::atomic::Ordering;
 use serde_json::json;
 use zerocopy::IntoBytes;
 
+use super::cluster::{overwrite, sites};
+use super::sources::ControlPort;
 use super::thread::ControlThread;
-use super::{overwrite, sites};
 use crate::control::controller::Input;
 use crate::control::event::Event;
 use crate::control::output::{Output, Record, Report, Stop};
-use crate::io::clock::wall_time;
-use crate::runtime::environment::{ControlNetwork, Storage};
+use crate::io::clock::{HostClock, wall_time};
 use crate::runtime::node::catch_up::transport::TransferCommand;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::types::{Durable, Position};
 
-impl<E: Storage> ControlThread<E> {
+impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.
-    pub(super) fn carry_out(&mut self, network: &mut impl ControlNetwork) -> Option<Stop> {
+    pub(super) fn carry_out(&mut self, network: &mut dyn ControlPort) -> Option<Stop> {
         while let Some(output) = self.controller.poll() {
             match output {
                 Output::ToCore(request) => self.core.send(request),
@@ -34,7 +34,7 @@ impl<E: Storage> ControlThread<E> {
                 }
                 Output::Send(to, datagram) => {
                     let mut bytes = datagram.encode(self.group, wall_time()).as_bytes().to_vec();
-                    self.keys.protect(datagram.sender(), &mut bytes);
+                    self.security.keys.protect(datagram.sender(), &mut bytes);
                     network.send(to, &bytes);
                 }
                 Output::Ask(to, request) => {
@@ -49,18 +49,18 @@ impl<E: Storage> ControlThread<E> {
                 Output::DiscardSnapshot => self.catch_up.snapshot(TransferCommand::Discard),
                 Output::Store(record) => {
                     let durable =
-                        Arc::clone(&self.monitoring.vitals).on_disk(|| self.store(record));
+                        Arc::clone(&self.monitor.probes.vitals).on_disk(|| self.store(record));
                     // A fresh time, so that the write does not shorten a timeout that starts now.
-                    self.controller.handle(self.clock.now(), Input::Stored { record, durable });
+                    self.controller.handle(HostClock.now(), Input::Stored { record, durable });
                 }
                 Output::Report(report) => self.report(report),
                 Output::Stop(Stop::Cluster(position, entry)) => {
-                    self.group_stop.complete(position, entry);
+                    self.cluster.group_stop.complete(position, entry);
                 }
                 Output::Stop(stop) => return Some(stop),
             }
         }
-        self.view.handing_to = self.controller.election().handing();
+        self.monitor.view.handing_to = self.controller.election().handing();
         None
     }
 
@@ -73,16 +73,20 @@ impl<E: Storage> ControlThread<E> {
         match record {
             Record::HardState(state) => {
                 let durable = self.durable();
-                let stored = self.store.update(|stored| stored.keep(&state, durable));
+                let stored = self.storage.disk.update_state(&|stored| stored.keep(&state, durable));
                 stored.map_err(|error| self.report_state_failure("the node state", &error)).is_ok()
             }
-            Record::FeatureLevel(level) => self.levels.store_marker(level, &mut self.events),
-            Record::Finalizing => self.levels.store_finalizing_marker(&mut self.events),
-            Record::PauseConfirmed(since) => self.skips.confirm_pause(since, &mut self.events),
-            Record::Resolution { resolution, is_new_skip, ends_pause } => {
-                self.skips.resolve(resolution, (is_new_skip, ends_pause), &mut self.events)
+            Record::FeatureLevel(level) => {
+                self.cluster.levels.store_marker(level, &mut self.events)
             }
-            Record::OverwriteUsed { .. } => self.overwrite.record_use(&mut self.events),
+            Record::Finalizing => self.cluster.levels.store_finalizing_marker(&mut self.events),
+            Record::PauseConfirmed(since) => {
+                self.cluster.skips.confirm_pause(since, &mut self.events)
+            }
+            Record::Resolution { resolution, is_new_skip, ends_pause } => {
+                self.cluster.skips.resolve(resolution, is_new_skip, ends_pause, &mut self.events)
+            }
+            Record::OverwriteUsed { .. } => self.cluster.overwrite.record_use(&mut self.events),
         }
     }
 
@@ -101,7 +105,7 @@ impl<E: Storage> ControlThread<E> {
                 return overwrite::report_ignored(why, &mut self.events);
             }
             Report::ClusterStopFailed { absent } => {
-                return self.group_stop.report_failure(&absent, &mut self.events);
+                return self.cluster.group_stop.report_failure(&absent, &mut self.events);
             }
             Report::Removed { by } => (
                 EventCode::NODE_REMOVED,
@@ -189,9 +193,9 @@ impl<E: Storage> ControlThread<E> {
     }
 
     fn report_event(&mut self, event: &Event) {
-        self.view.note(event);
+        self.monitor.view.note(event);
         let agreed = self.controller.election().state_hashes().agreed();
-        self.recording.on_event(event, agreed, &mut self.events);
+        self.storage.recording.on_event(event, agreed, &mut self.events);
         let leader = match *event {
             Event::RoleChange { leadership, .. } => {
                 self.controller.election().leader_of(leadership)

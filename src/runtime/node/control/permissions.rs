@@ -2,13 +2,12 @@
 
 use core::cell::RefCell;
 
-use super::cluster_settings::requested_durability;
+use super::cluster::settings::requested_durability;
 use super::thread::ControlThread;
 use crate::io::net::peer::Peer;
 use crate::link::{Durability, Rung};
 use crate::runtime::admin::authorization::{Condition, Permission, is_on};
 use crate::runtime::admin::commands::{Command, Request, Role};
-use crate::runtime::environment::Storage;
 
 /// A change to this policy lowers no other.
 const STRICTEST: Durability = Durability { leader: Rung::Disk, follower: Rung::Disk };
@@ -26,10 +25,10 @@ fn lowers(request: &Request<'_>, current: Durability) -> bool {
         && requested_durability(request.argument).is_some_and(|to| to.stricter(current) != to)
 }
 
-impl<E: Storage> ControlThread<E> {
+impl ControlThread {
     /// The permission of a local user. The admins of a location need no role to manage it.
     pub(super) fn permission(&self, peer: &Peer, request: &Request<'_>) -> Permission {
-        by_role(request, |role| self.access.allows(peer, role)).or_else(|role| {
+        by_role(request, |role| self.admin.access.allows(peer, role)).or_else(|role| {
             let matched = RefCell::new(Vec::new());
             let is_admin = self.administers(request, |admins| {
                 let entry = admins.iter().find(|entry| is_on(peer, &[entry]));

@@ -1,6 +1,7 @@
 //! What wakes the control thread: the control socket, the admin socket and other threads.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use crate::io::net::peer::Peer;
 use crate::link::Wake;
-use crate::runtime::admin::socket::{Admin, FIRST_TOKEN};
+use crate::runtime::admin::socket::{AdminSocket, FIRST_TOKEN};
 use crate::runtime::environment::ControlNetwork;
 use crate::runtime::environment::error::SourceError;
 
@@ -44,7 +45,7 @@ impl Bell {
         network: C,
         admin: &Path,
         others: bool,
-    ) -> Result<Sources<C>, SourceError> {
+    ) -> Result<Sources, SourceError> {
         let poll = self.poll;
         let registry = poll.registry();
         for descriptor in network.descriptors() {
@@ -53,22 +54,40 @@ impl Bell {
                 registry.register(&mut SourceFd(&descriptor), SOCKET, Interest::READABLE);
             registered.map_err(SourceError::Poll)?;
         }
-        let admin = Admin::open(admin, others, registry, ADMIN)
+        let admin = AdminSocket::open(admin, others, registry, ADMIN)
             .map_err(|error| SourceError::Admin { path: admin.into(), error })?;
-        Ok(Sources { poll, ready: Events::with_capacity(64), network, admin })
+        Ok(Sources { poll, ready: Events::with_capacity(64), network: Box::new(network), admin })
+    }
+}
+
+/// A [`ControlNetwork`] as a trait object.
+pub(super) trait ControlPort: Send {
+    fn send(&mut self, to: SocketAddr, datagram: &[u8]);
+    fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
+    fn has_tcp_catch_up(&self) -> bool;
+}
+
+impl<C: ControlNetwork> ControlPort for C {
+    fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
+        ControlNetwork::send(self, to, datagram);
+    }
+    fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        ControlNetwork::receive(self, buffer)
+    }
+    fn has_tcp_catch_up(&self) -> bool {
+        ControlNetwork::has_tcp_catch_up(self)
     }
 }
 
 /// The control thread's sockets. They are opened before the thread starts, so that errors fail the node's start.
-#[derive(Debug)]
-pub(crate) struct Sources<C> {
+pub(crate) struct Sources {
     poll: Poll,
     ready: Events,
-    pub(super) network: C,
-    admin: Admin,
+    pub(super) network: Box<dyn ControlPort>,
+    admin: AdminSocket,
 }
 
-impl<C> Sources<C> {
+impl Sources {
     /// Sleeps until a source is ready, a signal arrives or `timeout` passes.
     pub(super) fn wait(&mut self, timeout: Duration) -> io::Result<()> {
         match self.poll.poll(&mut self.ready, Some(timeout)) {

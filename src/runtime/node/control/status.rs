@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::cluster::{service_version, sites};
+use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
-use super::{disk_health, service_version, sites};
 use crate::control::message;
 use crate::control::monitor::histories::Apart;
 use crate::frame::members::ListedMember;
@@ -13,17 +14,16 @@ use crate::link::{Layout, SharedWords};
 use crate::runtime::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Standing, Status,
 };
-use crate::runtime::environment::Storage;
 use crate::runtime::line_writer::LineWriter;
 use crate::runtime::telemetry::counters;
 use crate::subscription::currency::{Stale, Verdict};
 use crate::types::{Generation, Nanos};
 
-impl<E: Storage> ControlThread<E> {
+impl ControlThread {
     pub(super) fn status(&self, now: Nanos) -> Status {
         let words = self.shared.words();
         let load = |word: &AtomicU64| word.load(Ordering::Relaxed);
-        let diverged = self.view.divergence().map(|event| Divergence {
+        let diverged = self.monitor.view.divergence().map(|event| Divergence {
             code: event.event_code().to_string(),
             text: event.text().to_string(),
         });
@@ -34,8 +34,9 @@ impl<E: Storage> ControlThread<E> {
             2 => Role::Leader,
             _ => Role::None,
         };
-        let mut identity = self.identity.clone();
-        let member_transports = self.network.transports(now, words, &mut identity.transport);
+        let mut identity = self.monitor.identity.clone();
+        let member_transports =
+            self.monitor.network.transports(now, words, &mut identity.transport);
         let durability = self.controller.election().durability();
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
         let (file, stderr) = self.events.writers();
@@ -48,7 +49,7 @@ impl<E: Storage> ControlThread<E> {
                 .controller
                 .election()
                 .handing()
-                .or(self.view.handing_to)
+                .or(self.monitor.view.handing_to)
                 .map(|node| node.0),
             standing: self.standing(),
             durability: Durability {
@@ -66,41 +67,41 @@ impl<E: Storage> ControlThread<E> {
             present: self.controller.election().present().map(|node| node.0).collect(),
             sites: sites::status(now, &self.controller),
             counters: counters::describe(&layout, &words.values()),
-            control_dropped: self.dropped.status(),
-            leader: self.view.leader().map(|node| node.0),
-            quorum: self.view.quorum(),
-            since: format!("{:.3}", self.view.since()),
-            since_ms: self.view.lasts_ms(now),
-            last_transfer: self.view.last_transfer().map(str::to_owned),
+            control_dropped: self.monitor.dropped.status(),
+            leader: self.monitor.view.leader().map(|node| node.0),
+            quorum: self.monitor.view.quorum(),
+            since: format!("{:.3}", self.monitor.view.since()),
+            since_ms: self.monitor.view.lasts_ms(now),
+            last_transfer: self.monitor.view.last_transfer().map(str::to_owned),
             diverged,
             histories: self.histories(now),
             paused_before: self.controller.skips().pause().map(|(entry, _)| entry.to_string()),
-            snapshot: self.snapshots.status(self.controller.intake().slowed_by()),
+            snapshot: self.storage.snapshots.status(self.controller.intake().slowed_by()),
             catch_up: self.catch_up.status(now, self.controller.catch_up()),
-            retention: self.retention.status(),
+            retention: self.storage.retention.status(),
             memory_bytes: resident_bytes(std::process::id()),
-            disk: disk_health::status(self.controller.disk(), words, &self.disk_activity),
+            disk: disk_health::status(self.controller.disk(), words, &self.storage.activity),
             event_outputs: EventOutputs { file: output(file), stderr: stderr.map(output) },
-            clock: self.wall.status(),
-            controls: self.settings.status(),
+            clock: self.monitor.clock.status(),
+            controls: self.cluster.settings.status(),
             service_version: service_version::status(&self.controller),
-            group_stop: self.group_stop.status(&self.controller),
+            group_stop: self.cluster.group_stop.status(&self.controller),
             scrub: self.catch_up.repairs.status(),
-            keys: self.keys.status(words),
+            keys: self.security.keys.status(words),
             subscribers: self.subscribers.as_ref().map(SubscriberHandler::status),
-            output_history: Some(self.output.status()),
+            output_history: Some(self.storage.output.status()),
             member_transports,
             send_error: send_error(load(&words.send_errno)),
-            elections: self.view.elections(),
-            latency: self.latency.status(),
-            health: Some(self.health.describe(now, words, self.currency(now))),
+            elections: self.monitor.view.elections(),
+            latency: self.monitor.latency.status(),
+            health: Some(self.monitor.health.describe(now, words, self.currency(now))),
             upgrade: Some(self.upgrade(now).summary()),
         }
     }
 
     /// Whether the node is current.
     pub(super) fn currency(&self, now: Nanos) -> Verdict {
-        self.health.lag.judge(now, Stale::of(&self.controller))
+        self.monitor.health.lag.judge(now, Stale::of(&self.controller))
     }
 
     fn histories(&self, now: Nanos) -> Histories {
@@ -122,7 +123,7 @@ impl<E: Storage> ControlThread<E> {
     fn standing(&self) -> Standing {
         match self.controller.election().standing() {
             _ if self.controller.is_removed() => Standing::Removed,
-            _ if self.view.divergence().is_some() => Standing::Diverged,
+            _ if self.monitor.view.divergence().is_some() => Standing::Diverged,
             _ if !self.controller.election().is_voter() => Standing::Observer,
             message::Standing::Clean => Standing::Voter,
             message::Standing::Provisional => Standing::Provisional,

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::key_reload::KeyHandler;
+use super::security::keys::KeyHandler;
 use crate::frame::members::MemberList;
 use crate::runtime::admin::status::{Mold, Subscribers};
 use crate::runtime::config::Settings;
@@ -47,10 +47,11 @@ impl SubscriberHandler {
         self.state.clone()
     }
 
-    pub(crate) fn look(
+    pub(crate) fn update(
         &mut self,
         now: Nanos,
-        (keys, members): (&KeyHandler, &MemberList),
+        keys: &KeyHandler,
+        members: &MemberList,
         verdict: Verdict,
         events: &mut EventSink,
     ) {

@@ -28,7 +28,7 @@ use crate::runtime::environment::Environment;
 use crate::runtime::node::catch_up::transport::{
     CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
 };
-use crate::runtime::node::control::address_book::reachable;
+use crate::runtime::node::control::cluster::address_book::reachable;
 use crate::runtime::node::open::recovery;
 use crate::runtime::node::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};

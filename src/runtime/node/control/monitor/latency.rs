@@ -31,7 +31,7 @@ impl LatencyHandler {
     }
 
     /// While the node leads, counts the sampled entries that have committed since the last scan.
-    pub(super) fn look(&mut self, now: Nanos, leads: bool, words: &SharedWords) {
+    pub(crate) fn record_commits(&mut self, now: Nanos, leads: bool, words: &SharedWords) {
         if !leads {
             self.leads_since = None;
             return;
@@ -49,7 +49,7 @@ impl LatencyHandler {
         }
     }
 
-    pub(super) fn status(&self) -> status::Latency {
+    pub(crate) fn status(&self) -> status::Latency {
         status::Latency { commit: describe(&self.commit), sync: describe(&self.sync) }
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn each_commit_of_this_leader_is_counted_once() {
         let (words, mut handler) = (SharedWords::default(), LatencyHandler::new(Arc::default()));
-        handler.look(Nanos(100 * MS), true, &words);
+        handler.record_commits(Nanos(100 * MS), true, &words);
         // From the previous leader; committed; committed just before the scan; not committed.
         for (row, (received, quorum)) in
             [(90, 110), (120, 121), (190, 199), (195, 0)].iter().enumerate()
@@ -84,7 +84,7 @@ mod tests {
             words.stages[row].quorum.store(quorum * MS, Relaxed);
         }
         for (now, count, sum) in [(200, 1, 1), (300, 2, 10), (400, 2, 10)] {
-            handler.look(Nanos(now * MS), true, &words);
+            handler.record_commits(Nanos(now * MS), true, &words);
             let commit = handler.status().commit;
             assert_eq!((commit.count, commit.sum_ns), (count, sum * MS), "at {now} ms");
         }

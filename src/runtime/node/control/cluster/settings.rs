@@ -28,14 +28,14 @@ impl ClusterSettings {
         Self { initial_durability, logged: GroupControl::ALL.map(|control| state.control(control)) }
     }
 
-    pub(super) fn on_core(&mut self, fact: &CoreToControl) {
-        if let CoreToControl::Control { control, now, .. } = fact {
+    pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
+        if let CoreToControl::Control { control, now, .. } = notification {
             self.logged[control.index()] = Some(*now);
         }
     }
 
     /// The admin command `set NAME VALUE`. The answer confirms only the request; the status shows when it takes effect.
-    pub(super) fn set(controller: &mut Controller, argument: &str, who: &str) -> Value {
+    pub(crate) fn set(controller: &mut Controller, argument: &str, who: &str) -> Value {
         match parse(argument) {
             Ok((control, value)) => {
                 match controller.set(control, value, Who::new(who.as_bytes())) {
@@ -48,7 +48,7 @@ impl ClusterSettings {
     }
 
     /// `set durability VALUE` of an operator who may not lower it.
-    pub(super) fn raise(controller: &mut Controller, argument: &str, who: &str) -> Value {
+    pub(crate) fn raise(controller: &mut Controller, argument: &str, who: &str) -> Value {
         let Some(to) = requested_durability(argument) else {
             return invalid("expected `set durability VALUE`");
         };
@@ -57,11 +57,11 @@ impl ClusterSettings {
     }
 
     /// Whether an operator has set the durability since the group was bootstrapped.
-    pub(super) fn has_changed_durability(&self) -> bool {
+    pub(crate) fn has_changed_durability(&self) -> bool {
         self.logged[GroupControl::Durability.index()].is_some_and(|set| !set.by.bytes().is_empty())
     }
 
-    pub(super) fn status(&self) -> Controls {
+    pub(crate) fn status(&self) -> Controls {
         Controls {
             durability: self.describe(GroupControl::Durability),
             takeover: self.describe(GroupControl::Takeover),
@@ -95,7 +95,7 @@ fn parse(argument: &str) -> Result<(GroupControl, u64), (&str, ControlError)> {
 }
 
 /// The policy that `set` with this argument asks for, if it sets the durability.
-pub(super) fn requested_durability(argument: &str) -> Option<Durability> {
+pub(crate) fn requested_durability(argument: &str) -> Option<Durability> {
     let Ok((GroupControl::Durability, value)) = parse(argument) else { return None };
     Durability::of_value(value)
 }

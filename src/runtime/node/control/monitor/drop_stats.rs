@@ -22,7 +22,7 @@ pub(crate) struct DropStats {
 
 impl DropStats {
     /// Counts a datagram that is not a message of this group.
-    pub(super) fn count(&mut self, error: ControlError) {
+    pub(crate) fn count(&mut self, error: ControlError) {
         match error {
             ControlError::Garbage => self.counts.garbage += 1,
             ControlError::Version(found) => {
@@ -34,12 +34,12 @@ impl DropStats {
     }
 
     /// Counts a well-formed message from a sender that is not accepted as a member.
-    pub(super) fn count_stranger(&mut self) {
+    pub(crate) fn count_stranger(&mut self) {
         self.counts.stranger += 1;
     }
 
     /// Reports new drops: the first at once, later ones at most once a minute.
-    pub(super) fn report(&mut self, now: Nanos, events: &mut EventSink) {
+    pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {
         if let Some(text) = self.due_report(now) {
             events.emit(EventCode::CONTROL_DATAGRAMS_DROPPED, text, answer(&self.counts));
         }
@@ -61,7 +61,7 @@ impl DropStats {
         ))
     }
 
-    pub(super) fn status(&self) -> ControlDropped {
+    pub(crate) fn status(&self) -> ControlDropped {
         self.counts.clone()
     }
 }

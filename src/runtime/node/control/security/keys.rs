@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
-use super::certificate_reload::CertificateHandler;
+use super::certificates::CertificateHandler;
 use super::encryption::{EncryptionSwitch, PeerMode};
 use crate::control::message::is_ours;
 use crate::io::net::cipher::{Cipher, Port, is_encrypted};
@@ -24,24 +24,22 @@ use crate::stream::auth::authenticator::{ControlTag, Guard, KeyRefusal, KeyRefus
 use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 use crate::types::{GroupId, Nanos, NodeId};
 
-/// Shortest time between two lines about refused datagrams, ns.
+/// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
 /// The feature level from which every member can decrypt.
 const ENCRYPTION_LEVEL: u64 = 3;
 const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt";
 
-/// What control knows of the keys.
 #[derive(Debug)]
 pub(crate) struct KeyHandler {
-    /// Where they are kept; none: the group has no keys.
+    /// The setting `keys.file`. `None` if the cluster has no keys.
     file: Option<PathBuf>,
-    /// By which nodes know each other on connections.
     pub(crate) certificates: CertificateHandler,
-    /// Of the control port.
+    /// Authenticates the datagrams of the control port.
     pub(crate) guard: Guard,
     group: GroupId,
-    /// Of the control port; `None` without keys.
+    /// Encrypts the datagrams of the control port. `None` without keys.
     cipher: Option<Cipher>,
     switch: EncryptionSwitch,
     /// The core's network can encrypt.
@@ -49,8 +47,8 @@ pub(crate) struct KeyHandler {
     /// The feature level that the log uses.
     feature_level: u64,
     /// Set from outside to have the key file read again.
-    wanted: Arc<AtomicBool>,
-    /// To the guard of the core.
+    reload_requested: Arc<AtomicBool>,
+    /// Carries reloaded keys to the core's authenticator.
     to_core: Sender<Keyring>,
     /// To withdraw keys that the core has not taken yet.
     untaken: Receiver<Keyring>,
@@ -60,16 +58,16 @@ pub(crate) struct KeyHandler {
 }
 
 impl KeyHandler {
-    /// Reads the keys; returns the guard of the core too.
+    /// Reads the keys. Also returns the authenticator for the core's network.
     ///
     /// # Errors
     /// The key file cannot be used, or the data directory cannot be written.
     pub(crate) fn open(
         settings: &Settings,
-        wanted: &Arc<AtomicBool>,
+        reload_requested: &Arc<AtomicBool>,
         can_encrypt: bool,
     ) -> Result<(Self, Guard), NodeError> {
-        let (handler, core) = Self::numbered(settings, wanted, first_number)?;
+        let (handler, core) = Self::numbered(settings, reload_requested, first_number)?;
         if handler.switch.configured && !can_encrypt {
             let error = io::Error::new(io::ErrorKind::Unsupported, CANNOT_ENCRYPT);
             return Err(NodeError::Host { action: "opening the network", error });
@@ -84,7 +82,7 @@ impl KeyHandler {
 
     fn numbered(
         settings: &Settings,
-        wanted: &Arc<AtomicBool>,
+        reload_requested: &Arc<AtomicBool>,
         first_number: fn(&Path) -> io::Result<u64>,
     ) -> Result<(Self, Guard), NodeError> {
         let (group, file) = (settings.group.id, settings.keys.file.clone());
@@ -100,7 +98,7 @@ impl KeyHandler {
         };
         let certificates = CertificateHandler::open(settings).map_err(NodeError::Certificates)?;
         let (to_core, untaken) = bounded(1);
-        // Without keys none come later either, and the core is spared the look.
+        // A node without keys cannot load any later, so its core need not poll the channel.
         let core = Guard::new(group, keys.clone(), first, keys.is_some().then(|| untaken.clone()));
         let port = Port::Control(settings.node.id);
         let handler = Self {
@@ -114,7 +112,7 @@ impl KeyHandler {
             guard: Guard::new(group, keys, first, None),
             can_encrypt: false,
             feature_level: 0,
-            wanted: Arc::clone(wanted),
+            reload_requested: Arc::clone(reload_requested),
             to_core,
             untaken,
             reported: 0,
@@ -175,11 +173,11 @@ impl KeyHandler {
         Ok((&datagram[decrypted.plaintext], mode))
     }
 
-    /// Reads the key file again if that was wanted from outside, and advances a change of the
+    /// Reads the key file again if a signal asked for it, and advances a change of the
     /// encryption mode. `feature_level` is the level that the log uses.
-    pub(crate) fn look(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
+    pub(crate) fn advance(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
         self.feature_level = feature_level;
-        if self.wanted.swap(false, Ordering::AcqRel) {
+        if self.reload_requested.swap(false, Ordering::AcqRel) {
             self.reload(events);
         }
         if self.switch.update(now, self.can_encrypt && feature_level >= ENCRYPTION_LEVEL) {
@@ -230,7 +228,7 @@ impl KeyHandler {
         in_use
     }
 
-    /// Hands the keys of the file to both guards, and the certificate to the lane. Nothing changes when they cannot be used.
+    /// Puts the keys and the certificate from the files into use. Nothing changes if either is unusable.
     fn renew(&mut self) -> Result<(), String> {
         let Some(path) = &self.file else {
             return Err("keys.file is not set; set it and restart the node".to_owned());

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 
-use super::core_link::CoreLink;
 use crate::frame::controls::Who;
 use crate::frame::identities::{Action, Change};
 use crate::frame::output::{IdentityName, OUTPUT_LEVEL};
@@ -14,6 +13,7 @@ use crate::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use crate::link::ControlToCore;
 use crate::replica::clients::identities::IdentityLink;
 use crate::runtime::admin::commands::{ALL_STREAMS, NOT_LEADER, invalid, refused};
+use crate::runtime::node::control::core_link::CoreLink;
 use crate::runtime::security::credential::{Credential, hmac_sha256, soup_user};
 use crate::runtime::security::directory::{Contents, Directory};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -83,7 +83,7 @@ impl IdentityHandler {
     }
 
     /// Takes a newer registry from the core, and passes reloaded keys to it.
-    pub(super) fn poll(&mut self, keys: Option<&Keyring>, core: &CoreLink, events: &mut EventSink) {
+    pub(crate) fn poll(&mut self, keys: Option<&Keyring>, core: &CoreLink, events: &mut EventSink) {
         let mut changed = false;
         if let Ok(mut copy) = self.copies.try_recv() {
             self.directory.update(|to| core::mem::swap(&mut to.registry, &mut copy));
@@ -120,7 +120,7 @@ impl IdentityHandler {
 
     /// The admin command `credential NAME`: derives a new credential, which is not valid until it is
     /// issued. The answer is secret, so the command is never forwarded.
-    pub(super) fn derive(&self, argument: &str) -> Result<Value, Value> {
+    pub(crate) fn derive(&self, argument: &str) -> Result<Value, Value> {
         let (name, contents) = (name(argument)?, self.directory.read());
         let key = contents.keys.first().ok_or_else(|| {
             refused(
@@ -134,7 +134,7 @@ impl IdentityHandler {
     }
 
     /// The admin commands `identities list [AFTER]` and `identities show NAME [OWNER]`.
-    pub(super) fn view(&self, argument: &str) -> Result<Value, Value> {
+    pub(crate) fn view(&self, argument: &str) -> Result<Value, Value> {
         let contents = self.directory.read();
         let registry = &contents.registry;
         match argument.split_whitespace().collect::<Vec<_>>()[..] {
@@ -160,7 +160,7 @@ impl IdentityHandler {
 
     /// The admin command `identity`. The answer confirms only the request; `identities show` reports
     /// when it has taken effect.
-    pub(super) fn request(
+    pub(crate) fn request(
         &self,
         (argument, who): (&str, &str),
         (leads, feature_level): (bool, u64),

@@ -46,16 +46,17 @@ impl SkipHandler {
     }
 
     /// Returns whether the record is durable.
-    pub(super) fn confirm_pause(&mut self, since: Position, events: &mut EventSink) -> bool {
+    pub(crate) fn confirm_pause(&mut self, since: Position, events: &mut EventSink) -> bool {
         let stored = self.guard.unapplied.files.confirm_pause(since);
         self.report_failure(stored, events)
     }
 
     /// Returns whether the record is durable. The snapshot thread learns of a skip before the core.
-    pub(super) fn resolve(
+    pub(crate) fn resolve(
         &mut self,
         Resolution { entry, skip }: Resolution,
-        (is_new_skip, ends_pause): (bool, bool),
+        is_new_skip: bool,
+        ends_pause: bool,
         events: &mut EventSink,
     ) -> bool {
         let stored = self.guard.unapplied.files.resolve(entry, is_new_skip, ends_pause);
@@ -77,7 +78,7 @@ impl SkipHandler {
 }
 
 /// The admin commands `skip ENTRY` and `resume ENTRY`.
-pub(super) fn request(controller: &mut Controller, skip: bool, argument: &str, who: &str) -> Value {
+pub(crate) fn request(controller: &mut Controller, skip: bool, argument: &str, who: &str) -> Value {
     if !controller.election().leads() {
         return refused(NOT_LEADER);
     }

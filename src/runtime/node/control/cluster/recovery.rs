@@ -40,7 +40,7 @@ pub(crate) struct RecoveryHandler {
     own: NodeId,
     name: String,
     /// The transport is the host's IP network.
-    pub(super) uses_ip: bool,
+    pub(crate) uses_ip: bool,
 }
 
 impl RecoveryHandler {
@@ -56,7 +56,7 @@ impl RecoveryHandler {
 
     /// `recover plan [JSON]`, `recover confirm PLAN` or `recover result`. `astray` says that an
     /// earlier recovery was interrupted here.
-    pub(super) fn request(
+    pub(crate) fn request(
         &mut self,
         now: Nanos,
         (argument, who): (&str, &str),

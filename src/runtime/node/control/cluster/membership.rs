@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
-use super::core_link::CoreLink;
 use super::member_request::validate;
 use super::sites::requested_name;
 use crate::control::changes::{Changes, Fate, Wish};
@@ -26,6 +25,7 @@ use crate::runtime::admin::members::{
     ChangeAccepted, ChangeRequest, ChangeState, ChangeStatus, LocatedMember, Member, Members,
 };
 use crate::runtime::config::Settings;
+use crate::runtime::node::control::core_link::CoreLink;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
@@ -36,7 +36,7 @@ const WAIT_MS_MAX: u64 = 600_000;
 
 /// The members' addresses.
 pub(crate) struct Membership {
-    pub(super) addresses: AddressBook,
+    pub(crate) addresses: AddressBook,
     /// See [`Membership::has_all_lists`].
     lists_requested: bool,
 }
@@ -60,7 +60,7 @@ impl Membership {
     }
 
     /// Follows DNS, and ends a `quorate readdress` once the log has the new addresses. Returns whether an address changed.
-    pub(super) fn follow_addresses(
+    pub(crate) fn follow_addresses(
         &mut self,
         now: Nanos,
         controller: &mut Controller,
@@ -102,7 +102,7 @@ impl Membership {
     }
 
     /// The answer to the admin command `members`.
-    pub(super) fn status(&self, controller: &Controller) -> Members {
+    pub(crate) fn status(&self, controller: &Controller) -> Members {
         let changes = controller.members();
         let locate = |(mut member, located): (Member, &ListedMember)| {
             // A removed node may never receive the list that removes it.
@@ -130,7 +130,7 @@ impl Membership {
 }
 
 /// Passes a list from the core to the controller, and reports it.
-pub(super) fn adopt(
+pub(crate) fn adopt(
     now: Nanos,
     list: &ListInForce,
     controller: &mut Controller,
@@ -150,7 +150,7 @@ pub(super) fn adopt(
 }
 
 /// The admin command `member`.
-pub(super) fn request(now: Nanos, argument: &str, controller: &mut Controller) -> Value {
+pub(crate) fn request(now: Nanos, argument: &str, controller: &mut Controller) -> Value {
     let request: ChangeRequest = match serde_json::from_str(argument) {
         Ok(request) => request,
         Err(error) => return invalid(format!("invalid member change: {error}")),

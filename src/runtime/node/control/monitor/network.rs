@@ -6,7 +6,6 @@ use std::os::fd::OwnedFd;
 
 use serde_json::json;
 
-use super::address_book::AddressBook;
 use crate::control::changes::Changes;
 use crate::control::election::Election;
 use crate::frame::members::ListedMember;
@@ -16,6 +15,7 @@ use crate::link::{FollowerWords, SharedWords};
 use crate::runtime::admin::status::MemberTransport;
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::environment::LiveNetwork;
+use crate::runtime::node::control::cluster::address_book::AddressBook;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use crate::stream::transport::network::PathOptions;
@@ -38,7 +38,7 @@ struct Member {
     /// Time in this term for which it has answered and still gets unicast.
     unicast_ns: u64,
     datagram_bytes: Option<u64>,
-    /// Its position at the last look.
+    /// Its position at the last check.
     verified: u64,
     /// Time for which it has answered control messages but taken none of the log.
     starved_ns: u64,
@@ -56,8 +56,8 @@ pub(crate) struct NetworkMonitor {
     leader_timeout_ns: u64,
     members: [Member; NODES_MAX],
     term: u64,
-    looked_at: Nanos,
-    /// The count of failed sends at the last look; the errno and time of the last report.
+    checked_at: Nanos,
+    /// The count of failed sends at the last check; the errno and time of the last report.
     send_failures: u64,
     send_report: Option<(u64, Nanos)>,
     /// The count of received multicast datagrams, and when it last changed.
@@ -87,7 +87,7 @@ impl NetworkMonitor {
             leader_timeout_ns: settings.timing.leader_timeout_ns,
             members: [Member::default(); NODES_MAX],
             term: 0,
-            looked_at: Nanos(0),
+            checked_at: Nanos(0),
             send_failures: 0,
             send_report: None,
             multicasts: (0, None),
@@ -99,14 +99,14 @@ impl NetworkMonitor {
     }
 
     /// Reports what has changed since the last call.
-    pub(crate) fn look(
+    pub(crate) fn report_changes(
         &mut self,
         now: Nanos,
         words: &SharedWords,
         addresses: &AddressBook,
         events: &mut EventSink,
     ) {
-        let step_ns = now.since(core::mem::replace(&mut self.looked_at, now)).min(STEP_NS_MAX);
+        let step_ns = now.since(core::mem::replace(&mut self.checked_at, now)).min(STEP_NS_MAX);
         if core::mem::replace(&mut self.term, load(&words.term)) != self.term {
             for member in &mut self.members {
                 (member.unicast_ns, member.had_multicast) = (0, false);
@@ -118,10 +118,10 @@ impl NetworkMonitor {
             let receives = echo > Nanos(0) && now.since(echo) <= self.leader_timeout_ns;
             let answers = addresses.heard(node).is_some_and(|at| now.since(at) < CONTROL_SILENT_NS);
             if receives {
-                self.report_transport(&mut member, (node, row), step_ns, events);
-                self.report_size(&mut member, (node, row), events);
+                self.report_transport(&mut member, node, row, step_ns, events);
+                self.report_size(&mut member, node, row, events);
             }
-            // A member that catches up over TCP acknowledges nothing here, and that is in order.
+            // A member that catches up over TCP acknowledges nothing here, which is normal.
             let streams = load(&row.flags) & u64::from(STATUS_ENTERING) == 0;
             let verified = load(&row.verified);
             let unmoved = core::mem::replace(&mut member.verified, verified) == verified;
@@ -147,7 +147,8 @@ impl NetworkMonitor {
     fn report_transport(
         &self,
         member: &mut Member,
-        (node, row): (NodeId, &FollowerWords),
+        node: NodeId,
+        row: &FollowerWords,
         step_ns: u64,
         events: &mut EventSink,
     ) {
@@ -173,7 +174,8 @@ impl NetworkMonitor {
     fn report_size(
         &self,
         member: &mut Member,
-        (node, row): (NodeId, &FollowerWords),
+        node: NodeId,
+        row: &FollowerWords,
         events: &mut EventSink,
     ) {
         let Some(full) = self.options.map(|options| options.datagram_bytes as u64) else { return };

@@ -13,13 +13,13 @@ use crate::text::escape;
 use crate::types::Sequence;
 
 /// The value in the argument of `set`, if the setting is the service version.
-pub(super) fn value_in(argument: &str) -> Option<&str> {
+pub(crate) fn value_in(argument: &str) -> Option<&str> {
     let (name, value) = argument.trim().split_once(' ').unwrap_or((argument.trim(), ""));
     (name == SERVICE_VERSION_NAME).then(|| value.trim())
 }
 
 /// The admin command `set service-version N`. The status shows when it takes effect.
-pub(super) fn request(controller: &mut Controller, value: &str, who: &str) -> Value {
+pub(crate) fn request(controller: &mut Controller, value: &str, who: &str) -> Value {
     let Ok(version) = value.parse::<u32>() else {
         return invalid(format!("{}: expected a version number", escape::quoted(value)));
     };
@@ -32,7 +32,7 @@ pub(super) fn request(controller: &mut Controller, value: &str, who: &str) -> Va
     }
 }
 
-pub(super) fn report(notification: &CoreToControl, events: &mut EventSink) {
+pub(crate) fn report(notification: &CoreToControl, events: &mut EventSink) {
     match *notification {
         // The first entry only says with which version the cluster was bootstrapped.
         CoreToControl::ServiceVersion { from, to, entry } if entry > Sequence(1) => {
@@ -45,7 +45,7 @@ pub(super) fn report(notification: &CoreToControl, events: &mut EventSink) {
     }
 }
 
-pub(super) const fn status(controller: &Controller) -> status::ServiceVersion {
+pub(crate) const fn status(controller: &Controller) -> status::ServiceVersion {
     let (in_force, VersionRange { oldest, newest }) = controller.service_versions();
     status::ServiceVersion { in_force, oldest, newest }
 }

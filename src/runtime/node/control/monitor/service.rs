@@ -46,7 +46,7 @@ impl ServiceMonitor {
         self.panics.0.clone()
     }
 
-    pub(super) fn look(
+    pub(crate) fn report_faults(
         &mut self,
         now: Nanos,
         words: &SharedWords,

@@ -25,9 +25,9 @@ pub(crate) struct LevelHandler {
     data_dir: PathBuf,
     gate: Option<Arc<FeatureGate>>,
     /// The setting `node.auto_finalize`.
-    pub(super) finalizes_automatically: bool,
+    pub(crate) finalizes_automatically: bool,
     /// The setting `node.pack_runs`.
-    pub(super) may_pack: bool,
+    pub(crate) may_pack: bool,
 }
 
 impl LevelHandler {
@@ -50,7 +50,7 @@ impl LevelHandler {
     }
 
     /// Opens the gate once every member supports its level, and tells the controller of its use.
-    pub(super) fn follow_gate(&self, now: Nanos, controller: &mut Controller) {
+    pub(crate) fn follow_gate(&self, now: Nanos, controller: &mut Controller) {
         let Some(gate) = &self.gate else { return };
         if gate.is_used() {
             controller.handle(now, Input::LevelUsed(SERVICE_LEVEL));
@@ -60,12 +60,12 @@ impl LevelHandler {
     }
 
     /// Returns whether the marker is durable.
-    pub(super) fn store_marker(&self, level: u64, events: &mut EventSink) -> bool {
+    pub(crate) fn store_marker(&self, level: u64, events: &mut EventSink) -> bool {
         self.store(marker(level), events)
     }
 
     /// Returns whether the marker is durable.
-    pub(super) fn store_finalizing_marker(&self, events: &mut EventSink) -> bool {
+    pub(crate) fn store_finalizing_marker(&self, events: &mut EventSink) -> bool {
         let is_durable = self.store(FINALIZING_MARKER, events);
         if is_durable {
             let text =

@@ -4,11 +4,11 @@
 
 use serde_json::{Value, json};
 
-use super::certificate_reload::CertificateHandler;
 use crate::frame::locations::{RecordId, is_id};
 use crate::runtime::admin::commands::invalid;
 use crate::runtime::config::Settings;
 use crate::runtime::edge::guard::GuardKey;
+use crate::runtime::node::control::security::certificates::CertificateHandler;
 
 #[derive(Debug)]
 pub(crate) struct Exports {
@@ -24,7 +24,7 @@ impl Exports {
     }
 
     /// Answers with the `text` of the file, which is null for a guard key if the node has none.
-    pub(super) fn answer(&self, argument: &str, certificates: &CertificateHandler) -> Value {
+    pub(crate) fn answer(&self, argument: &str, certificates: &CertificateHandler) -> Value {
         let text = match argument.split_once(' ').unwrap_or((argument, "")) {
             ("configuration", "") => Ok(Some(self.configuration.clone())),
             ("trust", "") => {

@@ -25,7 +25,7 @@ use crate::types::{Nanos, NodeId};
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(super) const LEVEL_MARKERS: [&str; 5] = [
+pub(crate) const LEVEL_MARKERS: [&str; 5] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
@@ -33,7 +33,7 @@ pub(super) const LEVEL_MARKERS: [&str; 5] = [
     LEVEL_5_MARKER,
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to level 5.
-pub(super) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-5";
+pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-5";
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     crate::journal::output::OUTPUT_FOLDER,
@@ -252,7 +252,8 @@ impl AddressBook {
     pub(crate) fn hear(
         &mut self,
         now: Nanos,
-        (node, from): (NodeId, SocketAddr),
+        node: NodeId,
+        from: SocketAddr,
         events: &mut EventSink,
     ) -> bool {
         let expected = self.control_address(node);

@@ -16,22 +16,23 @@ use crate::types::{Leadership, Nanos, NodeId};
 #[derive(Debug)]
 pub(crate) struct ClusterView {
     seen: View,
-    /// When that began, by the wall clock.
+    /// When the view last changed, by the wall clock.
     since: Timestamp,
-    /// How the last hand-over by this node ended, in words.
+    /// The result of the last leadership transfer from this node.
     last_transfer: Option<String>,
     /// The target of a transfer when the election's events were last read. The status shows the
     /// transfer until `last_transfer` has its result.
-    pub(super) handing_to: Option<NodeId>,
+    pub(crate) handing_to: Option<NodeId>,
     /// Why the node does not follow, while its log contradicts the group's.
     divergence: Option<Event>,
-    /// The newest term that the node has promised, and the generation and term in which it last saw a leader.
-    counted: (Option<Leadership>, (u64, u64)),
+    /// The newest term that `elections.terms` includes.
+    counted_term: Option<Leadership>,
+    /// The generation and term of the last leader that `elections.leaders` includes.
+    counted_leader: (u64, u64),
     elections: Elections,
 }
 
 impl ClusterView {
-    /// Before anything was seen.
     pub(crate) fn new(now: Nanos) -> Self {
         let seen = View::new(now);
         Self {
@@ -40,12 +41,13 @@ impl ClusterView {
             last_transfer: None,
             handing_to: None,
             divergence: None,
-            counted: (None, (0, 0)),
+            counted_term: None,
+            counted_leader: (0, 0),
             elections: Elections::default(),
         }
     }
 
-    /// Keeps how a hand-over ended, for whoever ordered it.
+    /// Keeps the result of a leadership transfer, which its caller reads from the status.
     pub(crate) fn note(&mut self, event: &Event) {
         if matches!(event, Event::Transferred { .. } | Event::TransferFailed { .. }) {
             self.last_transfer = Some(event.to_string());
@@ -53,8 +55,8 @@ impl ClusterView {
     }
 
     /// Tracks whether the log has diverged.
-    pub(crate) fn on_core(&mut self, fact: &CoreToControl) {
-        match (fact.diverged(), fact) {
+    pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
+        match (notification.diverged(), notification) {
             (Some(true), CoreToControl::Event(event)) => {
                 self.divergence = Event::of_core(*event).into_iter().flatten().next();
             }
@@ -69,17 +71,17 @@ impl ClusterView {
     }
 
     /// Follows the controller's view, and counts elections.
-    pub(crate) fn look(&mut self, words: &SharedWords, controller: &Controller) {
+    pub(crate) fn follow(&mut self, words: &SharedWords, controller: &Controller) {
         let seen = *controller.view();
         if seen != self.seen {
             (self.seen, self.since) = (seen, wall());
         }
         let (promised, led) =
             (controller.election().promised(), (words.generation.load(Relaxed), seen.term()));
-        if self.counted.0.replace(promised).is_some_and(|before| before != promised) {
+        if self.counted_term.replace(promised).is_some_and(|before| before != promised) {
             self.elections.terms += 1;
         }
-        if seen.leader().is_some() && core::mem::replace(&mut self.counted.1, led) != led {
+        if seen.leader().is_some() && core::mem::replace(&mut self.counted_leader, led) != led {
             self.elections.leaders += 1;
         }
     }
@@ -97,17 +99,16 @@ impl ClusterView {
         self.seen.leader()
     }
 
-    /// Since when both have been so, by the wall clock.
+    /// When the quorum or the leader last changed, by the wall clock.
     pub(crate) fn since(&self) -> Timestamp {
         self.since
     }
 
-    /// How the last hand-over by this node ended.
     pub(crate) fn last_transfer(&self) -> Option<&str> {
         self.last_transfer.as_deref()
     }
 
-    /// For how long, ms.
+    /// The time since the view last changed.
     pub(crate) fn lasts_ms(&self, now: Nanos) -> u64 {
         self.seen.age_ns(now) / Nanos::MILLISECOND
     }

@@ -21,21 +21,21 @@ use crate::runtime::security::certificates::{
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{GroupId, Nanos, NodeId};
 
-/// Shortest time between two lines about refusals of one kind, ns.
+/// Shortest time between two events about refusals of one kind, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
-/// Shortest time between two lines about the end of the node's own certificate, ns.
+/// Shortest time between two events about the expiry of the node's own certificate, ns.
 const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
 
-/// What control knows of the certificates.
 #[derive(Debug)]
 pub(crate) struct CertificateHandler {
-    /// Where the node's own is kept; none: connections are plain.
+    /// The setting `keys.certificate`. `None` if connections do not use TLS.
     file: Option<PathBuf>,
-    of: (GroupId, NodeId),
+    group: GroupId,
+    node: NodeId,
     /// The members' DNS names, as the catch-up transport has them.
     hosts: MemberHosts,
     /// The certificate in use.
-    pub(super) current: Option<Arc<Credentials>>,
+    pub(crate) current: Option<Arc<Credentials>>,
     /// The connections still use an earlier certificate.
     renewed: bool,
     remind_at: Nanos,
@@ -46,10 +46,10 @@ impl CertificateHandler {
     /// # Errors
     /// The file cannot be used.
     pub(crate) fn open(settings: &Settings) -> Result<Self, CertificateFileError> {
-        let (file, of) = (settings.keys.certificate.clone(), (settings.group.id, settings.node.id));
         Ok(Self {
-            file,
-            of,
+            file: settings.keys.certificate.clone(),
+            group: settings.group.id,
+            node: settings.node.id,
             hosts: Peer::hosts(&peers::configured(settings)),
             current: Credentials::configured(settings)?.map(Arc::new),
             renewed: false,
@@ -58,7 +58,7 @@ impl CertificateHandler {
         })
     }
 
-    /// Whether connections between nodes prove who is at their ends.
+    /// Whether nodes authenticate each other with TLS.
     pub(crate) const fn is_used(&self) -> bool {
         self.file.is_some()
     }
@@ -68,32 +68,32 @@ impl CertificateHandler {
     /// # Errors
     /// Why other nodes would reject its certificate.
     pub(crate) fn fresh(&self) -> Result<Option<Credentials>, String> {
-        let (Some(path), (group, node)) = (&self.file, self.of) else { return Ok(None) };
-        let read = Credentials::read_with_hosts(path, group, node, self.hosts.clone());
+        let Some(path) = &self.file else { return Ok(None) };
+        let read = Credentials::read_with_hosts(path, self.group, self.node, self.hosts.clone());
         let read = read.map_err(|error| error.to_string())?;
         problem(&read, SystemTime::now()).map_or(Ok(Some(read)), Err)
     }
 
-    /// Has it used for connections from now on.
+    /// Uses this certificate for new connections.
     pub(crate) fn use_now(&mut self, fresh: Option<Credentials>) {
         (self.current, self.renewed) = (fresh.map(Arc::new), true);
         self.remind_at = Nanos(0);
     }
 
     /// Makes the DNS names of a new member list the ones that certificates are checked against.
-    pub(crate) fn set_members(&mut self, list: &MemberList, lane: &CatchUpHandler) {
+    pub(crate) fn set_members(&mut self, list: &MemberList, catch_up: &CatchUpHandler) {
         let hosts: MemberHosts = list.hosts().map(|(node, host)| (node, host.to_owned())).collect();
         if hosts != self.hosts {
-            lane.set_hosts(hosts.clone());
+            catch_up.set_hosts(hosts.clone());
             (self.hosts, self.remind_at) = (hosts, Nanos(0));
         }
     }
 
     /// Passes a reloaded certificate to the listeners, and reports certificate problems.
-    pub(crate) fn look(
+    pub(crate) fn distribute_and_report(
         &mut self,
         now: Nanos,
-        lane: &CatchUpHandler,
+        catch_up: &CatchUpHandler,
         locations: &LocationHandler,
         events: &mut EventSink,
     ) {
@@ -101,9 +101,9 @@ impl CertificateHandler {
             && core::mem::take(&mut self.renewed)
         {
             locations.renew(credentials);
-            lane.renew(Arc::clone(credentials));
+            catch_up.renew(Arc::clone(credentials));
         }
-        while let Some((who, fault)) = lane.unproven() {
+        while let Some((who, fault)) = catch_up.unproven() {
             let report_at = self.report_at.entry(discriminant(&fault)).or_insert(Nanos(0));
             if now >= *report_at {
                 *report_at = now.plus(REPORT_NS);
@@ -119,7 +119,7 @@ impl CertificateHandler {
             let (time, until) = (SystemTime::now(), current.until());
             let text = if let Some(problem) = problem(current, time) {
                 problem
-            } else if let Err(why) = current.check_name(self.hosts.clone(), self.of.1) {
+            } else if let Err(why) = current.check_name(self.hosts.clone(), self.node) {
                 format!("the certificate of this node does not match the member list: {why}")
             } else if until <= time + EXPIRY_WARNING {
                 format!("{} of this node expires at {}", current.expiry.subject, date(until))

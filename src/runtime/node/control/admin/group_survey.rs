@@ -6,7 +6,6 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::membership::Membership;
 use crate::control::controller::Controller;
 use crate::control::message::FEATURE_LEVEL;
 use crate::io::random::random_u64;
@@ -17,6 +16,7 @@ use crate::runtime::admin::members::Member;
 use crate::runtime::admin::status::Status;
 use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::catch_up::transport::TransferCommand;
+use crate::runtime::node::control::cluster::membership::Membership;
 use crate::types::{Nanos, NodeId};
 
 /// How long a survey waits. A live member sends a control message within this time.
@@ -54,7 +54,7 @@ impl Default for GroupSurvey {
 
 impl GroupSurvey {
     /// The admin command `group`. `asks` is whether other nodes accept commands from this one.
-    pub(super) fn request(&mut self, now: Nanos, own: Status, asks: bool) -> Value {
+    pub(crate) fn request(&mut self, now: Nanos, own: Status, asks: bool) -> Value {
         self.running.get_or_insert_with(|| {
             let others = own.present.iter().filter(|node| asks && **node != own.identity.node);
             let asked = others.map(|node| (NodeId(*node), None)).collect();
@@ -64,7 +64,7 @@ impl GroupSurvey {
     }
 
     /// The admin command `relayed NUMBER`, if the number is a survey's.
-    pub(super) fn result(&self, number: &str) -> Option<Value> {
+    pub(crate) fn result(&self, number: &str) -> Option<Value> {
         let number: u64 = number.trim().parse().ok()?;
         if number == self.number && self.running.is_some() {
             return Some(json!({"waits": true}));
@@ -73,7 +73,7 @@ impl GroupSurvey {
     }
 
     /// Takes another node's answer, if it belongs to the running survey.
-    pub(super) fn answered(&mut self, from: NodeId, number: u64, text: &str) {
+    pub(crate) fn answered(&mut self, from: NodeId, number: u64, text: &str) {
         if let Some(running) = self.running.as_mut().filter(|_| number == self.number)
             && let Some((_, status)) = running.asked.iter_mut().find(|(node, _)| *node == from)
         {
@@ -83,17 +83,18 @@ impl GroupSurvey {
     }
 
     /// Sends the commands, and ends the survey once all have answered or the time is up.
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &mut self,
         now: Nanos,
-        members: (&Controller, &Membership),
+        controller: &Controller,
+        members: &Membership,
         catch_up: &mut CatchUpHandler,
     ) {
         let Some(running) = &mut self.running else { return };
         let silent = running.asked.iter().filter(|(_, status)| status.is_none());
         let silent: Vec<_> = silent.map(|(node, _)| *node).collect();
         if silent.is_empty() || now.since(running.started) >= TIMEOUT_NS {
-            self.last_table = answer(&running.table(now, members));
+            self.last_table = answer(&running.table(now, controller, members));
             (self.running, self.number) = (None, self.number + 1);
         } else if now >= running.ask_at {
             running.ask_at = now.plus(RETRY_NS);
@@ -107,7 +108,7 @@ impl GroupSurvey {
 }
 
 impl Running {
-    fn table(&self, now: Nanos, (controller, members): (&Controller, &Membership)) -> GroupStatus {
+    fn table(&self, now: Nanos, controller: &Controller, members: &Membership) -> GroupStatus {
         let observe = |member: Member| {
             let (node, is_own) = (NodeId(member.node), member.node == self.own.identity.node);
             let asked = self.asked.iter().find(|(asked, _)| *asked == node);

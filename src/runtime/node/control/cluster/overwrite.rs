@@ -15,7 +15,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::node::forced_state::{OVERWRITE_MARKER, SharedForced};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
-pub(super) const VARIABLE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
+pub(crate) const VARIABLE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
 
 pub(crate) struct OverwriteHandler {
     state: SharedForced,
@@ -66,20 +66,20 @@ impl OverwriteHandler {
     }
 
     /// Returns whether the record is durable.
-    pub(super) fn record_use(&self, events: &mut EventSink) -> bool {
+    pub(crate) fn record_use(&self, events: &mut EventSink) -> bool {
         let report =
             |error| report_ignored(&format!("cannot create {OVERWRITE_MARKER}: {error}"), events);
         write_marker(&self.data_dir, OVERWRITE_MARKER).map_err(report).is_ok()
     }
 
     /// Leaves to the restart loop what must outlive the controller.
-    pub(super) fn hand_over(&self, controller: &Controller) {
+    pub(crate) fn hand_over(&self, controller: &Controller) {
         let mut state = self.state.lock();
         (state.modes, state.order) = (controller.overwrite().modes(), controller.order().cloned());
     }
 }
 
-pub(super) fn report_ignored(why: &str, events: &mut EventSink) {
+pub(crate) fn report_ignored(why: &str, events: &mut EventSink) {
     let text = format!("ignoring {VARIABLE}=YES: {why}");
     events.emit(EventCode::STARTUP_OVERWRITE_IGNORED, text, json!({}));
 }

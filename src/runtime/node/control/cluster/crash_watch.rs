@@ -66,7 +66,7 @@ impl CrashWatch {
 
     /// Passes a hint to the controller if the leader's process seems to be gone. `register` makes a new
     /// connection wake the control thread.
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &mut self,
         now: Nanos,
         controller: &mut Controller,
@@ -85,7 +85,7 @@ impl CrashWatch {
     }
 
     /// Reports a confirmed hint, once for each leadership.
-    pub(super) fn report(&mut self, election: &Election, events: &mut EventSink) {
+    pub(crate) fn report(&mut self, election: &Election, events: &mut EventSink) {
         if let Some(node) = election.suspected_leader()
             && let Some((_, leadership)) = election.watched_leader()
             && self.reported.replace(leadership) != Some(leadership)

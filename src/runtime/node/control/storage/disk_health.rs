@@ -11,7 +11,7 @@ use crate::runtime::admin::status;
 use crate::runtime::node::disk_activity::DiskActivity;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
-pub(super) fn status(
+pub(crate) fn status(
     watch: &DiskWatch,
     words: &SharedWords,
     activity: &DiskActivity,
@@ -28,7 +28,7 @@ pub(super) fn status(
     }
 }
 
-pub(super) fn report_allocator(event: KeeperEvent, events: &mut EventSink) {
+pub(crate) fn report_allocator(event: KeeperEvent, events: &mut EventSink) {
     match event {
         KeeperEvent::Blocked { step, base, kind } => {
             let (what, key) = match step {

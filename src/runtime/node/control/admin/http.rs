@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use super::key_reload::KeyHandler;
 use crate::journal::output::OutputReader;
 use crate::link::Wake;
 use crate::runtime::http::bridge::{ControlEnd, Job};
+use crate::runtime::node::control::security::keys::KeyHandler;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
 
@@ -19,7 +19,7 @@ const LOGIN_REPORT_NS: u64 = Nanos::SECOND;
 pub(crate) struct HttpHandler {
     end: ControlEnd,
     waker: Arc<dyn Wake>,
-    pub(super) output: OutputReader,
+    pub(crate) output: OutputReader,
     /// The number of refusals at the last event.
     reported: u64,
     report_at: Nanos,

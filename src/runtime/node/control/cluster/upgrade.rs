@@ -30,13 +30,13 @@ const ENABLES_RUNS: &str =
 
 /// What this node knows of the upgrade.
 #[derive(Clone, Copy)]
-pub(super) struct View<'a> {
-    pub(super) now: Nanos,
-    pub(super) controller: &'a Controller,
-    pub(super) locations: &'a LocationHandler,
-    pub(super) words: &'a SharedWords,
+pub(crate) struct View<'a> {
+    pub(crate) now: Nanos,
+    pub(crate) controller: &'a Controller,
+    pub(crate) locations: &'a LocationHandler,
+    pub(crate) words: &'a SharedWords,
     /// The setting `node.pack_runs`.
-    pub(super) may_pack: bool,
+    pub(crate) may_pack: bool,
 }
 
 /// A reason why the upgrade cannot be finalized.
@@ -47,7 +47,7 @@ struct Blocker {
 }
 
 impl View<'_> {
-    pub(super) fn summary(self) -> Upgrade {
+    pub(crate) fn summary(self) -> Upgrade {
         // The core stores the level before the sequence.
         let has_applied = self.words.applied_sequence.load(Ordering::Acquire) > 0;
         let applied_level = self.words.feature_level.load(Ordering::Relaxed);
@@ -66,7 +66,7 @@ impl View<'_> {
     }
 
     /// The admin command `upgrade`.
-    pub(super) fn status(self) -> UpgradeStatus {
+    pub(crate) fn status(self) -> UpgradeStatus {
         let Upgrade { state, feature_level, newest_level } = self.summary();
         let (leads, is_open) = (self.leads(), state != UpgradeState::Finalized);
         let packs_runs = self.words.packs_runs.load(Ordering::Relaxed) != 0;
@@ -91,7 +91,7 @@ impl View<'_> {
     ///
     /// An edge that is not connected may be an older one that restarts, so only an operator may
     /// finalize without it.
-    pub(super) fn is_ready(self) -> bool {
+    pub(crate) fn is_ready(self) -> bool {
         let state = self.summary().state;
         self.leads()
             && state == UpgradeState::NotFinalized
@@ -100,7 +100,7 @@ impl View<'_> {
     }
 
     /// Whether an operator's request to finalize has anything to do; or else the refusal.
-    pub(super) fn may_finalize(self) -> Result<bool, Value> {
+    pub(crate) fn may_finalize(self) -> Result<bool, Value> {
         let state = self.summary().state;
         if !self.leads() {
             return Err(refused(NOT_LEADER));
@@ -191,7 +191,7 @@ impl View<'_> {
 }
 
 /// Carries out a request that [`View::may_finalize`] has allowed. The status shows when it is done.
-pub(super) fn finalize(controller: &mut Controller, is_needed: bool) -> Value {
+pub(crate) fn finalize(controller: &mut Controller, is_needed: bool) -> Value {
     if is_needed && !controller.finalize_upgrade() {
         return refused(NOT_LEADER);
     }

@@ -20,7 +20,7 @@ use crate::types::{Nanos, NodeId};
 /// How long a change of the site record may take to commit.
 const EDIT_NS: u64 = 30 * Nanos::SECOND;
 
-pub(super) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
+pub(crate) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
     let (list, progress) = (controller.members().list(), controller.site_progress());
     let Some(sites) = list.sites() else { return Vec::new() };
     let describe = |site: SiteName| {
@@ -57,7 +57,7 @@ fn state(list: &MemberList, sites: Sites, site: SiteName, is_switching: bool) ->
     }
 }
 
-pub(super) fn list(now: Nanos, controller: &Controller) -> Value {
+pub(crate) fn list(now: Nanos, controller: &Controller) -> Value {
     let switch = controller.site_switch();
     answer(&SiteList {
         sites: status(now, controller),
@@ -67,7 +67,7 @@ pub(super) fn list(now: Nanos, controller: &Controller) -> Value {
 }
 
 /// `site switch NAME`, `site rename OLD NEW` or `site-rejoin NAME`.
-pub(super) fn request(now: Nanos, line: &str, controller: &mut Controller) -> Result<Value, Value> {
+pub(crate) fn request(now: Nanos, line: &str, controller: &mut Controller) -> Result<Value, Value> {
     let name = |text| requested_name(text, controller);
     let edit = match line.split(' ').collect::<Vec<_>>()[..] {
         ["site", "switch", text] => {
@@ -111,7 +111,7 @@ fn rejoin(now: Nanos, site: SiteName, controller: &Controller) -> Result<SiteEdi
 }
 
 /// Checks a site's name in a request, and that this node can log it.
-pub(super) fn requested_name(text: &str, controller: &Controller) -> Result<SiteName, Value> {
+pub(crate) fn requested_name(text: &str, controller: &Controller) -> Result<SiteName, Value> {
     let wrong = || invalid(format!("{}: {}", escape::quoted(text), SiteName::RULE));
     let name = SiteName::new(text).ok_or_else(wrong)?;
     if !controller.election().leads() {
@@ -124,7 +124,7 @@ pub(super) fn requested_name(text: &str, controller: &Controller) -> Result<Site
 }
 
 /// The code, text and details of an event about a switch.
-pub(super) fn event(code: EventCode, site: SiteName, news: &str) -> (EventCode, String, Value) {
+pub(crate) fn event(code: EventCode, site: SiteName, news: &str) -> (EventCode, String, Value) {
     (code, format!("the switch to site {site} {news}"), json!({"site": site.as_str()}))
 }
 

@@ -8,9 +8,9 @@ use crate::types::Nanos;
 
 #[derive(Debug)]
 pub(crate) struct HealthHandler {
-    pub(super) lag: Lag,
+    pub(crate) lag: Lag,
     /// This node leads, and has no space for another command.
-    pub(super) lacks_space: bool,
+    pub(crate) lacks_space: bool,
 }
 
 impl HealthHandler {
@@ -18,7 +18,7 @@ impl HealthHandler {
         Self { lag: Lag::new(heartbeat_ns), lacks_space: false }
     }
 
-    pub(super) fn describe(&self, now: Nanos, words: &SharedWords, verdict: Verdict) -> Health {
+    pub(crate) fn describe(&self, now: Nanos, words: &SharedWords, verdict: Verdict) -> Health {
         let mut problems = Vec::from_iter(core_problem(words, now));
         let alive = problems.is_empty();
         problems.extend(verdict.stale.map(|stale| stale.to_string()));

@@ -28,7 +28,7 @@ pub(crate) struct GroupStop {
 }
 
 impl GroupStop {
-    pub(super) fn request(&mut self, now: Nanos, who: &str, controller: &mut Controller) -> Value {
+    pub(crate) fn request(&mut self, now: Nanos, who: &str, controller: &mut Controller) -> Value {
         match controller.stop_cluster(now, Who::new(who.as_bytes())) {
             Ok(()) => {
                 self.failure = None;
@@ -42,7 +42,7 @@ impl GroupStop {
     }
 
     /// Handles the argument of the admin command `status`.
-    pub(super) fn on_status(&mut self, now: Nanos, argument: &str) {
+    pub(crate) fn on_status(&mut self, now: Nanos, argument: &str) {
         match (argument, self.end) {
             ("stopping", None) => self.awaited_until = now.plus(CALLER_NS),
             ("stopped", Some(_)) => self.awaited_until = now,
@@ -50,17 +50,17 @@ impl GroupStop {
         }
     }
 
-    pub(super) fn complete(&mut self, position: Position, entry: Sequence) {
+    pub(crate) fn complete(&mut self, position: Position, entry: Sequence) {
         self.end.get_or_insert((position, entry));
     }
 
     /// The stop, once it is complete and no caller waits for it.
-    pub(super) fn due(&self, now: Nanos) -> Option<Stop> {
+    pub(crate) fn due(&self, now: Nanos) -> Option<Stop> {
         let (position, entry) = self.end.filter(|_| now >= self.awaited_until)?;
         Some(Stop::Cluster(position, entry))
     }
 
-    pub(super) fn report_failure(&mut self, absent: &[NodeId], events: &mut EventSink) {
+    pub(crate) fn report_failure(&mut self, absent: &[NodeId], events: &mut EventSink) {
         let why = if absent.is_empty() {
             "not every node synced its log in time".to_owned()
         } else {
@@ -72,7 +72,7 @@ impl GroupStop {
         self.failure = Some(failure);
     }
 
-    pub(super) fn status(&self, controller: &Controller) -> status::GroupStop {
+    pub(crate) fn status(&self, controller: &Controller) -> status::GroupStop {
         let end = self.end.map(|(at, entry)| status::GroupEnd { position: at.0, entry: entry.0 });
         status::GroupStop {
             under_way: controller.is_stopping_cluster(),

@@ -1,0 +1,38 @@
+//! The state that admin commands need for themselves: roles, and answers that other nodes still owe.
+
+mod exports;
+mod group_survey;
+#[cfg(feature = "http")]
+pub(crate) mod http;
+
+use self::exports::Exports;
+use self::group_survey::GroupSurvey;
+use crate::runtime::admin::authorization::Access;
+use crate::runtime::admin::forward::Forwarded;
+use crate::runtime::config::Settings;
+
+pub(crate) struct Admin {
+    pub(super) access: Access,
+    pub(super) forwarded: Forwarded,
+    pub(super) survey: GroupSurvey,
+    pub(super) exports: Exports,
+    /// `None` if the node has no HTTP server.
+    #[cfg(feature = "http")]
+    pub(super) http: Option<http::HttpHandler>,
+}
+
+impl Admin {
+    pub(crate) fn new(
+        settings: &Settings,
+        #[cfg(feature = "http")] http: Option<http::HttpHandler>,
+    ) -> Self {
+        Self {
+            access: Access::new(settings.access.clone()),
+            forwarded: Forwarded::default(),
+            survey: GroupSurvey::default(),
+            exports: Exports::new(settings),
+            #[cfg(feature = "http")]
+            http,
+        }
+    }
+}

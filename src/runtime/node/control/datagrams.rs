@@ -1,0 +1,82 @@
+//! Reads the control port: authenticates each datagram, and passes it to the controller or answers it.
+
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+
+use super::sources::ControlPort;
+use super::thread::ControlThread;
+use crate::control::controller::Admission;
+use crate::control::datagram::Datagram;
+use crate::control::message::ControlDatagram;
+use crate::runtime::doctor::NodeState;
+use crate::types::Nanos;
+
+impl ControlThread {
+    pub(super) fn receive_datagrams(&mut self, network: &mut dyn ControlPort, now: Nanos) {
+        let mut buffer = [0; 2048];
+        while let Some((length, from)) = network.receive(&mut buffer) {
+            let bytes = &mut buffer[..length];
+            let answered = self.answer_doctor(network, bytes, from, now);
+            if !answered.unwrap_or_else(|| self.receive_datagram(bytes, from, now)) {
+                self.shared.words().control_refused.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        self.monitor.dropped.report(now, &mut self.events);
+        self.security.keys.report_refusals(now, self.shared.words(), &mut self.events);
+    }
+
+    /// Replies if `bytes` is a request of `quorate doctor`, and returns whether it is authentic. `None` for other datagrams.
+    fn answer_doctor(
+        &mut self,
+        network: &mut dyn ControlPort,
+        bytes: &[u8],
+        from: SocketAddr,
+        now: Nanos,
+    ) -> Option<bool> {
+        let state = || NodeState {
+            node: self.controller.members().own(),
+            leader: self.monitor.view.leader(),
+            hears: self.controller.election().present().collect(),
+            tls: self.security.has_certificate(),
+        };
+        let credentials = (self.group, self.security.keys.guard.keys());
+        self.monitor
+            .responder
+            .answer(now, bytes, credentials, state, |reply| network.send(from, reply))
+    }
+
+    /// Returns whether the datagram was accepted.
+    fn receive_datagram(&mut self, bytes: &mut [u8], from: SocketAddr, now: Nanos) -> bool {
+        let addresses = &mut self.cluster.members.addresses;
+        let is_elsewhere = |node| addresses.control_address(node).is_some_and(|at| at != from);
+        let is_listed = |node| addresses.control_address(node) == Some(from);
+        let Some(bytes) = self.security.keys.admit(now, bytes, is_elsewhere, is_listed) else {
+            return false;
+        };
+        let datagram = match Datagram::decode(bytes, self.group) {
+            Ok(datagram) => datagram,
+            Err(error) => {
+                self.monitor.dropped.count(error);
+                return false;
+            }
+        };
+        let is_misplaced = matches!(datagram, Datagram::Election(..))
+            && !addresses.hear(now, datagram.sender(), from, &mut self.events);
+        let admission = if is_misplaced {
+            Admission::Rejected
+        } else {
+            self.controller.receive(now, from, &datagram)
+        };
+        match (admission, &datagram) {
+            (Admission::Rejected, _) => self.monitor.dropped.count_stranger(),
+            (Admission::Admitted, Datagram::Election(envelope, _)) => {
+                if let Some(wall) = ControlDatagram::clock(bytes) {
+                    self.monitor.clock.hear(envelope.from, wall);
+                }
+                self.storage.retention.hear(envelope);
+            }
+            _ => {}
+        }
+        admission != Admission::Rejected
+    }
+}

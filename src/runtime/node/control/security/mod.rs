@@ -1,0 +1,22 @@
+//! The keys, the certificate and the client identities of a running node.
+
+pub(super) mod certificates;
+mod encryption;
+pub(crate) mod identities;
+pub(crate) mod keys;
+
+use self::identities::IdentityHandler;
+use self::keys::KeyHandler;
+
+pub(crate) struct Security {
+    /// Includes the certificate, because both are reloaded together.
+    pub(crate) keys: KeyHandler,
+    pub(crate) identities: IdentityHandler,
+}
+
+impl Security {
+    /// Whether nodes authenticate each other. Only then do they accept each other's admin commands.
+    pub(super) const fn has_certificate(&self) -> bool {
+        self.keys.certificates.is_used()
+    }
+}

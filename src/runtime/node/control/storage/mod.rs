@@ -1,0 +1,55 @@
+//! The control thread's own writes, and the reports of the other threads that use the disk.
+
+pub(crate) mod disk;
+pub(super) mod disk_health;
+pub(crate) mod restart;
+
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, Sender};
+use serde_json::json;
+
+use self::disk::ControlDisk;
+use self::restart::DivergenceRecord;
+use crate::journal::segment::allocator::KeeperEvent;
+use crate::runtime::node::disk_activity::DiskActivity;
+use crate::runtime::node::maintenance::recording::RecordingHandler;
+use crate::runtime::node::maintenance::retention::RetentionHandler;
+use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
+use crate::runtime::node::output::OutputHandler;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::Nanos;
+
+pub(crate) struct NodeStorage {
+    pub(crate) disk: Box<dyn ControlDisk>,
+    pub(crate) divergence: DivergenceRecord,
+    pub(crate) snapshots: SnapshotHandler,
+    pub(crate) retention: RetentionHandler,
+    pub(crate) recording: RecordingHandler,
+    pub(crate) output: OutputHandler,
+    pub(crate) activity: Arc<DiskActivity>,
+    /// Reports of the segment allocator.
+    pub(crate) allocator: Receiver<KeeperEvent>,
+    /// Write and sync errors of the sync thread.
+    pub(crate) sync_failures: (Sender<String>, Receiver<String>),
+}
+
+impl NodeStorage {
+    /// Reports the failures of the threads that write the log.
+    pub(super) fn report_failures(&self, events: &mut EventSink) {
+        for event in self.allocator.try_iter() {
+            disk_health::report_allocator(event, events);
+        }
+        for failure in self.sync_failures.1.try_iter() {
+            events.emit(EventCode::DISK_FAILED, &failure, json!({"error": failure}));
+        }
+    }
+
+    /// Reports on snapshots, retention, replay hashes and the output store.
+    pub(super) fn report_maintenance(&mut self, now: Nanos, events: &mut EventSink) {
+        self.snapshots.report(events);
+        self.retention.report(events);
+        self.recording.report(events);
+        self.output.report(now, events);
+    }
+}

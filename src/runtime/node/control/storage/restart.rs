@@ -1,0 +1,92 @@
+//! Restarts that a node needs: to install another node's snapshot, to join a forced generation, or to continue alone.
+
+use std::sync::atomic::Ordering;
+
+use serde_json::json;
+
+use super::disk::ControlDisk;
+use crate::control::event::Event;
+use crate::control::output::Restart;
+use crate::journal::state::divergence::Parting;
+use crate::link::{CoreEvent, CoreToControl, SharedWords};
+use crate::runtime::node::control::ended::Ended;
+use crate::runtime::node::maintenance::truncation_report::report_failure;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::Position;
+
+/// Keeps the record of where this node's log diverges from the cluster's.
+#[derive(Default)]
+pub(crate) struct DivergenceRecord {
+    /// The data directory has a record of the divergence point.
+    diverged: bool,
+}
+
+impl DivergenceRecord {
+    /// Records the divergence point for `quorate recover --discard` while this node refuses to truncate its log.
+    pub(crate) fn on_core(
+        &mut self,
+        notification: &CoreToControl,
+        disk: &dyn ControlDisk,
+        events: &mut EventSink,
+    ) {
+        let recorded = match *notification {
+            CoreToControl::Event(CoreEvent::KeepsLog { position, sequence, bound }) => {
+                self.diverged = true;
+                disk.record_divergence(Some(Parting { sequence, position, bound }))
+            }
+            // The node follows after all.
+            CoreToControl::Entered { .. } if core::mem::take(&mut self.diverged) => {
+                disk.record_divergence(None)
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = recorded {
+            events
+                .host_refused(format!("cannot update the record of the divergence point: {error}"));
+        }
+    }
+}
+
+/// Call this after an orderly stop of the core. The log no longer grows then, so a snapshot cannot replace an entry that
+/// the node acknowledges later.
+pub(crate) fn prepare(
+    reason: Restart,
+    disk: &dyn ControlDisk,
+    words: &SharedWords,
+    events: &mut EventSink,
+) -> Ended {
+    match reason {
+        Restart::Solo => return Ended::Alone,
+        Restart::NewGeneration => {}
+        Restart::Snapshot(position) => install(position, disk, words, events),
+    }
+    Ended::Renewed
+}
+
+fn install(
+    position: Position,
+    disk: &dyn ControlDisk,
+    words: &SharedWords,
+    events: &mut EventSink,
+) {
+    let end = Position(words.verified.load(Ordering::Acquire));
+    if end >= position {
+        return;
+    }
+    if let Err(error) = disk.adopt_snapshot(position) {
+        let text = format!("cannot install the snapshot at {position}: {error}");
+        let fields = json!({"position": position.0, "error": error.to_string()});
+        return events.emit(EventCode::SNAPSHOT_INSTALL_FAILED, text, fields);
+    }
+    events.emit(
+        EventCode::SNAPSHOT_INSTALLED,
+        format!("the snapshot at {position} replaces this node's log, which ends at {end}"),
+        json!({"position": position.0, "tail": end.0}),
+    );
+    let commit = Position(words.commit.load(Ordering::Acquire));
+    match disk.count_entries(commit, end) {
+        Ok(loss) if loss.entries == 0 => {}
+        Ok(loss) => events.event(&Event::Replaced { loss }),
+        Err(error) => report_failure(commit, end, &error, events),
+    }
+}
