@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate::runtime::admin::channel::AdminChannel;
 pub(crate) use quorate::runtime::admin::client::AdminClient as Admin;
+use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::admin::operator_file::OperatorFile;
 use quorate::runtime::admin::{health_socket, remote_list};
 use quorate::runtime::config::Settings;
@@ -35,6 +36,13 @@ pub(crate) struct Target {
 }
 
 impl NodeFlags {
+    /// The selected node, for a subcommand that ends after `wait_s` seconds at the latest.
+    pub(crate) fn target_within(&self, wait_s: u64) -> Result<(Target, Arc<Deadline>), Failure> {
+        let Target { channel, settings } = self.target()?;
+        let deadline = Arc::new(Deadline::new(channel, Duration::from_secs(wait_s)));
+        Ok((Target { channel: deadline.clone(), settings }, deadline))
+    }
+
     pub(crate) fn target(&self) -> Result<Target, Failure> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let is_local = self.config.is_given();

@@ -38,7 +38,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
+    let target = match args.wait {
+        Some(wait) => args.node.target_within(wait)?.0,
+        None => args.node.target()?,
+    };
     let (began, wait) = (Instant::now(), Duration::from_secs(args.wait.unwrap_or(0)));
     let (health, history) = loop {
         let health = check(&target, args.synced);

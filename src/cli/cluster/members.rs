@@ -11,6 +11,7 @@ use quorate::error::EXIT_DONE;
 use quorate::limits::SOLO_WAIT_S_MAX;
 use quorate::runtime::Endpoint;
 use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::config::inherit::underived_keys;
 use quorate::runtime::config::{Layers, joining_file, priority, units};
 use quorate::runtime::members::{ChangeRequest, Member, Members};
@@ -173,7 +174,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
-    let target = args.node.target()?;
+    let (target, deadline) = args.node.target_within(args.wait)?;
     let admin = target.admin();
     let request = build_request(&args.change, &decode(&admin.ask("members")?)?)?;
     if request.may == Some(true) && !admin.status()?.quorum {
@@ -183,7 +184,7 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         ));
     }
     if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
-        transfer_leadership_from(admin, request.node.unwrap_or_default())?;
+        transfer_leadership_from(admin, request.node.unwrap_or_default(), &deadline)?;
     }
     // Fetched first, so that a failure leaves the member list unchanged.
     let template = match &args.change {
@@ -195,7 +196,7 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         Change::Add { dir: Some(dir), .. } => Some((dir, args.node.config.layers()?)),
         _ => None,
     };
-    let (node, answer) = admin.change_member(request, Duration::from_secs(args.wait))?;
+    let (node, answer) = admin.change_member(request, deadline.remaining())?;
     let list = decode(&answer)?;
     let file = template.map(|(dir, like)| write_configuration(&like, dir, NodeId(node), &answer));
     let file = file.transpose()?;
@@ -281,7 +282,11 @@ fn build_request(change: &Change, list: &Members) -> Result<ChangeRequest, Failu
 }
 
 /// The leader cannot be removed or demoted, so if `node` leads, another node must take over first.
-fn transfer_leadership_from(admin: Admin<'_>, node: u64) -> Result<(), Failure> {
+fn transfer_leadership_from(
+    admin: Admin<'_>,
+    node: u64,
+    deadline: &Deadline,
+) -> Result<(), Failure> {
     let leader = || admin.status().map(|status| status.leader.map(u64::from));
     if leader()? != Some(node) {
         return Ok(());
@@ -290,8 +295,8 @@ fn transfer_leadership_from(admin: Admin<'_>, node: u64) -> Result<(), Failure> 
         let why = escape::text(why);
         return Err(Failure::refused(format!("node {node} leads and cannot step down: {why}")));
     }
-    let start = Instant::now();
-    while start.elapsed() < TRANSFER_TIMEOUT {
+    let (start, timeout) = (Instant::now(), TRANSFER_TIMEOUT.min(deadline.remaining()));
+    while start.elapsed() < timeout {
         if let Some(next) = leader()?.filter(|leader| *leader != node) {
             complain(&format!("transferred leadership from node {node} to node {next}"));
             return Ok(());

@@ -8,7 +8,7 @@ use quorate::io::net::peer::Peer;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
-use quorate::runtime::config::{GroupSettings, Settings};
+use quorate::runtime::config::{GroupSettings, Settings, units};
 use quorate::runtime::node::survivor::{Survey, SurvivorError, force_stopped, survey_assuming};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::Service;
@@ -55,13 +55,16 @@ pub(crate) struct Args {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    /// On a running node: wait this long for the plan and the result, not counting the confirmation
+    #[arg(long, value_name = "TIME", default_value_t = 600, value_parser = units::seconds)]
+    wait: u64,
     /// Print one JSON object
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> S) -> Outcome {
-    let target = args.node.target()?;
+    let (target, deadline) = args.node.target_within(args.wait)?;
     if args.rebuild_state {
         return super::rebuild::run(target.local_settings("--rebuild-state")?, args);
     }
@@ -77,8 +80,10 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
             overwrite: args.overwrite,
             down: args.assume_down.clone(),
         };
-        let (plan, token) = recover_running::plan(node, &request)?;
-        let opened = agree(&plan)?.then(|| recover_running::confirm(node, &token)).transpose()?;
+        let (plan, token) = recover_running::plan(node, &request, &deadline)?;
+        let agreed = deadline.excluding(|| agree(&plan))?;
+        let opened =
+            agreed.then(|| recover_running::confirm(node, &token, &deadline)).transpose()?;
         return Ok(report(args, &plan, opened.as_deref(), "this node is the leader"));
     }
     if args.required_nodes > Some(1) {

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return raise_version(args, value);
     }
     let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
-    let target = args.node.target()?;
+    let (target, _) = args.node.target_within(args.wait)?;
     let node = target.admin();
     let controls = match wanted {
         Some((control, value)) => {
@@ -72,7 +72,7 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
         let value = escape::excerpt(value);
         Failure::usage(format!("{SERVICE_VERSION_NAME} {value}: expected a version number"))
     })?;
-    let target = args.node.target()?;
+    let (target, _) = args.node.target_within(args.wait)?;
     let node = target.admin();
     let done = |status: &Value| status["service_version"]["in_force"] == version;
     let status =

@@ -2,12 +2,13 @@
 
 use std::io::{self, Write};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::members::sites::SiteName;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest};
 use quorate::runtime::admin::sites::{Site, SiteList};
 use quorate::runtime::config::units;
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     node: NodeFlags,
     #[command(subcommand)]
     action: Action,
-    /// Wait this long for the result
+    /// Wait this long in all, not counting the confirmation
     #[arg(long, value_name = "TIME", default_value_t = 60, value_parser = units::seconds, global = true)]
     wait: u64,
     /// Print one JSON object
@@ -87,9 +88,8 @@ pub(super) fn site_name(text: &str) -> Result<String, &'static str> {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
-    let caller =
-        Caller { node: target.admin(), wait: Duration::from_secs(args.wait), json: args.json };
+    let (target, deadline) = args.node.target_within(args.wait)?;
+    let caller = Caller { node: target.admin(), deadline: &deadline, json: args.json };
     let mut object = json!({});
     let done = match &args.action {
         Action::List => true,
@@ -99,7 +99,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         }
         Action::Rejoin { name, yes } => caller.rejoin(name, *yes)?,
         Action::Rename { old, new } => {
-            caller.node.commit_change(&format!("site rename {old} {new}"), caller.wait)?;
+            caller.node.commit_change(&format!("site rename {old} {new}"), deadline.remaining())?;
             caller.wait_for(new, NOTICE_TIME, |_| true);
             true
         }
@@ -138,7 +138,7 @@ fn is_in_charge(site: &Site) -> bool {
 
 struct Caller<'a> {
     node: Admin<'a>,
-    wait: Duration,
+    deadline: &'a Deadline,
     json: bool,
 }
 
@@ -147,14 +147,24 @@ impl Caller<'_> {
         Ok(decode::<SiteList>(&self.node.ask("sites")?)?.sites)
     }
 
-    /// Returns whether this node has seen the site as `wanted` in time.
+    /// Returns whether this node has seen the site as `wanted` within `limit` and the deadline.
     fn wait_for(&self, name: &str, limit: Duration, wanted: impl Fn(&Site) -> bool) -> bool {
         let is_wanted = |site: &Site| site.name == name && wanted(site);
-        poll(limit, || self.sites().is_ok_and(|sites| sites.iter().any(is_wanted)))
+        let is_seen = || self.sites().is_ok_and(|sites| sites.iter().any(is_wanted));
+        self.deadline.poll_at_most(limit, POLL_INTERVAL, is_seen)
+    }
+
+    fn agrees(
+        &self,
+        yes: bool,
+        site: &str,
+        plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<bool, Failure> {
+        self.deadline.excluding(|| ask_operator((yes, self.json), ("site", site), plan))
     }
 
     fn switch(&self, name: &str) -> Result<(), Failure> {
-        let (node, line, begin) = (self.node, format!("site switch {name}"), Instant::now());
+        let (node, line) = (self.node, format!("site switch {name}"));
         node.accepted(node.ask_leader(&line)?)?;
         let unfinished = |why: &dyn std::fmt::Display| {
             format!("{why}. The group continues a switch that has begun; check `quorate site list`")
@@ -178,7 +188,7 @@ impl Caller<'_> {
                     );
                     return Err(Failure::refused(escape::text(why)));
                 }
-                _ if begin.elapsed() >= self.wait => {
+                _ if self.deadline.has_passed() => {
                     let why = format!("site {name} is not active yet");
                     return Err(Failure::refused(unfinished(&why)));
                 }
@@ -193,13 +203,14 @@ impl Caller<'_> {
         let site = self.sites()?.into_iter().find(|site| site.members.contains(&own));
         let site =
             site.ok_or_else(|| Failure::refused("this node has no site; use `quorate recover`"))?;
-        poll(NOTICE_TIME, || self.node.status().is_ok_and(|status| !status.quorum));
+        let is_leaderless = || self.node.status().is_ok_and(|status| !status.quorum);
+        self.deadline.poll_at_most(NOTICE_TIME, POLL_INTERVAL, is_leaderless);
         let request = json!(PlanRequest { down: down.to_vec(), ..PlanRequest::default() });
-        let (plan, token) =
-            recover_running::await_plan(self.node, &format!("recover take-over {request}"))?;
-        let agreed =
-            ask_operator((yes, self.json), ("site", &site.name), |out| show(out, &site, &plan))?;
-        let opened = agreed.then(|| recover_running::confirm(self.node, &token)).transpose()?;
+        let line = format!("recover take-over {request}");
+        let (plan, token) = recover_running::await_plan(self.node, &line, self.deadline)?;
+        let agreed = self.agrees(yes, &site.name, |out| show(out, &site, &plan))?;
+        let confirm = || recover_running::confirm(self.node, &token, self.deadline);
+        let opened = agreed.then(confirm).transpose()?;
         *object = json!(plan);
         object["opened"] = json!(opened);
         let all_vote = |site: &Site| {
@@ -207,7 +218,7 @@ impl Caller<'_> {
                 plan.members.iter().filter(|member| member.answers && member.rejoins);
             is_in_charge(site) && expected.all(|member| site.voters.contains(&member.node))
         };
-        if agreed && !self.wait_for(&site.name, self.wait, all_vote) {
+        if agreed && !self.wait_for(&site.name, Duration::MAX, all_vote) {
             complain(&"warning: the site serves, but some of its members do not vote yet");
         }
         Ok(agreed)
@@ -228,11 +239,11 @@ impl Caller<'_> {
                 "this node knows no standby site {name}; run the command at the site that took over"
             )));
         }
-        if !ask_operator((yes, self.json), ("site", name), plan)? {
+        if !self.agrees(yes, name, plan)? {
             return Ok(false);
         }
-        self.node.commit_change(&format!("site-rejoin {name}"), self.wait)?;
-        if self.wait_for(name, self.wait, |site| site.ready && site.other_history.is_empty()) {
+        self.node.commit_change(&format!("site-rejoin {name}"), self.deadline.remaining())?;
+        if self.wait_for(name, Duration::MAX, |site| site.ready && site.other_history.is_empty()) {
             return Ok(true);
         }
         Err(Failure::refused(format!(
@@ -240,18 +251,6 @@ impl Caller<'_> {
              check `quorate site list`"
         )))
     }
-}
-
-/// Returns whether `holds` became true in time.
-fn poll(limit: Duration, holds: impl Fn() -> bool) -> bool {
-    let begin = Instant::now();
-    while !holds() {
-        if begin.elapsed() >= limit {
-            return false;
-        }
-        sleep(POLL_INTERVAL);
-    }
-    true
 }
 
 fn show(out: &mut dyn Write, site: &Site, plan: &Plan) -> io::Result<()> {

@@ -1,9 +1,10 @@
 //! `quorate skip`: gets a group past an entry on which its service panics.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::error::EXIT_DONE;
 use quorate::frame::entry_id::EntryId;
+use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::config::units;
 use quorate::runtime::node::{PauseError, pause_before};
 use quorate::runtime::terminal::with_stdout;
@@ -25,7 +26,7 @@ pub(crate) struct Args {
     /// Make this stopped node pause before the entry when it starts
     #[arg(long)]
     pause: bool,
-    /// End the pause on all nodes, and apply the entry after all
+    /// End the pause on all nodes, and apply the entry after all; refused if no member is paused before it
     #[arg(long, conflicts_with = "pause")]
     cancel: bool,
     #[command(flatten)]
@@ -36,8 +37,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let (target, entry) = (args.node.target()?, args.entry);
-    let (node, timeout) = (target.admin(), Duration::from_secs(args.wait));
+    let (target, deadline) = args.node.target_within(args.wait)?;
+    let (node, entry) = (target.admin(), args.entry);
     let report = if args.pause {
         let settings = target.local_settings("--pause")?;
         pause_before(&settings.node.data_dir, entry).map_err(|error| match error {
@@ -46,10 +47,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
         })?;
         format!("node {} will pause before entry {entry}", settings.node.id)
     } else if args.cancel {
-        node.accepted(node.ask_leader(&format!("resume {entry}"))?)?;
+        cancel(node, entry, &deadline)?;
         format!("asked the group to resume at entry {entry}; each paused node reports Q-1273")
     } else {
-        skip(node, entry, timeout)?;
+        skip(node, entry, &deadline)?;
         format!("skipped entry {entry}")
     };
     Ok(with_stdout(|out| {
@@ -58,11 +59,22 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }))
 }
 
-fn skip(node: Admin<'_>, entry: EntryId, timeout: Duration) -> Result<(), Failure> {
-    let begin = Instant::now();
+/// A node that has just started may not have reported its pause yet.
+fn cancel(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Failure> {
+    loop {
+        let reply = node.ask_leader(&format!("resume {entry}"))?;
+        if reply["retry"] != true || deadline.has_passed() {
+            node.accepted(reply)?;
+            return Ok(());
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+fn skip(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Failure> {
     loop {
         let reply = node.ask_leader(&format!("skip {entry}"))?;
-        let expired = begin.elapsed() >= timeout;
+        let expired = deadline.has_passed();
         if (expired || reply["retry"] != true) && node.accepted(reply)?["done"] == true {
             return Ok(());
         }

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use quorate::io::disk::files::LOCK_NAME;
 use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::config::units;
 use quorate::runtime::status::{GroupEnd, GroupStop, Status};
 use quorate::runtime::terminal::complain;
 use serde_json::json;
@@ -14,15 +16,13 @@ use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// A stopping node waits up to 10 s for its disk, and as long for the other nodes.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// A program that embeds the node may keep the data directory locked after the node has stopped.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stop a node cleanly, or the whole group
 ///
 /// Waits until the node has stopped. Exits with 1 if the request is refused, or if the node still
-/// runs after 30 s.
+/// runs when the wait ends.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -30,17 +30,20 @@ pub(crate) struct Args {
     /// Stop all nodes, each with the same log on disk, except those with another history
     #[arg(long)]
     group: bool,
+    /// Wait this long for the stop; a node waits up to 10 s each for its disk and for the other nodes
+    #[arg(long, value_name = "TIME", default_value_t = 30, value_parser = units::seconds)]
+    wait: u64,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
+    let (target, deadline) = args.node.target_within(args.wait)?;
     let node = target.admin();
     let id = node.status()?.identity.node;
     let GroupStop { end, left_out, .. } = if args.group {
-        stop_group(node)?
+        stop_group(node, &deadline)?
     } else {
         // The node was running, so a lost reply may mean that it has stopped.
         if let Ok(reply) = node.ask("stop") {
@@ -49,9 +52,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
         GroupStop::default()
     };
     if !left_out.contains(&id) {
-        wait_for_exit(node, id)?;
+        wait_for_exit(node, id, &deadline)?;
         if let Some(settings) = target.settings() {
-            wait_for_unlock(&settings.node.data_dir);
+            wait_for_unlock(&settings.node.data_dir, UNLOCK_TIMEOUT.min(deadline.remaining()));
         }
     }
     for node in &left_out {
@@ -71,14 +74,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
 
 /// Has the leader stop the group, and returns its confirmation. Silence is none: the leader may
 /// have crashed.
-fn stop_group(node: Admin<'_>) -> Result<GroupStop, Failure> {
+fn stop_group(node: Admin<'_>, deadline: &Deadline) -> Result<GroupStop, Failure> {
     let before = node.accepted(node.ask_leader("status stopping")?)?;
     let can_confirm = before["group_stop"].get("end").is_some();
     if let Ok(reply) = node.ask_leader("stop group") {
         node.accepted(reply)?;
     }
-    let begin = Instant::now();
-    while begin.elapsed() < TIMEOUT {
+    while !deadline.has_passed() {
         let status = node.ask_leader("status stopping").and_then(|reply| decode::<Status>(&reply));
         match status.map(|status| status.group_stop) {
             Ok(GroupStop { failure: Some(reason), .. }) => return Err(Failure::refused(reason)),
@@ -104,16 +106,15 @@ fn stop_group(node: Admin<'_>) -> Result<GroupStop, Failure> {
 }
 
 /// Waits until nothing listens at the address of node `id`.
-fn wait_for_exit(node: Admin<'_>, id: u16) -> Result<(), Failure> {
-    let begin = Instant::now();
+fn wait_for_exit(node: Admin<'_>, id: u16, deadline: &Deadline) -> Result<(), Failure> {
     loop {
         match node.status() {
             Err(error) if error.is_not_running() => return Ok(()),
-            _ if begin.elapsed() < TIMEOUT => std::thread::sleep(POLL_INTERVAL),
+            _ if !deadline.has_passed() => std::thread::sleep(POLL_INTERVAL),
             Err(error) => return Err(Failure::failed(format!("cannot confirm the stop: {error}"))),
             Ok(_) => {
-                let seconds = TIMEOUT.as_secs();
-                let text = format!("node {id} still runs after {seconds} s; see `quorate events`");
+                let text =
+                    format!("node {id} still runs at the end of the wait; see `quorate events`");
                 return Err(Failure::refused(text));
             }
         }
@@ -121,9 +122,9 @@ fn wait_for_exit(node: Admin<'_>, id: u16) -> Result<(), Failure> {
 }
 
 /// A node closes its socket before it unlocks its data directory, which the next command may need.
-fn wait_for_unlock(data_dir: &Path) {
+fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
     let Ok(lock) = File::open(data_dir.join(LOCK_NAME)) else { return };
-    let deadline = Instant::now() + UNLOCK_TIMEOUT;
+    let deadline = Instant::now() + timeout;
     while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
         && Instant::now() < deadline
     {
@@ -145,7 +146,7 @@ mod tests {
             std::thread::sleep(Duration::from_millis(200));
             drop(disk);
         });
-        wait_for_unlock(directory.path());
+        wait_for_unlock(directory.path(), UNLOCK_TIMEOUT);
         HostDisk::open(directory.path()).unwrap();
         node.join().unwrap();
     }

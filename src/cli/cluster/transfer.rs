@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use quorate::error::EXIT_DONE;
 use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::config::units;
 use quorate::runtime::members::Members;
 use quorate::runtime::status::Role;
 use quorate::text::escape;
@@ -13,12 +15,11 @@ use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Transfer leadership to a given node
 ///
 /// Client sessions stay open. Exits with 1 if the leader refuses, or if the node is not leader
-/// within 5 s.
+/// in time.
 #[derive(clap::Args)]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
@@ -26,6 +27,9 @@ pub(crate) struct TransferArgs {
     /// Id or name of the new leader
     #[arg(long, value_name = "NODE")]
     to: String,
+    /// Wait this long for the new leader
+    #[arg(long, value_name = "TIME", default_value_t = 5, value_parser = units::seconds)]
+    wait: u64,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -38,16 +42,19 @@ pub(crate) struct TransferArgs {
 pub(crate) struct StepDownArgs {
     #[command(flatten)]
     node: NodeFlags,
-    /// Succeed at once if the node is not the leader, and retry a refusal for 10 s
+    /// Succeed at once if the node is not the leader, and retry a refusal until the wait ends
     #[arg(long)]
     if_leader: bool,
+    /// Wait this long for the new leader
+    #[arg(long, value_name = "TIME", default_value_t = 10, value_parser = units::seconds)]
+    wait: u64,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
-    let target = args.node.target()?;
+    let (target, deadline) = args.node.target_within(args.wait)?;
     let list: Members = decode(&target.admin().ask("members")?)?;
     let mut members = list.members.iter().map(|located| &located.member);
     let named = members.find(|member| member.name == args.to).map(|member| member.node);
@@ -55,27 +62,26 @@ pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
         let name = escape::quoted(&args.to);
         return Err(Failure::refused(format!("no member is named {name}; see `quorate members`")));
     };
-    transfer(target.admin(), Some(id), args.json)
+    transfer(target.admin(), Some(id), &deadline, args.json)
 }
 
 pub(crate) fn run_step_down(args: &StepDownArgs) -> Outcome {
-    let target = args.node.target()?;
-    let began = Instant::now();
+    let (target, deadline) = args.node.target_within(args.wait)?;
     loop {
         if args.if_leader && target.admin().status()?.role != Role::Leader {
             return Ok(EXIT_DONE);
         }
-        let outcome = transfer(target.admin(), None, args.json);
-        if outcome.is_ok() || !args.if_leader || began.elapsed() >= RETRY_TIMEOUT {
+        let outcome = transfer(target.admin(), None, &deadline, args.json);
+        if outcome.is_ok() || !args.if_leader || deadline.has_passed() {
             return outcome;
         }
         std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
-fn transfer(node: Admin<'_>, to: Option<u16>, json: bool) -> Outcome {
+fn transfer(node: Admin<'_>, to: Option<u16>, deadline: &Deadline, json: bool) -> Outcome {
     let begin = Instant::now();
-    let leader = node.transfer(to)?;
+    let leader = node.transfer(to, deadline.remaining())?;
     let ms = (begin.elapsed().as_secs_f64() * 10_000.0).round() / 10.0;
     Ok(if json {
         print_line(json!({"leader": leader, "ms": ms}))

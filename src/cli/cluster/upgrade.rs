@@ -43,10 +43,12 @@ enum Action {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
     let status = match args.action {
-        Action::Status => target.admin().upgrade_status()?,
-        Action::Finalize { wait } => target.admin().finalize_upgrade(Duration::from_secs(wait))?,
+        Action::Status => args.node.target()?.admin().upgrade_status()?,
+        Action::Finalize { wait } => {
+            let (target, _) = args.node.target_within(wait)?;
+            target.admin().finalize_upgrade(Duration::from_secs(wait))?
+        }
     };
     Ok(with_stdout(|out| {
         match args.action {

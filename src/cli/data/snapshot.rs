@@ -24,7 +24,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
+    let (target, _) = args.node.target_within(args.wait)?;
     let snapshot = target.admin().snapshot(Duration::from_secs(args.wait))?;
     if args.json {
         return Ok(print_line(json!(snapshot)));

@@ -349,8 +349,8 @@ fn text(value: Option<&str>) -> Option<Value> {
 }
 
 pub(crate) fn run(args: &Args) -> u8 {
-    let target = match args.node.target() {
-        Ok(target) => target,
+    let target = match args.node.target_within(args.wait) {
+        Ok((target, _)) => target,
         Err(failure) => return Outcome::Err(failure).exit_code(),
     };
     let caller = target.locations(Duration::from_secs(args.wait));

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use quorate::error::EXIT_DONE;
 use quorate::frame::output::OUTPUT_LEVEL;
 use quorate::runtime::admin::commands::ALL_STREAMS;
+use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
 use quorate::runtime::write_secret;
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     action: Action,
     #[command(flatten)]
     node: NodeFlags,
-    /// Wait this long for each change to take effect
+    /// Wait this long for the changes to take effect
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
     #[arg(global = true)]
     wait: u64,
@@ -84,9 +85,9 @@ struct Grants {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
+    let (target, deadline) = args.node.target_within(args.wait)?;
     let node = target.admin();
-    let timeout = Duration::from_secs(args.wait);
+    let deadline = &*deadline;
     let changed = match &args.action {
         Action::List { json } => return list(node, *json),
         Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
@@ -100,14 +101,14 @@ pub(crate) fn run(args: &Args) -> Outcome {
             }
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
             let verb = if *replace { "replace" } else { "issue" };
-            apply_all(node, timeout, names, |name| issue(node, verb, *name, &path(name)))
+            apply_all(node, deadline, names, |name| issue(node, verb, *name, &path(name)))
         }
-        Action::Revoke { names } => apply_all(node, timeout, names, |name| {
+        Action::Revoke { names } => apply_all(node, deadline, names, |name| {
             let done = format!("revoked {name}");
             Pending::send(node, format!("revoke {name}"), name.to_string(), Goal::Revoked, done)
         }),
-        Action::Grant(grants) => change_grants(node, timeout, grants, true),
-        Action::Withdraw(grants) => change_grants(node, timeout, grants, false),
+        Action::Grant(grants) => change_grants(node, deadline, grants, true),
+        Action::Withdraw(grants) => change_grants(node, deadline, grants, false),
     };
     changed.map(|()| EXIT_DONE)
 }
@@ -130,13 +131,13 @@ fn issue(
 
 fn change_grants(
     node: Admin<'_>,
-    timeout: Duration,
+    deadline: &Deadline,
     Grants { reader, owners, all }: &Grants,
     grant: bool,
 ) -> Result<(), Failure> {
     let owners: Vec<_> = owners.iter().copied().map(Some).chain(all.then_some(None)).collect();
     let (verb, done) = if grant { ("grant", "granted to") } else { ("withdraw", "withdrawn from") };
-    apply_all(node, timeout, &owners, |owner| {
+    apply_all(node, deadline, &owners, |owner| {
         let (owner, stream) = match owner {
             Some(owner) => (owner.as_str(), format!("@{owner}")),
             None => (ALL_STREAMS, "all streams".to_owned()),
@@ -150,28 +151,27 @@ fn change_grants(
 /// and prints a line for each.
 fn apply_all<T: Ord>(
     node: Admin<'_>,
-    timeout: Duration,
+    deadline: &Deadline,
     items: &[T],
     mut send: impl FnMut(&T) -> Result<Pending, Failure>,
 ) -> Result<(), Failure> {
-    wait_for_feature_level(node, timeout)?;
+    wait_for_feature_level(node, deadline)?;
     let (mut accepted, mut seen) = (Vec::new(), BTreeSet::new());
     let mut distinct = items.iter().filter(|item| seen.insert(*item));
     let refusal = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
     for pending in accepted {
-        pending.wait(node, timeout)?;
+        pending.wait(node, deadline)?;
         print_line(pending.done);
     }
     refusal
 }
 
 /// A new or just upgraded group reaches the level of identities a moment after it has a leader.
-/// After the timeout, the leader's refusal gives the reason.
-fn wait_for_feature_level(node: Admin<'_>, timeout: Duration) -> Result<(), Failure> {
-    let begin = Instant::now();
+/// After the deadline, the leader's refusal gives the reason.
+fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
         let level = node.ask("status")?["words"]["feature_level"].as_u64();
-        if level.is_none_or(|level| level >= OUTPUT_LEVEL) || begin.elapsed() >= timeout {
+        if level.is_none_or(|level| level >= OUTPUT_LEVEL) || deadline.has_passed() {
             return Ok(());
         }
         sleep(10 * POLL_INTERVAL);
@@ -210,7 +210,7 @@ impl Pending {
         Ok(Self { command, subject, goal, accepted, done })
     }
 
-    fn wait(&self, node: Admin<'_>, timeout: Duration) -> Result<(), Failure> {
+    fn wait(&self, node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
         let (begin, mut retry_at) = (Instant::now(), RETRY_INTERVAL);
         let mut cause = "the leader has no quorum or no log space".to_owned();
         loop {
@@ -225,7 +225,7 @@ impl Pending {
             if current && reached {
                 return Ok(());
             }
-            if begin.elapsed() >= timeout {
+            if deadline.has_passed() {
                 return Err(Failure::refused(format!(
                     "`{}` has not taken effect yet: {cause}; check `quorate identity list`",
                     self.command

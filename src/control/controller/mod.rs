@@ -196,6 +196,7 @@ impl Controller {
             stop: None,
             has_stopped: false,
         };
+        controller.members.number_from(seed);
         controller.update_electorate(now);
         controller
     }

@@ -234,6 +234,13 @@ impl Changes {
         }
     }
 
+    /// Continues the request numbers from a random one. A caller that polls another leader, or
+    /// this node after a restart, then cannot mistake another request's result for its own.
+    pub(crate) const fn number_from(&mut self, random: u64) {
+        // JavaScript reads these numbers, and is exact up to 2^53.
+        self.number = random % (1 << 48);
+    }
+
     /// Replaces the planted bugs.
     #[cfg(any(test, feature = "sim"))]
     pub fn plant(&mut self, mutants: Mutants) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::socket::ask_value;
+use super::socket::ask_value_within;
 use super::status::{Role, Status};
 
 /// How often to poll for an answer that another node gives.
@@ -16,8 +16,14 @@ const RELAY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Carries admin commands to one node.
 pub(crate) trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
-    /// Sends one command line and returns the answer, which may be a refusal.
-    fn ask(&self, line: &str) -> io::Result<Value>;
+    /// Sends one command line and returns the answer, which may be a refusal. Gives up after
+    /// `limit`, or after the channel's own timeout if that is shorter.
+    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value>;
+
+    /// As [`AdminChannel::ask_within`], with the channel's own timeout.
+    fn ask(&self, line: &str) -> io::Result<Value> {
+        self.ask_within(line, Duration::MAX)
+    }
 
     /// The socket's path or the server's URL, for messages.
     fn address(&self) -> &Path;
@@ -53,8 +59,8 @@ pub(crate) trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
 
 /// The admin socket at this path.
 impl AdminChannel for PathBuf {
-    fn ask(&self, line: &str) -> io::Result<Value> {
-        ask_value(self, line)
+    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
+        ask_value_within(self, line, limit)
     }
 
     fn address(&self) -> &Path {
@@ -65,7 +71,7 @@ impl AdminChannel for PathBuf {
 /// Sends a request to the leader through the node at `path`. Without certificates, a node that does not lead refuses it.
 ///
 /// # Errors
-/// As with [`ask_value`].
+/// As with [`ask_value`](super::socket::ask_value).
 pub fn ask_leader(path: &Path, order: &str) -> io::Result<Value> {
     path.to_owned().ask_leader(order)
 }

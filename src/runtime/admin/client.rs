@@ -15,7 +15,8 @@ use super::status::{Snapshot, Standing, Status};
 use crate::text::escape;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The leader times out a member change itself, and its reason is worth this much extra time.
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 /// Short, because the duration of a transfer is reported.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Polling the leader may cross the network, so it happens less often.
@@ -64,7 +65,7 @@ fn unreachable_text(socket: &Path, error: &io::Error) -> String {
             format!("the node is not running: nothing listens at {socket}")
         }
         ErrorKind::WouldBlock => format!(
-            "cannot query the node at {socket}: no answer within 5 s; `quorate health` shows \
+            "cannot query the node at {socket}: no answer in time; `quorate health` shows \
              whether it is starting or its disk hangs"
         ),
         _ => format!("cannot query the node at {socket}: {error}"),
@@ -138,7 +139,7 @@ impl AdminClient<'_> {
 
     /// Transfers leadership to `to`, or from this node to the best candidate. Returns the new
     /// leader once this node knows it.
-    pub(crate) fn transfer(self, to: Option<u16>) -> Result<u16, AdminError> {
+    pub(crate) fn transfer(self, to: Option<u16>, timeout: Duration) -> Result<u16, AdminError> {
         let begin = Instant::now();
         let answer = match to {
             Some(node) => self.ask_leader(&format!("transfer {node}"))?,
@@ -147,9 +148,12 @@ impl AdminClient<'_> {
         let to = self.accepted(answer)?["handing_to"].as_u64().and_then(|id| id.try_into().ok());
         let to: u16 = to.ok_or_else(|| refused("the node's reply names no new leader"))?;
         let mut ask_leader_at = LEADER_POLL_INTERVAL;
-        while begin.elapsed() < TRANSFER_TIMEOUT {
+        loop {
             if self.status()?.leader == Some(to) {
                 return Ok(to);
+            }
+            if begin.elapsed() >= timeout {
+                break;
             }
             if begin.elapsed() < ask_leader_at {
                 sleep(TRANSFER_POLL_INTERVAL);
@@ -165,7 +169,7 @@ impl AdminClient<'_> {
         }
         Err(AdminError::TimedOut(format!(
             "node {to} did not become leader within {} s; see the leader's events",
-            TRANSFER_TIMEOUT.as_secs()
+            timeout.as_secs()
         )))
     }
 
@@ -217,9 +221,9 @@ impl AdminClient<'_> {
         line: &str,
         timeout: Duration,
     ) -> Result<(u16, Value), AdminError> {
+        let begin = Instant::now();
         let answer = self.accepted(self.ask_leader(line)?)?;
         let ChangeAccepted { number, node, .. } = decode(&answer)?;
-        let begin = Instant::now();
         loop {
             let answer = self.ask_leader("members")?;
             match decode::<Members>(&answer).map(|list| list.change) {
@@ -230,11 +234,17 @@ impl AdminClient<'_> {
                 Err(error) if begin.elapsed() >= timeout => return Err(error),
                 Err(_) => {}
                 Ok(change) if change.number != number => {
-                    let text = "another change was made in the meantime; check `quorate members`";
+                    let text = "the leader has changed, or has made another change, so the outcome \
+                                is unknown; check `quorate members`, and repeat the command if needed";
                     return Err(refused(text));
                 }
                 Ok(change) => match change.state {
-                    ChangeState::Open => {}
+                    ChangeState::Open
+                        if begin.elapsed().saturating_sub(REASON_TIMEOUT) < timeout => {}
+                    ChangeState::Open => {
+                        let text = "the change is not committed yet; check `quorate members`";
+                        return Err(AdminError::TimedOut(text.to_owned()));
+                    }
                     ChangeState::Done => return Ok((node, answer)),
                     _ => return Err(refused(escape::text(&change.why.unwrap_or_default()))),
                 },

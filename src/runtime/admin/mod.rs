@@ -4,6 +4,8 @@ pub(crate) mod authorization;
 pub(crate) mod channel;
 pub(crate) mod client;
 pub(crate) mod commands;
+#[cfg(feature = "cli")]
+pub(crate) mod deadline;
 pub(crate) mod forward;
 pub(crate) mod group;
 pub(crate) mod health_socket;

@@ -47,10 +47,20 @@ pub(crate) struct RemoteNode {
 }
 
 struct State {
-    runtime: Runtime,
+    /// `None` only while the state is dropped.
+    runtime: Option<Runtime>,
     operator: Arc<OperatorFile>,
     /// The open connection, and when it was opened.
     connection: Option<(Sender, Instant)>,
+}
+
+impl Drop for State {
+    /// Dropping a runtime would wait for a DNS lookup that a timeout has abandoned.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 impl RemoteNode {
@@ -60,7 +70,7 @@ impl RemoteNode {
             parse_address(address).map_err(|why| format!("{}: {why}", escape::quoted(address)))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start an event loop: {error}"))?;
-        let state = Mutex::new(State { runtime, operator, connection: None });
+        let state = Mutex::new(State { runtime: Some(runtime), operator, connection: None });
         Ok(Self { url: format!("https://{authority}").into(), authority, name, state })
     }
 
@@ -107,14 +117,6 @@ impl RemoteNode {
         Ok((sender, status, body.map_err(io::Error::other)?.to_bytes()))
     }
 
-    /// Sends a command once. The error says so if a change may have been made.
-    pub(super) fn ask_within(&self, line: &str, timeout: Duration) -> io::Result<Value> {
-        let may_have_run = Cell::new(false);
-        self.attempt(line, timeout, &may_have_run).map_err(|error| {
-            if may_have_run.get() && is_change(line) { outcome_unknown(&error) } else { error }
-        })
-    }
-
     fn attempt(
         &self,
         line: &str,
@@ -129,12 +131,16 @@ impl RemoteNode {
         }
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let State { runtime, operator, connection } = &mut *state;
+        let runtime = runtime.as_ref().expect("the state is in use");
         let open = connection.take().filter(|(_, opened)| opened.elapsed() < CONNECTION_AGE_MAX);
         let opened = open.as_ref().map_or_else(Instant::now, |(_, opened)| *opened);
         let exchange = self.exchange(operator, open.map(|(sender, _)| sender), line, may_have_run);
         let result = runtime.block_on(async { tokio::time::timeout(timeout, exchange).await });
         let (sender, status, body) = result.map_err(|_| {
-            io::Error::new(ErrorKind::TimedOut, format!("no answer within {} s", timeout.as_secs()))
+            io::Error::new(
+                ErrorKind::TimedOut,
+                format!("no answer within {:.0} s", timeout.as_secs_f64()),
+            )
         })??;
         *connection = Some((sender, opened));
         decode(status, &body).inspect_err(|_| {
@@ -161,8 +167,12 @@ pub(super) fn outcome_unknown(error: &io::Error) -> io::Error {
 }
 
 impl AdminChannel for RemoteNode {
-    fn ask(&self, line: &str) -> io::Result<Value> {
-        self.ask_within(line, TIMEOUT)
+    /// Sends the command once. The error says so if a change may have been made.
+    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
+        let may_have_run = Cell::new(false);
+        self.attempt(line, limit.min(TIMEOUT), &may_have_run).map_err(|error| {
+            if may_have_run.get() && is_change(line) { outcome_unknown(&error) } else { error }
+        })
     }
 
     fn address(&self) -> &Path {

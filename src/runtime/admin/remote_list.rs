@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -62,10 +62,12 @@ impl RemoteList {
     }
 
     /// The first node with a quorum, or else the first that gives its status, or else the first that refuses to.
-    fn choose(&self) -> io::Result<usize> {
+    /// The nodes share the time that is `left`, so a silent one cannot use all of it.
+    fn choose(&self, left: impl Fn() -> Duration) -> io::Result<usize> {
         let (mut answering, mut problems, mut all_down) = (Vec::new(), Vec::new(), true);
         for (index, node) in self.nodes.iter().enumerate() {
-            let problem = match node.ask_within("status", CHOICE_TIMEOUT) {
+            let share = left() / (self.nodes.len() - index + 1) as u32;
+            let problem = match node.ask_within("status", share.min(CHOICE_TIMEOUT)) {
                 Ok(status) if status["quorum"] == true && status["diverged"].is_null() => {
                     answering = vec![(false, index)];
                     break;
@@ -95,7 +97,9 @@ impl RemoteList {
 }
 
 impl AdminChannel for RemoteList {
-    fn ask(&self, line: &str) -> io::Result<Value> {
+    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
+        let begin = Instant::now();
+        let left = || limit.saturating_sub(begin.elapsed());
         let name = line.split(' ').next().unwrap_or_default();
         // With the first node down, these would hit a node that the operator did not mean.
         if line == "stop" || matches!(name, "recover" | "reload-keys") {
@@ -104,12 +108,12 @@ impl AdminChannel for RemoteList {
         let mut state = self.lock();
         let mut retries = self.nodes.len();
         loop {
-            let index = state.chosen.map_or_else(|| self.choose(), Ok)?;
+            let index = state.chosen.map_or_else(|| self.choose(left), Ok)?;
             state.chosen = Some(index);
             state.has_cursor |= name == "events";
             let follows_change = state.has_change;
             state.has_change |= is_change(line);
-            let error = match self.nodes[index].ask(line) {
+            let error = match self.nodes[index].ask_within(line, left()) {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -123,7 +127,7 @@ impl AdminChannel for RemoteList {
             state.chosen = None;
             retries -= 1;
             // Only the node that forwarded a request knows its number.
-            if retries == 0 || name == "relayed" {
+            if retries == 0 || left().is_zero() || name == "relayed" {
                 return Err(error);
             }
         }

@@ -10,6 +10,7 @@ use mio::net::{UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::io::net::peer::Peer;
 
@@ -144,9 +145,18 @@ impl Drop for AdminSocket {
 /// # Errors
 /// An I/O error. `NotFound` and `ConnectionRefused` mean that the node is not running.
 pub fn ask(path: &Path, request: &str) -> io::Result<String> {
-    let mut stream = std::os::unix::net::UnixStream::connect(path)?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+    ask_within(path, request, ANSWER_TIMEOUT)
+}
+
+fn ask_within(path: &Path, request: &str, limit: Duration) -> io::Result<String> {
+    // A timeout that rounds to zero would mean none.
+    let timeout = Some(limit.clamp(Duration::from_millis(1), ANSWER_TIMEOUT));
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.set_read_timeout(timeout)?;
+    // This also limits `connect`, which blocks while the backlog of a frozen node is full.
+    socket.set_write_timeout(timeout)?;
+    socket.connect(&SockAddr::unix(path)?)?;
+    let mut stream = std::os::unix::net::UnixStream::from(socket);
     stream.write_all(format!("{request}\n").as_bytes())?;
     read_answer(stream)
 }
@@ -163,7 +173,12 @@ fn read_answer(stream: impl Read) -> io::Result<String> {
 /// # Errors
 /// An I/O error; `InvalidData` if the answer is not JSON.
 pub fn ask_value(path: &Path, request: &str) -> io::Result<Value> {
-    let answer = ask(path, request)?;
+    ask_value_within(path, request, ANSWER_TIMEOUT)
+}
+
+/// As [`ask_value`], but gives up after `limit` if that is shorter than the socket's timeout.
+pub(super) fn ask_value_within(path: &Path, request: &str, limit: Duration) -> io::Result<Value> {
+    let answer = ask_within(path, request, limit)?;
     serde_json::from_str(&answer).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
 }
 

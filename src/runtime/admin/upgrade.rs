@@ -240,7 +240,7 @@ mod tests {
     }
 
     impl AdminChannel for Follower {
-        fn ask(&self, line: &str) -> io::Result<Value> {
+        fn ask_within(&self, line: &str, _: Duration) -> io::Result<Value> {
             Ok(if line == "upgrade" {
                 json!({"state": "not_finalized"})
             } else if self.leader_accepts.swap(false, Ordering::Relaxed) {

@@ -16,6 +16,7 @@ use crate::text::escape;
 use crate::types::{NodeId, Position, Sequence};
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const SET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A snapshot on this node's disk.
@@ -124,7 +125,7 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] if that node cannot lead.
     pub fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
-        self.admin().transfer(Some(to.0)).map(drop)
+        self.admin().transfer(Some(to.0), TRANSFER_TIMEOUT).map(drop)
     }
 
     /// Transfers leadership from this node to the best other candidate, and returns that node.
@@ -132,7 +133,7 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] if this node is not the leader, or no other node can lead.
     pub fn step_down(&self) -> Result<NodeId, AdminError> {
-        self.admin().transfer(None).map(NodeId)
+        self.admin().transfer(None, TRANSFER_TIMEOUT).map(NodeId)
     }
 
     /// Returns the member list as this node knows it.
