@@ -94,7 +94,7 @@ pub(crate) fn skip_count(bytes: &[u8]) -> usize {
     wire.map_or(0, |wire| usize::from(wire.flags.get() >> COUNT_SHIFT))
 }
 
-/// Why an entry is not skipped.
+/// Why an entry is not skipped, or a pause is not cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum SkipRefusal {
     #[error("the group has already skipped {SKIPPED_MAX} entries, which is the limit")]
@@ -115,12 +115,20 @@ pub(crate) enum SkipRefusal {
     Kind,
     #[error("node {0} has not caught up with the leader's log")]
     Behind(NodeId),
+    #[error(
+        "no running member is paused before this entry; compare it with `paused_before` in \
+         `quorate status`, and start a paused node that is stopped"
+    )]
+    NothingToCancel,
 }
 
 impl SkipRefusal {
     /// Whether asking again may succeed without an operator's help.
     pub(crate) const fn may_pass(self) -> bool {
-        matches!(self, Self::NotPaused(_) | Self::NotReached(_) | Self::Behind(_))
+        matches!(
+            self,
+            Self::NotPaused(_) | Self::NotReached(_) | Self::Behind(_) | Self::NothingToCancel
+        )
     }
 }
 
@@ -133,6 +141,12 @@ impl PauseReports {
         if let Some(slot) = self.0.get_mut(usize::from(node.0)) {
             *slot = Some(report);
         }
+    }
+
+    /// Whether a node has reported a pause before `entry`, which the leader may then cancel.
+    pub(crate) fn allow_cancel(&self, entry: EntryId) -> Result<(), SkipRefusal> {
+        let is_paused = self.0.iter().flatten().any(|report| report.entry == entry);
+        if is_paused { Ok(()) } else { Err(SkipRefusal::NothingToCancel) }
     }
 
     /// Whether the leader may append a skip record at `tail`. `members` has every voter and

@@ -101,6 +101,11 @@ impl Skips {
         self.reports.allow(entry, tail, self.count(), &members)
     }
 
+    /// Whether the leader may append a record that ends the pauses before `entry`.
+    pub(in crate::control) fn allow_cancel(&self, entry: EntryId) -> Result<(), SkipRefusal> {
+        self.reports.allow_cancel(entry)
+    }
+
     /// Whether to accept a datagram whose sender knows `count` skipped entries.
     pub(in crate::control) fn admit(&mut self, now: Nanos, node: NodeId, count: usize) -> bool {
         let own = self.count();

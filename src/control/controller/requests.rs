@@ -132,8 +132,9 @@ impl Controller {
             return Ok(Resolved::Skipped);
         }
         let tail = record.skip.then(|| self.tail());
-        if let Some(tail) = tail {
-            self.skips.allow(record.entry, tail, self.members.list())?;
+        match tail {
+            Some(tail) => self.skips.allow(record.entry, tail, self.members.list())?,
+            None => self.skips.allow_cancel(record.entry)?,
         }
         self.outputs.push(Output::ToCore(ControlToCore::Propose { record, tail, by }));
         Ok(Resolved::Proposed)

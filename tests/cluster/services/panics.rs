@@ -275,6 +275,8 @@ fn acknowledged_command_is_not_skipped_when_a_new_build_panics_on_it() {
     }
     let leads = leader(&mut group);
     assert_refused(&skip(&group, leads, &entry, &[]), "cannot rule out that it has applied");
+    let unknown = skip(&group, leads, "9999:640000:00000001", &["--cancel", "--wait", "0"]);
+    assert_refused(&unknown, "no running member is paused");
     assert!(skip(&group, leads, &entry, &["--cancel"]).status.success());
     let statuses = group.settle();
     assert!(statuses.iter().all(|status| status["paused_before"].is_null()));
