@@ -180,7 +180,8 @@ fn view(
         let (lineage, published) = output.lineage();
         if output.generation() == generation {
             let history = History { stream, generation, oldest, next, cuts };
-            return View { history, lineage, applied: published.max(Sequence(applied)) };
+            let applied = published.max(Sequence(applied));
+            return View { history, lineage, applied, is_restoring: output.is_restoring() };
         }
     }
 }

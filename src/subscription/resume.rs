@@ -8,6 +8,7 @@
 //!
 //! * A resume is accepted only if all earlier messages are those of this history.
 //! * The number in a cut is certainly shared. It is lower than necessary where the node cannot tell.
+//!   A node that is still restoring the deciding messages reports no cut.
 //! * Only a current node reports a cut, and never because it lags.
 //! * A node that is not current serves nobody who may know of a later history.
 
@@ -44,6 +45,8 @@ pub(crate) struct View {
     pub(crate) lineage: Arc<Lineage>,
     /// An entry that the lineage covers, and that is not before any message of `history`.
     pub(crate) applied: Sequence,
+    /// The node lacks messages that it may still get from its log or its peers.
+    pub(crate) is_restoring: bool,
 }
 
 /// How the messages that a subscriber has read compare with the node's.
@@ -227,12 +230,21 @@ impl View {
         // Messages without a stamp precede the lineage.
         let unstamped = self.lineage.terms().first().map_or(self.applied, |oldest| oldest.first);
         let latest = |stamp: Stamp| if stamp.is_known() { stamp.sequence } else { unstamped };
+        let possible = high;
         while low < high {
             let middle = low.midpoint(high) + 1;
             match stamps(middle)? {
                 Some((number, stamp)) if latest(stamp) <= entry => low = number,
                 _ => high = middle - 1,
             }
+        }
+        if self.is_restoring
+            && low < possible
+            && stamps(low + 1)?.is_none_or(|(stored, _)| stored > low + 1)
+        {
+            return Err(io::Error::other(
+                "it is restoring missing messages, which show where a forced recovery ended the stream",
+            ));
         }
         Ok(low)
     }

@@ -563,6 +563,11 @@ impl OutputReader {
         Ok(1)
     }
 
+    /// Whether any hole may still be filled.
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.store.lock().holes.is_filling_before(u64::MAX)
+    }
+
     /// Whether a hole before the stored message `number`, or in its segment, may still be filled.
     pub(crate) fn is_restoring_before(
         &mut self,

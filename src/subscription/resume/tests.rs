@@ -44,7 +44,12 @@ impl Node {
         lineage.add_term(term(2, 405));
         let history =
             History { stream: TRADES, generation: OLD, oldest: 1, next: 100, cuts: Vec::new() };
-        let view = View { history, lineage: Arc::new(lineage), applied: Sequence(995) };
+        let view = View {
+            history,
+            lineage: Arc::new(lineage),
+            applied: Sequence(995),
+            is_restoring: false,
+        };
         Self { view, missing: 0..0, standing: Standing::Current }
     }
 
@@ -118,6 +123,28 @@ fn uncommitted_tail_of_a_survivor_is_not_shared() {
     }
     node.view.history.stream = StreamName::LOG;
     assert_eq!(node.claiming(380, Claim::Generation(OLD)), Answer::Cut(375));
+}
+
+#[test]
+fn node_that_restores_messages_answers_like_its_peers_or_not_at_all() {
+    let (whole, claim) = (Node::forked(403), Claim::Generation(OLD));
+    assert_eq!(
+        [40, 41].map(|read| whole.claiming(read, claim)),
+        [Answer::Accepted, Answer::Cut(40)]
+    );
+    for (missing, can_tell) in [(1..100, false), (1..41, false), (1..40, true), (41..100, true)] {
+        let mut node = Node { missing, ..Node::forked(403) };
+        node.view.is_restoring = true;
+        for read in [40, 41] {
+            if can_tell {
+                assert_eq!(node.claiming(read, claim), whole.claiming(read, claim));
+                continue;
+            }
+            let answer = node.resume(Start::At(read + 1), claim, Fingerprint::default());
+            let Err(NoStart::Refused(refusal)) = answer else { panic!("{answer:?}") };
+            assert_eq!(refusal.reason, Refusal::unavailable("").reason);
+        }
+    }
 }
 
 #[test]
