@@ -104,6 +104,8 @@ fn begin<T: Disk>(to: &T) -> Result<(), BackupError> {
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let mut there = names.iter().filter(|name| *name != LOCK_NAME && *name != RESTORE_MARK);
     if has(RESTORE_MARK) && !has(NODE_STATE_NAME) {
+        // The earlier attempt may have ended before its marker was durable.
+        to.sync_directory().map_err(failed("writing", RESTORE_MARK))?;
         // The directory was empty when the marker was written, so every file is from that restore.
         for name in there {
             to.remove(name).map_err(failed("removing", name))?;

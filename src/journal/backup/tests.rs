@@ -522,6 +522,34 @@ fn a_power_loss_anywhere_leaves_no_half_backup_and_no_half_log() {
 }
 
 #[test]
+fn repeated_restore_survives_a_second_crash_at_every_step() {
+    let mut rig = source(1, &[100]);
+    let (backup, manifest) = take_all(&mut rig);
+    let attempt = |to: &MemoryDisk, changes| {
+        to.stop_after(changes);
+        restore(&backup, to, &restoring(GROUP), &mut |_| Ok(())).is_ok()
+    };
+    // The first attempt is killed before its marker is durable, or after it has copied a file.
+    for first in [1, 2, 8] {
+        for second in 0.. {
+            let to = MemoryDisk::new();
+            assert!(!attempt(&to, first));
+            to.crash_process();
+            let is_done = attempt(&to, second);
+            to.crash(second);
+            let names = to.list().unwrap();
+            if names.is_empty() || names.iter().any(|name| name == RESTORE_MARK) {
+                assert!(!is_done && attempt(&to, u64::MAX), "changes {first} and {second}");
+            }
+            assert_eq!(start(&to, GROUP).unwrap().tail, manifest.end, "{first} and {second}");
+            if is_done {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
 fn restore_as_a_new_group_clears_the_member_lists() {
     let mut rig = source(1, &[]);
     let term = rig.tail().term.0;
