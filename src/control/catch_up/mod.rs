@@ -751,6 +751,8 @@ impl Lane {
 
     fn fail_sync(&mut self, pull: &Transfer, why: CatchUpFailure) {
         let other = why == CatchUpFailure::OtherGeneration;
+        // That reason asks for a discard, which is refused while the cluster has no leader.
+        let why = if other { CatchUpFailure::Refused } else { why };
         if other || matches!(pull.step, Step::Fetching(_)) {
             if why == CatchUpFailure::NothingMore {
                 self.gone.forget(pull.from);

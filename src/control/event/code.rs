@@ -294,8 +294,8 @@ catalogue! {
         "This node does not continue alone, because its log shows that it may no longer be the designated primary. It checks again at doubling intervals."
         "Bring the other node back, or run `quorate recover`.",
     1187 RECOVERY_INTERRUPTED Error
-        "At start: `quorate recover` was interrupted on this node, which now follows no leader."
-        "Run `quorate recover` again. A designated primary does so automatically.",
+        "At start: a forced recovery or a take-over was interrupted on this node. A warning says whether the start has finished or undone it. An error means that an older release was interrupted, and that the node follows no leader."
+        "Unless it was finished, run the command again if the cluster still has no leader. A designated primary does so automatically.",
     1190 NODE_STOPPED Info
         "The node stopped. An error if it halted or could not sync all acknowledged entries."
         "After a halt, read the preceding events.",

@@ -145,12 +145,27 @@ pub fn cut_by_hand<D: Disk, H: HotTier>(
     boot: Boot,
     at: Predecessor,
 ) -> Result<(Taken, InOrder), CutError> {
+    cut_and_report(disk, hot, settings, store, boot, at, |_| {})
+}
+
+/// As [`cut_by_hand`]. Calls `report` once the suffix is saved and before the truncation is
+/// recorded, so that no crash can remove entries without a report.
+pub(crate) fn cut_and_report<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    store: &NodeStateStore<D::File>,
+    boot: Boot,
+    at: Predecessor,
+    report: impl FnOnce(&Taken),
+) -> Result<(Taken, InOrder), CutError> {
     let previous = store.state().ok_or(CutError::NoState)?;
     let Plan { state, header, suffix, mut taken } =
         Plan::new(disk, hot, settings, Some(&previous), boot, at)?;
     let kept = quarantine(disk, &header, taken.end, |from, bytes| suffix.read(from, bytes));
     taken.kept_at = kept.map_err(io_error("saving", "the truncated entries"))?;
     drop(suffix);
+    report(&taken);
     store.record_start(disk, &state).map_err(RecoveryError::NodeState)?;
     Ok((taken, bring_in_order(disk, hot, settings, store, boot)?))
 }

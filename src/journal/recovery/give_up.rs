@@ -6,22 +6,21 @@
 //!
 //! * The term, the vote and the record of the bootstrap survive, so the node neither votes twice in
 //!   a term nor bootstraps a new group.
-//! * The node is durably provisional before the first file is moved.
+//! * One write of the node state makes the node provisional and records the discard. The files are
+//!   moved afterwards, by recovery, so a crash leaves the whole log or a discard that any start
+//!   finishes.
 
-use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order, io_error, scan};
+use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order, scan};
 use crate::frame::Predecessor;
-use crate::journal::quarantine_name;
-use crate::journal::snapshot::{set_aside, snapshots};
 use crate::journal::state::node_state::{
     NodeState, NodeStateError, NodeStateStore, StartInput, Truncation,
 };
-use crate::journal::storage::{Disk, DurableFile, HotTier, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::journal::storage::{Disk, HotTier};
 use crate::types::{CutEpoch, Position};
 
 /// Moves the whole log and all snapshots to `quarantine/`, and leaves a recovered, empty log.
 ///
-/// An interrupted call leaves a prefix of the log, and can be repeated.
+/// An interrupted call can be repeated.
 ///
 /// # Errors
 /// As for a normal start. If the initial recovery fails, nothing has been moved.
@@ -44,39 +43,9 @@ pub fn give_up_all<D: Disk, H: HotTier>(
         first_incarnation: boot.first_incarnation,
     };
     let mut state = NodeState::start(Some(&previous), settings.group, settings.node, input).state;
-    store.record_start(disk, &state).map_err(RecoveryError::NodeState)?;
-    move_log(disk)?;
     let at = Predecessor::genesis(settings.group);
-    let recorded = state.truncate(Truncation { at, epoch });
+    let recorded = state.renounce().and_then(|()| state.truncate(Truncation { at, epoch }));
     recorded.map_err(|refused| RecoveryError::NodeState(NodeStateError::Refused(refused)))?;
     store.record_start(disk, &state).map_err(RecoveryError::NodeState)?;
     bring_in_order(disk, hot, settings, store, boot)
-}
-
-/// Moves the newest segment first, so that a crash leaves a prefix of the log.
-fn move_log<D: Disk>(disk: &D) -> Result<(), RecoveryError> {
-    let names = disk.list().map_err(io_error("listing", "the data directory"))?;
-    let mut bases: Vec<_> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
-    bases.sort_unstable();
-    for base in bases.into_iter().rev() {
-        let name = segment_name(base);
-        let moved = move_segment(disk, &name);
-        moved.map_err(io_error("moving", &name))?;
-    }
-    for position in snapshots(disk).map_err(io_error("listing", "the snapshots"))? {
-        set_aside(disk, position).map_err(io_error("moving the snapshot at", position))?;
-    }
-    Ok(())
-}
-
-/// Moves a segment to `quarantine/`, or deletes it if it was only preallocated.
-fn move_segment<D: Disk>(disk: &D, name: &str) -> std::io::Result<()> {
-    let mut page = [0; SEGMENT_HEADER_BYTES];
-    let read = disk.open(name)?.read_at(&mut page, 0)?;
-    if page[..read].iter().all(|&byte| byte == 0) {
-        disk.remove(name)?;
-    } else {
-        disk.rename(name, &quarantine_name(&disk.list()?, name))?;
-    }
-    disk.sync_directory()
 }

@@ -10,6 +10,9 @@
 //!    node state. The whole log is now durable and certain.
 //! 4. **Rebuild** the hot segments from the segment files.
 //!
+//! A forced recovery or a discard that a crash has interrupted is finished or undone on the way
+//! (`interrupted.rs`).
+//!
 //! Raft assumes that stable storage keeps everything that a node acknowledged (Figure 2). Here a
 //! node that may have lost such entries starts as provisional instead.
 //!
@@ -27,6 +30,9 @@ mod by_hand;
 mod by_hand_tests;
 mod damage;
 mod give_up;
+mod interrupted;
+#[cfg(test)]
+mod interrupted_tests;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 mod members;
 #[cfg(test)]
@@ -51,6 +57,8 @@ mod tests;
 use core::fmt;
 use std::io;
 
+#[cfg(feature = "io")]
+pub(crate) use by_hand::cut_and_report;
 pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee, foresee_cut};
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
@@ -59,12 +67,13 @@ pub(crate) use members::{is_logged_voter, readable_members};
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;
 
+use self::interrupted::{OpeningProgress, finish_discard, opening_progress};
 use self::table::{Decision, Finding, Zone};
 use super::backup::RESTORE_MARK;
 use super::hot::terms::TermStartAt;
 use super::segment::header::HeaderError;
 use super::state::node_state::{
-    BootId, NodeState, NodeStateError, NodeStateStore, StartDecision, StartInput,
+    BootId, NodeState, NodeStateError, NodeStateStore, StartDecision, StartInput, Truncation,
 };
 use super::storage::{Disk, HotTier};
 use super::sync::SyncerStart;
@@ -72,7 +81,7 @@ use crate::frame::{FrameError, Predecessor};
 use crate::limits::WINDOW_BYTES_DEFAULT;
 use crate::link::Identity;
 use crate::mutants::{Mutant, Mutants};
-use crate::types::{Commit, Durable, GroupId, Incarnation, Leadership, NodeId, Position};
+use crate::types::{Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position};
 
 /// The configuration that recovery needs.
 #[derive(Clone, Debug)]
@@ -254,6 +263,37 @@ pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
     boot: Boot,
 ) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
     assert_eq!(node_state.owner(), (settings.group, settings.node), "one node, one state");
+    finish_discard(disk, settings, node_state.state().as_ref())?;
+    let (mut recovered, rollback) = recover_log(disk, hot, settings, node_state, boot)?;
+    let Some(progress) = opening_progress(disk, settings, &recovered)? else {
+        return Ok((recovered, rollback));
+    };
+    let (opened, epoch) = (recovered.last, CutEpoch(recovered.sync.epoch.0 + 1));
+    let resolved = node_state.update(|state| {
+        state.vote = None;
+        match progress {
+            OpeningProgress::Nothing => Ok(()),
+            OpeningProgress::Partial(at) => state.truncate(Truncation { at, epoch }),
+            OpeningProgress::Complete => state.found(opened),
+        }
+    });
+    recovered.state = resolved.map_err(RecoveryError::NodeState)?;
+    recovered.stateless = !recovered.state.founded;
+    if let OpeningProgress::Partial(_) = progress {
+        drop(recovered);
+        recovered = recover_log(disk, hot, settings, node_state, boot)?.0;
+    }
+    Ok((recovered, rollback))
+}
+
+/// Runs the four steps of the [module](self).
+fn recover_log<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    node_state: &NodeStateStore<D::File>,
+    boot: Boot,
+) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
     let previous = node_state.state();
     let (scan, start, rollback) = judge(disk, hot, settings, previous.as_ref(), boot)?;
     if settings.mutants.has(Mutant::KeepCleanMark) && previous.is_some() {

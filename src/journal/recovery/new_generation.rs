@@ -1,12 +1,15 @@
 //! Opens a new generation at the end of a stopped node's log, for a forced recovery by an operator
 //! or for a designated primary that continues alone. Raft has no equivalent.
 //!
-//! Two entries are appended: a term start in the new generation, and its member list.
+//! 1. The node state reserves the new term in the old generation, with a vote for no member.
+//! 2. Two entries are appended: a term start in the new generation, and its member list.
+//! 3. Recovery makes them durable, and then enters the generation in the node state.
 //!
 //! # Invariants
 //!
-//! * The new generation is stored in the node state before the entries are appended. A crash in
-//!   between leaves a node that cannot be elected, on which the operation can be repeated.
+//! * The generation exists exactly if the log has both entries. After a crash, the next start
+//!   finishes step 3 if it does, and otherwise removes what step 2 has written. The node is then a
+//!   member of its old generation, as after a lost election.
 
 use std::io;
 
@@ -27,7 +30,7 @@ use crate::types::{Commit, Leadership, NodeId, Position, Timestamp};
 /// The parameters of the new generation.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening<'a> {
-    /// The new generation, and its first term.
+    /// The new generation, and its first term. Both must be higher than the node's.
     pub leadership: Leadership,
     /// The node that opens the generation.
     pub leader: NodeId,
@@ -40,11 +43,11 @@ pub struct Opening<'a> {
 }
 
 impl Opening<'_> {
-    /// Stores the generation in the node state, appends the two entries to `log` in the hot tier,
-    /// runs recovery to make them durable, and records a clean shutdown.
+    /// Appends the two entries to `log` in the hot tier, runs recovery to make them durable and to
+    /// enter the generation, and records a clean shutdown.
     ///
     /// # Errors
-    /// The errors of a normal start. The node state may already hold the new generation.
+    /// The errors of a normal start. The next start then finishes or undoes the operation.
     pub fn append<D: Disk, H: HotTier>(
         &self,
         log: HotLog<H::Memory>,
@@ -68,8 +71,8 @@ impl Opening<'_> {
         store: &NodeStateStore<D::File>,
         boot: Boot,
     ) -> Result<InOrder, RecoveryError> {
-        let promise = store.update(|state| state.found(self.leadership));
-        promise.map_err(RecoveryError::NodeState)?;
+        let reserved = store.update(|state| state.begin_opening(self.leadership.term));
+        reserved.map_err(RecoveryError::NodeState)?;
         let opening = TermStart {
             generation: self.leadership.generation.to_u64().into(),
             base: log.tail().position.0.into(),

@@ -115,19 +115,15 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     /// Like `look_at`, but also finds an entry that ends inside a run.
     pub(crate) fn look_at_entry(&self, group: GroupId, position: Position) -> io::Result<Standing> {
         let base = seal_base(position, Position(0), self.segment_bytes);
-        let before = if base == Position(0) {
-            Predecessor::genesis(group)
-        } else {
-            let before = match self.before_segment(group, base)? {
-                // If the log starts exactly here, the first segment's header has the predecessor.
-                None if position == position.segment_base(self.segment_bytes) => {
-                    self.before_segment(group, position)?
-                }
-                before => before,
-            };
-            let Some(before) = before else { return Ok(Standing::Unknown) };
-            before
+        let before = match self.before_segment(group, base)? {
+            // If the log starts exactly here, the first segment's header has the predecessor.
+            None if position == base.plus(self.segment_bytes) => {
+                self.before_segment(group, position)?
+            }
+            before => before,
         };
+        let genesis = (base == Position(0)).then(|| Predecessor::genesis(group));
+        let Some(before) = before.or(genesis) else { return Ok(Standing::Unknown) };
         let mut walker = FrameWalker::new(self, self.segment_bytes, before);
         loop {
             let found = walker.before();

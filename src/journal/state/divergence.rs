@@ -35,7 +35,8 @@ impl Parting {
         let Self { sequence, position, bound } = self;
         let mut file = disk.create(PARTING_NAME)?;
         file.write_at(format!("{} {} {}\n", sequence.0, position.0, bound.0).as_bytes(), 0)?;
-        file.sync()
+        file.sync()?;
+        disk.sync_directory()
     }
 
     /// Reads the file. Returns `None` if it is absent or its line is incomplete.

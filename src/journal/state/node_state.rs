@@ -27,7 +27,8 @@ mod store;
 
 pub(in crate::journal) use extent::Extent;
 pub use store::{
-    NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeStateError, NodeStateStore, decode_node_state,
+    NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeStateError, NodeStateStore, TOOL_NODE,
+    decode_node_state,
 };
 
 use core::fmt;
@@ -36,8 +37,12 @@ use crate::frame::Predecessor;
 use crate::link::Promise;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{
-    Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Tail,
+    Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Tail, Term,
 };
+
+/// The vote of a node that is opening a generation. No member has this id, so the vote reserves
+/// the term and elects nobody.
+const OPENING_VOTE: NodeId = NodeId(u16::MAX);
 
 /// Random identity of one boot of the machine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -270,8 +275,18 @@ impl NodeState {
         self.truncation.map_or(CutEpoch(0), |truncation| truncation.epoch)
     }
 
-    /// Whether opening a new generation on this node was interrupted: the node has entered a
-    /// generation that has no entries, here or on any other node. `last` is the leadership of its
+    /// Records that the node is about to open a generation whose first term is `term`.
+    pub(crate) fn begin_opening(&mut self, term: Term) -> Result<(), Refused> {
+        self.vote_as_witness(Leadership { term, ..self.leadership }, OPENING_VOTE)
+    }
+
+    /// Whether the node has begun to open a generation. Recovery finishes or undoes that.
+    pub(crate) fn is_opening(&self) -> bool {
+        self.vote == Some(OPENING_VOTE)
+    }
+
+    /// Whether a release before 0.1.3 was interrupted while it opened a generation: the node has
+    /// entered one that has no entries, here or on any other node. `last` is the leadership of its
     /// last frame. A node that was elected, or asked to bootstrap, has a vote and does not qualify.
     #[must_use]
     pub fn is_astray(&self, last: Leadership) -> bool {
@@ -487,7 +502,7 @@ impl fmt::Display for BootId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Chain, Generation, Sequence, Term};
+    use crate::types::{Chain, Generation, Sequence};
 
     fn input() -> StartInput {
         StartInput {

@@ -35,9 +35,9 @@ use crate::runtime::node::control::security::keys::KeyHandler;
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
-    EVENTS_ASIDE_NAME, EVENTS_NAME, EventCode, EventSink, NodeEvent, Outputs,
+    EVENTS_ASIDE_NAME, EVENTS_NAME, EventCode, EventSink, NodeEvent, Outputs, Severity,
 };
-use crate::types::{CutEpoch, Incarnation, Position};
+use crate::types::{CutEpoch, Generation, Incarnation, Position};
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [
@@ -127,6 +127,8 @@ pub(super) struct Opened<E: Storage> {
     warnings: Vec<String>,
     /// It has never started before, as far as its data directory tells.
     created: bool,
+    /// A crash had interrupted a forced recovery that began in this generation.
+    interrupted_in: Option<Generation>,
     /// A snapshot of another node that has taken the place of the log.
     installed: Option<Position>,
     /// Recovery found that the data directory may have lost acknowledged entries.
@@ -159,6 +161,8 @@ impl<E: Environment> Opened<E> {
         let store = NodeStateStore::open(&disk, settings.group.id, settings.node.id)
             .map_err(NodeError::NodeState)?;
         let created = store.state().is_none();
+        let interrupted_in =
+            store.state().filter(NodeState::is_opening).map(|state| state.leadership.generation);
         let (mut recovery, boot) = (recovery(settings), boot()?);
         let paused = paused_bytes(&disk, &hot, settings).map_err(host("reading the pause"))?;
         recovery.hot_bytes = recovery.hot_bytes.max(paused);
@@ -209,6 +213,7 @@ impl<E: Environment> Opened<E> {
             monitoring: Arc::clone(&handles.monitoring),
             warnings,
             created,
+            interrupted_in,
             installed,
             rollback,
             is_observer,
@@ -322,6 +327,21 @@ fn announce<E: Environment>(events: &mut EventSink, opened: &Opened<E>, network:
     if let Some(position) = opened.installed {
         let text = format!("installed another node's snapshot; the log continues at {position}");
         events.emit(EventCode::NODE_STARTED, text, json!({"position": position.0}));
+    }
+    if let Some(before) = opened.interrupted_in {
+        let generation = recovered.state.leadership.generation;
+        let is_finished = generation != before;
+        let outcome = if is_finished {
+            "This start has finished it, and the node is the only voter of generation"
+        } else {
+            "This start has undone it, and the node is still in generation"
+        };
+        events.emit_as(
+            Severity::Warning,
+            EventCode::RECOVERY_INTERRUPTED,
+            format!("a forced recovery on this node was interrupted. {outcome} {generation}"),
+            json!({"generation": generation.to_string(), "finished": is_finished}),
+        );
     }
     if recovered.state.is_astray(recovered.last) {
         let generation = recovered.state.leadership.generation.to_string();

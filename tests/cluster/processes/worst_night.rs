@@ -108,7 +108,7 @@ fn a_diverged_node_with_the_lower_sequence_is_not_overwritten_silently() {
     after.assert_holds(&caller);
 }
 
-/// A person's order, as far as it comes when the power fails in the middle: the generation is promised, and not in the log.
+/// What release 0.1.2 leaves when `recover` is interrupted: the generation is in the node state, but not in the log.
 fn recover_cut_short(group: &Group, node: usize) {
     let settings = &group.nodes[node].settings;
     let disk = HostDisk::open(&settings.node.data_dir).unwrap();

@@ -31,6 +31,9 @@ use crate::types::{
 
 /// Name of the file in the data directory.
 pub const NODE_STATE_NAME: &str = "node.state";
+/// The owner of the state that `quorate-log` keeps while it changes a directory in which no node
+/// has run, such as a restored one. The directory does not say which node will use it.
+pub const TOOL_NODE: NodeId = NodeId(u16::MAX);
 /// The file's temporary name while it is being created.
 const BIRTH_NAME: &str = "node.state.new";
 /// Bytes of each of its two copies.
@@ -84,6 +87,12 @@ pub enum NodeStateError {
         "{NODE_STATE_NAME}: belongs to node {found}, but node.id is {expected}; check node.data_dir"
     )]
     Node { found: NodeId, expected: NodeId },
+    /// The state is that of [`TOOL_NODE`].
+    #[error(
+        "{NODE_STATE_NAME}: `quorate-log` was interrupted while it changed this directory; run \
+         that command again"
+    )]
+    ToolInterrupted,
     /// An earlier write or sync failed.
     #[error("{NODE_STATE_NAME}: an earlier write or sync failed")]
     Poisoned,
@@ -132,6 +141,9 @@ impl<F: DurableFile> NodeStateStore<F> {
             let (state, number, both) = read(&file)?;
             if state.group != group {
                 return Err(NodeStateError::Group { found: state.group, expected: group });
+            }
+            if state.node != node && state.node == TOOL_NODE {
+                return Err(NodeStateError::ToolInterrupted);
             }
             if state.node != node {
                 return Err(NodeStateError::Node { found: state.node, expected: node });

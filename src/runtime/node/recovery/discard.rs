@@ -12,7 +12,7 @@ use crate::control::rejoin::{OverrideRefusal, may_give_up};
 use crate::frame::Predecessor;
 use crate::frame::loss::Loss;
 use crate::journal::Disk;
-use crate::journal::recovery::{CutError, RecoverySettings, cut_by_hand, give_up_all};
+use crate::journal::recovery::{CutError, RecoverySettings, Taken, cut_and_report, give_up_all};
 use crate::journal::segment::files::{LogFiles, Standing};
 use crate::journal::segment::reader::FrameWalker;
 use crate::journal::state::divergence::Parting;
@@ -161,17 +161,23 @@ pub(super) fn discard<E: Environment>(
     let StoppedNode { opened: Opened { disk, mut hot, store, lock: _lock, .. }, .. } = stopped;
     let (disk, hot, store) = (&disk, &mut hot, &store);
     store.update(NodeState::renounce).map_err(NodeError::NodeState)?;
-    let kept_at = if surplus.all {
+    if surplus.all {
+        report(surplus, by, None, events);
         let given = give_up_all(disk, hot, &recovery, store, boot);
         given.map_err(|error| SurvivorError::Log(error.into()))?;
         divergence::clear(&settings.node.data_dir, disk)
             .map_err(host("removing the marker of a diverged state"))?;
-        None
     } else {
-        let cut = cut_by_hand(disk, hot, &recovery, store, boot, surplus.at);
-        cut.map_err(cut_failed)?.0.kept_at
-    };
+        let saved = |taken: &Taken| report(surplus, by, taken.kept_at.as_deref(), events);
+        cut_and_report(disk, hot, &recovery, store, boot, surplus.at, saved).map_err(cut_failed)?;
+    }
     Parting::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
+    Ok(())
+}
+
+/// Writes the events of a discard. This precedes the discard, so a crash can repeat the report but
+/// cannot lose it.
+fn report(surplus: &Surplus, by: &str, kept_at: Option<&str>, events: &mut EventSink) {
     let what = if surplus.all { "the whole log" } else { "the divergent entries" };
     let behind = surplus.at.sequence;
     let text = format!("{by} discarded {what} of this node, after entry {behind}");
@@ -184,7 +190,7 @@ pub(super) fn discard<E: Environment>(
     if surplus.promised_bytes > 0 {
         events.event(&Event::PossiblyCommitted { bytes: surplus.promised_bytes });
     }
-    let file = kept_at.unwrap_or_else(|| "quarantine/".to_owned());
+    let file = kept_at.unwrap_or("quarantine/").to_owned();
     events.event(&Event::Lost { loss: surplus.loss.clone(), file });
-    Ok(())
+    events.flush();
 }

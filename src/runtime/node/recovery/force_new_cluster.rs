@@ -1,8 +1,7 @@
 //! Forced recovery after quorum loss: a stopped node starts a new generation as its only voter.
 //!
 //! Two entries are appended to its log: the start of a term in the new generation, and the new
-//! member list. The generation is recorded in the node state first. A crash in between leaves a
-//! node that cannot be elected, and the recovery can be run again.
+//! member list. After a crash, the next start finds both and leads, or undoes the recovery.
 
 use serde_json::json;
 
