@@ -17,16 +17,17 @@ use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::LogReader;
 use quorate::io::memory::hot_tier::{HostHotTier, HotTierSettings, told_tier};
 use quorate::io::memory::tier_copy::copy_tier;
+use quorate::journal::backup::MANIFEST_NAME;
 use quorate::journal::recovery::table::Finding;
 use quorate::journal::recovery::{
     Boot, CutError, InOrder, RecoveryError, RecoveryReport, RecoverySettings, Taken,
     bring_in_order, cut_by_hand, foresee, foresee_cut,
 };
-use quorate::journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore};
-use quorate::journal::{HeapHotTier, HotTier, segment_name};
+use quorate::journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore, TOOL_NODE};
+use quorate::journal::{Disk, HeapHotTier, HotTier, segment_name};
 use quorate::runtime::node::{MARKER_NAMES, OWN_NAMES};
 use quorate::runtime::terminal::complain;
-use quorate::types::{Commit, Incarnation, NodeId, Position, Sequence};
+use quorate::types::{Commit, Incarnation, Position, Sequence};
 
 use crate::args::{EVERYTHING, refused};
 use crate::decode::Fields;
@@ -259,15 +260,16 @@ impl Work for Cutting {
 impl Dead {
     fn open(target: &Target) -> Result<Self, Failure> {
         let path = &target.path;
+        // Before the lock is taken, which would be a stray file in a backup.
+        if target.apply && path.join(MANIFEST_NAME).exists() {
+            let text = "this is a backup; restore it, and change the restored directory";
+            return Err(Failure::usage(text).at(path));
+        }
         let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
         if !path.is_dir() {
             return Err(Failure::usage("expected a node's data directory").at(path));
         }
         let disk = if target.apply {
-            // Not even a lock is left where no node has run: in a backup it would be a stray file.
-            if !path.join(NODE_STATE_NAME).exists() {
-                return Err(refused_by(path, &CutError::NoState));
-            }
             let disk = HostDisk::open(path).map_err(|error| in_use(&error))?;
             // From here on nobody changes it.
             reader.refresh().map_err(|error| refused(&error))?;
@@ -282,7 +284,7 @@ impl Dead {
         };
         let previous = node_state(path).transpose().map_err(|error| failed(path, &error))?;
         let previous = previous.map(|(state, _)| state);
-        let node = previous.as_ref().map_or(NodeId(0), |state| state.node);
+        let node = previous.as_ref().map_or(TOOL_NODE, |state| state.node);
         let mut settings = RecoverySettings::new(reader.group(), node, reader.segment_bytes());
         // Nobody will read the hot segments that are left.
         settings.hot_bytes = 0;
@@ -338,12 +340,24 @@ impl Dead {
         let Some(disk) = &self.disk else { return self.foresee(work) };
         let store = NodeStateStore::open(disk, self.settings.group, self.settings.node)
             .map_err(|error| failed(&self.path, &error))?;
+        // A truncation is recorded in the node state, so a directory without one borrows a state.
+        if store.state().is_none() {
+            // A refusal must not leave that state behind.
+            self.foresee(work)?;
+            let blank = NodeState::blank(self.settings.group, TOOL_NODE);
+            store.record_start(disk, &blank).map_err(|error| failed(&self.path, &error))?;
+        }
         let done = if let Some(mut hot) = self.hot_tier()? {
             work.apply(self, disk, &store, &mut hot)
         } else {
             work.apply(self, disk, &store, &mut HeapHotTier::new(self.settings.segment_bytes, 0))
         };
-        done.map_err(|error| refused_by(&self.path, &error))
+        let done = done.map_err(|error| refused_by(&self.path, &error))?;
+        if self.settings.node == TOOL_NODE {
+            let removed = disk.remove(NODE_STATE_NAME).and_then(|()| disk.sync_directory());
+            removed.map_err(|error| failed(&self.path, &error))?;
+        }
+        Ok(done)
     }
 
     fn foresee<W: Work>(&self, work: &W) -> Result<W::Done, Failure> {

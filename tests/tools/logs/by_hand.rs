@@ -56,6 +56,18 @@ fn truncate_quarantines_entries_and_suspends_voting() {
     assert_eq!(sequences(&["dump", &kept]), all);
 }
 
+#[test]
+fn truncate_changes_a_restored_directory_and_leaves_no_node_state() {
+    let (folder, made) = (Folder::new(), Log::with_commands(1200));
+    made.write(&folder.0, made.tail.position);
+    let path = folder.0.to_str().unwrap();
+    let (done, exit) = one(&["truncate", path, "--after", "300", "--below-commit", "--apply"]);
+    assert_eq!((exit, &done["end_sequence"]), (0, &json!(300)));
+    assert_eq!(sequences(&["tail", path, "-n", "1"]), [300]);
+    assert_eq!(code(&log(&["verify", path])), 0);
+    assert!(!folder.0.join("node.state").exists());
+}
+
 /// Kills `verb` before each call with which it changes a file, each time in another folder from `fill`; `check` is given what
 /// is left, and the call. Returns how often it was killed; none where the host does not let anybody do that.
 fn killed_at_each_change(
@@ -167,7 +179,7 @@ fn nothing_is_written_while_a_node_has_the_directory() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_as_a_start_would_and_a_node_state_is_needed_for_it() {
+fn repair_truncates_a_torn_tail_as_a_start_would_but_never_in_a_backup() {
     let folder = Folder::new();
     let mut torn = Log::with_commands(10);
     let end = torn.tail;
@@ -175,9 +187,11 @@ fn a_torn_tail_is_cut_as_a_start_would_and_a_node_state_is_needed_for_it() {
     torn.write_sealed(&folder.0, end, end, end.position);
     folder.change(FIRST, |file| file[offset(end.position) + 60] ^= 1);
     let path = folder.0.to_str().unwrap();
+    fs::write(folder.0.join("backup.manifest"), "").unwrap();
     let refused = log(&["repair", path, "--apply"]);
-    assert!(code(&refused) == 2 && err(&refused).contains("no node state"), "{}", err(&refused));
+    assert!(code(&refused) == 2 && err(&refused).contains("is a backup"), "{}", err(&refused));
     assert!(!folder.0.join("lock").exists(), "nothing was written");
+    fs::remove_file(folder.0.join("backup.manifest")).unwrap();
     write_state(&folder.0);
     let (foreseen, exit) = one(&["repair", path]);
     assert_eq!(
