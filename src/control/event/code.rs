@@ -230,13 +230,16 @@ catalogue! {
         "Check the disk.",
     1153 SNAPSHOT_FETCH_STARTED Info
         "The entries that this node needs were purged on the other nodes, so it fetches a snapshot."
-        "If this follows short outages, raise `retention.member_bytes` on all nodes.",
+        "If this follows short outages, raise `retention.member_bytes` on all nodes, or enlarge the disks that reported Q-1156.",
     1154 SNAPSHOT_INSTALLED Info
         "The fetched snapshot replaces this node's log, and the node restarts. Entries not known to be committed are saved in `quarantine/`."
         "",
     1155 SNAPSHOT_INSTALL_FAILED Error
         "The fetched snapshot could not be installed. The node restarts and retries."
         "Check the disk.",
+    1156 MEMBER_LOG_RELEASED Warning
+        "The disk is short of space, so retention deletes log that it kept for an absent or lagging member. That member may have to catch up from a snapshot."
+        "Start that member or remove it. Enlarge the disk if it should catch up from the log next time.",
     1160 DISK_LOW Warning
         "Free space in `node.data_dir` is below `disk.low_bytes`. A leader transfers leadership to a node with more."
         "Free space, or enlarge the disk.",

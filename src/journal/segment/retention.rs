@@ -9,7 +9,8 @@
 //! * The log exceeds its size limit, or the segment exceeds the age limit.
 //! * At least two snapshots are kept, so that a corrupt one has a fallback, and all lie above it.
 //! * Every member has the whole segment, or the log is larger than `member_bytes`. A member that
-//!   is further behind gets a snapshot and the log after it.
+//!   is further behind gets a snapshot and the log after it. The caller overrides this condition
+//!   while the disk is short of space.
 
 use super::file::seal_base;
 use crate::types::{NodeId, Position, Timestamp};

@@ -8,6 +8,7 @@
 //!   A crash therefore never leaves a gap in the log.
 //! * Every kept snapshot has been read and verified before a segment is deleted.
 //! * With an archive, a segment is durably copied there before it is deleted.
+//! * No log is kept for another member while the disk is short of space.
 
 #[cfg(test)]
 mod tests;
@@ -84,6 +85,15 @@ pub enum RetentionEvent {
     },
 }
 
+/// Log that a member lacks was deleted, because the disk was short of space.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Released {
+    /// The member that is furthest behind.
+    pub(crate) member: NodeId,
+    /// The free space before the deletion, if the storage reports it.
+    pub(crate) free_bytes: Option<u64>,
+}
+
 /// The state of retention, for status output.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RetentionView {
@@ -107,6 +117,10 @@ pub struct Retainer<D> {
     verified: Vec<Position>,
     output: OutputFloor,
     pub(crate) spares: Spares,
+    /// With less free space than this, no log is kept for other members. `None` always keeps it.
+    pub(crate) release_below_bytes: Option<u64>,
+    /// Set if the last deleted segment was one that a member lacked.
+    pub(crate) released: Option<Released>,
     check_at: Nanos,
     /// Segments deleted since the last `Left` event.
     left: u64,
@@ -130,6 +144,8 @@ impl<D: Disk> Retainer<D> {
             verified: Vec::new(),
             output: OutputFloor::default(),
             spares: Spares::default(),
+            release_below_bytes: None,
+            released: None,
             check_at: Nanos(0),
             left: 0,
             view: RetentionView::default(),
@@ -209,7 +225,11 @@ impl<D: Disk> Retainer<D> {
             Retention { limits, segment_bytes, now: time, end, snapshots: &kept, members };
         let segment = SegmentHeld { base, closed: self.closed(base, time)? };
         let unsynced = kept.first().is_some_and(|&oldest| !self.output.covers(oldest));
-        self.view.pin = retention.pin(&segment).or(unsynced.then_some(Pin::Snapshots));
+        let pin = retention.pin(&segment);
+        let released =
+            if let Some(Pin::Member(member)) = pin { self.release(member) } else { None };
+        let pin = pin.filter(|_| released.is_none());
+        self.view.pin = pin.or(unsynced.then_some(Pin::Snapshots));
         let uncovered = mutants.has(Mutant::TrimUncovered)
             && matches!(self.view.pin, Some(Pin::Snapshots | Pin::Member(_)));
         if self.view.pin.is_some() && !uncovered {
@@ -220,7 +240,22 @@ impl<D: Disk> Retainer<D> {
         }
         // Older releases know neither spares nor end markers. Expired entries must not linger.
         let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        self.purge(base, level >= LEVEL_4 && !retention.is_expired(&segment), pace)
+        let purged = self.purge(base, level >= LEVEL_4 && !retention.is_expired(&segment), pace)?;
+        if purged {
+            self.released = released;
+        }
+        Ok(purged)
+    }
+
+    /// Decides whether this node needs the space of the log that it keeps for `member`. That member
+    /// can catch up from a snapshot, whereas a full disk refuses commands.
+    fn release(&self, member: NodeId) -> Option<Released> {
+        let least_bytes = self.release_below_bytes?;
+        let free_bytes = self.disk.space_left().ok().flatten();
+        // Allocation also fails with free space, for lack of inodes or under a quota.
+        let blocked = self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0;
+        (blocked || free_bytes.is_some_and(|free| free < least_bytes))
+            .then_some(Released { member, free_bytes })
     }
 
     /// The timestamp of the first entry after the segment, or `now` if there is none yet.

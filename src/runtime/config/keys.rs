@@ -536,7 +536,7 @@ pub const KEYS: &[Key] = &[
         "retention.member_bytes",
         bytes(0, 1 << 50),
         Default::Number(4 * RETENTION_BYTES_DEFAULT),
-        "Keep segments for a lagging member until the log is larger than this. The member must then catch up from a snapshot.",
+        "Keep segments for a lagging member until the log is larger than this, or the disk is short of space. The member must then catch up from a snapshot.",
     ),
     key(
         "retention.archive_dir",

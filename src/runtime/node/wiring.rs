@@ -30,7 +30,9 @@ use super::control::storage::restart::DivergenceRecord;
 use super::control::subscribers::SubscriberHandler;
 use super::control::{ControlThread, Ended, Sources};
 use super::maintenance::recording::recording;
-use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, retention};
+use super::maintenance::retention::{
+    RetentionHandler, RetentionWork, archive, release_below_bytes, retention,
+};
 use super::maintenance::run_search::RunSearch;
 use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
@@ -326,6 +328,7 @@ fn retention_parts<E: Environment>(
         Retainer::new(disk.clone(), Arc::clone(shared), retainer_settings(settings), archive);
     // Spares must be gone well before the disk counts as low.
     machine.spares.free_bytes_min = 2 * settings.disk.low_bytes;
+    machine.release_below_bytes = Some(release_below_bytes(settings));
     machine.wait_for(output);
     retention(machine, time, settings.node.id, settings.members.iter().map(|member| member.id))
 }

@@ -252,3 +252,29 @@ fn files_are_recycled_only_from_level_4_and_before_they_expire() {
         assert_eq!((first(&rig), found), (3 * SEGMENT, spares));
     }
 }
+
+#[test]
+fn log_for_an_absent_member_is_released_only_while_space_is_short() {
+    let absent = [(NodeId(1), None)];
+    let mut rig = long(7);
+    snapshot(&rig, 5 * SEGMENT + 2000);
+    snapshot(&rig, 6 * SEGMENT + 2000);
+    let mut keeper = retainer(&mut rig, None);
+    keeper.release_below_bytes = Some(10 * SEGMENT);
+    rig.disk.set_space(Some(10 * SEGMENT));
+    run(&mut keeper, &absent);
+    assert_eq!((first(&rig), keeper.released), (0, None));
+    rig.disk.set_space(Some(9 * SEGMENT));
+    while first(&rig) < 2 * SEGMENT {
+        assert_eq!(keeper.step(keeper.check_at, Timestamp(7), &absent, &mut |_| Ok(())), 1);
+    }
+    let released = Released { member: NodeId(1), free_bytes: Some(9 * SEGMENT) };
+    assert_eq!(keeper.released, Some(released));
+    rig.disk.set_space(Some(11 * SEGMENT));
+    run(&mut keeper, &absent);
+    assert_eq!((first(&rig), keeper.view().pin), (2 * SEGMENT, Some(Pin::Member(NodeId(1)))));
+    // No segment can be allocated, as when inodes run out. The log that the snapshots need stays.
+    rig.node().shared.segments_blocked.store(1, Relaxed);
+    run(&mut keeper, &absent);
+    assert_eq!((first(&rig), keeper.view().pin), (5 * SEGMENT, Some(Pin::Snapshots)));
+}

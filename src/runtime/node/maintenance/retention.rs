@@ -12,8 +12,11 @@ use crate::control::message::Envelope;
 use crate::io::disk::archive::ArchiveFolder;
 use crate::journal::Disk;
 use crate::journal::segment::retention::Pin;
-use crate::replica::retainer::{Archive, Paced, Retainer, RetentionEvent, RetentionView};
+use crate::replica::maintenance::retainer::{
+    Archive, Paced, Released, Retainer, RetentionEvent, RetentionView,
+};
 use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
+use crate::runtime::config::Settings;
 use crate::runtime::node::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId};
@@ -26,6 +29,9 @@ const EVENTS_MAX: usize = 16;
 struct Seen {
     holdings: Holdings,
     view: RetentionView,
+    released: Option<Released>,
+    /// The member that the last event about released log named.
+    reported: Option<NodeId>,
 }
 
 type Both = Arc<Mutex<Seen>>;
@@ -56,10 +62,17 @@ pub(crate) fn retention<D: Disk>(
     nodes: impl IntoIterator<Item = NodeId>,
 ) -> (RetentionWork<D>, RetentionHandler) {
     let (holdings, view) = (Holdings::new(own, nodes), RetentionView::default());
-    let both = Arc::new(Mutex::new(Seen { holdings, view }));
+    let both = Arc::new(Mutex::new(Seen { holdings, view, released: None, reported: None }));
     let (send, events) = bounded(EVENTS_MAX);
     let desk = RetentionHandler { both: Arc::clone(&both), events };
     (RetentionWork { machine, time, both, events: send }, desk)
+}
+
+/// The free space below which no log is kept for other members. It is above `disk.low_bytes`, so that an absent member does
+/// not make the disk count as low, and it leaves room for the segments that are allocated ahead.
+pub(crate) fn release_below_bytes(settings: &Settings) -> u64 {
+    let disk = settings.disk;
+    (disk.low_bytes + disk.low_bytes / 2).max(disk.full_bytes + 4 * settings.group.segment_bytes)
 }
 
 /// Copies segments into a folder before they leave.
@@ -83,7 +96,10 @@ impl<D: Disk> RetentionWork<D> {
     ) -> (u64, bool) {
         let members: Vec<_> = lock(&self.both).holdings.iter().collect();
         let done = self.machine.step(now, self.time.get(), &members, pace);
-        lock(&self.both).view.clone_from(self.machine.view());
+        let mut seen = lock(&self.both);
+        seen.view.clone_from(self.machine.view());
+        seen.released = self.machine.released;
+        drop(seen);
         let mut moved = false;
         while let Some(event) = self.machine.poll_event() {
             moved |= matches!(event, RetentionEvent::Damaged { .. });
@@ -107,6 +123,7 @@ impl RetentionHandler {
 
     /// Publishes the worker's reports.
     pub(crate) fn report(&self, events: &mut EventSink) {
+        self.report_release(events);
         for event in self.events.try_iter() {
             match event {
                 RetentionEvent::Left { segments, first } => events.emit(
@@ -128,6 +145,22 @@ impl RetentionHandler {
                     report_unusable(position, &error, kept_at.as_deref(), events);
                 }
             }
+        }
+    }
+
+    /// Reports the first of a series of deletions that a member has not caught up with.
+    fn report_release(&self, events: &mut EventSink) {
+        let mut seen = lock(&self.both);
+        let (released, member) = (seen.released, seen.released.map(|released| released.member));
+        let is_new = core::mem::replace(&mut seen.reported, member) != member;
+        drop(seen);
+        if let Some(Released { member, free_bytes }) = released.filter(|_| is_new) {
+            let text = format!(
+                "the disk is short of space, so log that node {member} lacks is no longer kept for it; \
+                 that node may have to catch up from a snapshot"
+            );
+            let fields = json!({"peer": member.0, "free_bytes": free_bytes});
+            events.emit(EventCode::MEMBER_LOG_RELEASED, text, fields);
         }
     }
 
