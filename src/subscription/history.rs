@@ -179,6 +179,12 @@ pub fn random_for_recovery(node: NodeId, random: u32) -> u32 {
     if id < base { random % (u32::MAX / base) * base + id } else { random }
 }
 
+/// Whether `generation` can have been opened by a forced recovery on `node`; see [`random_for_recovery`].
+#[cfg(feature = "io")]
+pub(crate) fn may_be_recovery_of(generation: Generation, node: NodeId) -> bool {
+    generation.random % DIGITS.len() as u32 == u32::from(node.0)
+}
+
 /// The counter makes 36 successive generations distinct; see also [`random_for_recovery`].
 fn tag(generation: Generation) -> [u8; 2] {
     tag_digits(derived_tag(generation))

@@ -21,7 +21,7 @@ use quorate::journal::backup::MANIFEST_NAME;
 use quorate::journal::recovery::table::Finding;
 use quorate::journal::recovery::{
     Boot, CutError, InOrder, RecoveryError, RecoveryReport, RecoverySettings, Taken,
-    bring_in_order, cut_by_hand, foresee, foresee_cut,
+    bring_in_order, check_for_loss, cut_by_hand, foresee, foresee_cut,
 };
 use quorate::journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore, TOOL_NODE};
 use quorate::journal::{Disk, HeapHotTier, HotTier, segment_name};
@@ -219,6 +219,7 @@ impl Work for Repairing {
     fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Self::Done, CutError> {
         let disk = BesideDisk::new(&dead.path);
         let previous = dead.previous.as_ref();
+        check_for_loss(&disk, hot, &dead.settings, previous, dead.boot)?;
         Ok((foresee(&disk, hot, &dead.settings, previous, dead.boot)?, None))
     }
 
@@ -229,6 +230,7 @@ impl Work for Repairing {
         store: &NodeStateStore<HostFile>,
         hot: &mut H,
     ) -> Result<Self::Done, CutError> {
+        check_for_loss(disk, hot, &dead.settings, store.state().as_ref(), dead.boot)?;
         let InOrder { report, state } =
             bring_in_order(disk, hot, &dead.settings, store, dead.boot)?;
         Ok((report, Some(state)))

@@ -1,5 +1,6 @@
 //! Subcommands that create, run, inspect and change a group.
 
+mod accept_loss;
 mod client_file;
 pub(crate) mod config;
 mod config_files;

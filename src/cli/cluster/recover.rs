@@ -52,6 +52,9 @@ pub(crate) struct Args {
     /// Instead, replay the log of a stopped node whose state has diverged
     #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes"])]
     rebuild_state: bool,
+    /// Instead, let the only voter start again without the synced entries that it has lost
+    #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "assume_down"])]
+    accept_loss: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -67,6 +70,9 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
     let (target, deadline) = args.node.target_within(args.wait)?;
     if args.rebuild_state {
         return super::rebuild::run(target.local_settings("--rebuild-state")?, args);
+    }
+    if args.accept_loss {
+        return super::accept_loss::run(target.local_settings("--accept-loss")?, args);
     }
     if args.discard {
         let settings = target.local_settings("--discard")?;

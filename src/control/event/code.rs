@@ -262,7 +262,7 @@ catalogue! {
         "",
     1172 REPAIR_FAILED Error
         "A corrupt segment could not be repaired. The node retries, backing off to every 5 seconds."
-        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start, empty its data directory. A group of one must restore a backup.",
+        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start, empty its data directory. A sole voter needs a backup, or `quorate recover --accept-loss`.",
     1173 REPAIR_DEFERRED Info
         "The corruption is in the newest data. The repair starts once a sync marker covers it."
         "",
@@ -347,7 +347,13 @@ catalogue! {
         "",
     1230 DATA_ROLLED_BACK Error
         "At start: the newest segment is missing or incomplete, or the data directory is a copy. The node may have lost acknowledged entries and is provisional."
-        "None if you moved the directory; otherwise check the disk. Without a leader, start all voters. In a group of one the missing entries are lost.",
+        "None if you moved the directory; otherwise check the disk. Without a leader, start all voters.",
+    1231 SYNCED_ENTRIES_LOST Error
+        "At start: this node is the only voter, and lacks entries that it had synced. It changes nothing and exits with code 3."
+        "Put the files back, restore a backup, or run `quorate recover --accept-loss`.",
+    1232 LOSS_ACCEPTED Warning
+        "An operator ran `quorate recover --accept-loss`. The event names the last entry that was kept."
+        "Reconcile the later commands with the clients.",
     1240 EVENTS_DROPPED Warning
         "Events were dropped because an output was blocked or failing."
         "Check the named output. The other outputs may have the events.",

@@ -20,6 +20,8 @@
 //!
 //! * Entries below the certain position are never truncated. If neither tier has them intact,
 //!   recovery fails before it writes anything.
+//! * The only voter of a cluster does not start without entries that it is known to have synced,
+//!   until an operator accepts the loss (`sole_voter`).
 //! * A possible loss is durable in the node state before anything is truncated.
 //! * Bytes above the certain position are rewritten, not synced again in place. After a failed
 //!   sync, the old pages may be readable without being on disk.
@@ -50,6 +52,10 @@ mod scan;
 mod seal_tests;
 mod seals;
 mod settle;
+#[cfg(any(test, feature = "io"))]
+mod sole_voter;
+#[cfg(test)]
+mod sole_voter_tests;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -66,9 +72,13 @@ pub use give_up::give_up_all;
 pub(crate) use members::{is_logged_voter, readable_members};
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;
+#[cfg(any(test, feature = "io"))]
+pub use sole_voter::{AcceptedLoss, check_for_loss};
+#[cfg(any(test, feature = "io"))]
+pub(crate) use sole_voter::{VoterHints, accept_loss, recover_unless_lost};
 
 use self::interrupted::{OpeningProgress, finish_discard, opening_progress};
-use self::table::{Decision, Finding, Zone};
+use self::table::{Decision, Finding};
 use super::backup::RESTORE_MARK;
 use super::hot::terms::TermStartAt;
 use super::segment::header::HeaderError;
@@ -81,7 +91,9 @@ use crate::frame::{FrameError, Predecessor};
 use crate::limits::WINDOW_BYTES_DEFAULT;
 use crate::link::Identity;
 use crate::mutants::{Mutant, Mutants};
-use crate::types::{Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position};
+use crate::types::{
+    Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Sequence,
+};
 
 /// The configuration that recovery needs.
 #[derive(Clone, Debug)]
@@ -206,7 +218,8 @@ pub enum RecoveryError {
     #[error(
         "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
          that has these entries is running, or empty the data directory to copy everything from \
-         the group",
+         the group. If this node is the only voter, do not empty it: restore a backup, or run \
+         `quorate recover --accept-loss`",
         super::indented(ranges)
     )]
     Damage {
@@ -214,6 +227,21 @@ pub enum RecoveryError {
         ranges: Vec<DamagedRange>,
         /// The certain position: the log is known to have been synced up to here.
         certain: Predecessor,
+    },
+    /// The cluster's only voter lacks entries that it had synced. No file was changed.
+    #[error(
+        "synced log entries after entry {last} (position {end}) are lost: {evidence}. Clients may \
+         have had replies for them, so a node that is the only voter does not start. Put the files \
+         back, restore a backup, or run `quorate recover --accept-loss`"
+    )]
+    #[non_exhaustive]
+    SyncedEntriesLost {
+        /// The last entry that is left.
+        last: Sequence,
+        /// The end of that entry.
+        end: Position,
+        /// What shows that the log was longer.
+        evidence: String,
     },
     /// The node state cannot be used.
     #[error("{0}")]
@@ -262,9 +290,21 @@ pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
     node_state: &NodeStateStore<D::File>,
     boot: Boot,
 ) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
+    recover_checked(disk, hot, settings, node_state, boot, |_| Ok(()))
+}
+
+/// Like [`recover_with_rollback`]. `check` can refuse the scanned log before anything is recorded.
+fn recover_checked<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    node_state: &NodeStateStore<D::File>,
+    boot: Boot,
+    check: impl FnOnce(&Scanned<H>) -> Result<(), RecoveryError>,
+) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
     assert_eq!(node_state.owner(), (settings.group, settings.node), "one node, one state");
     finish_discard(disk, settings, node_state.state().as_ref())?;
-    let (mut recovered, rollback) = recover_log(disk, hot, settings, node_state, boot)?;
+    let (mut recovered, rollback) = recover_log(disk, hot, settings, node_state, boot, check)?;
     let Some(progress) = opening_progress(disk, settings, &recovered)? else {
         return Ok((recovered, rollback));
     };
@@ -281,7 +321,7 @@ pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
     recovered.stateless = !recovered.state.founded;
     if let OpeningProgress::Partial(_) = progress {
         drop(recovered);
-        recovered = recover_log(disk, hot, settings, node_state, boot)?.0;
+        recovered = recover_log(disk, hot, settings, node_state, boot, |_| Ok(()))?.0;
     }
     Ok((recovered, rollback))
 }
@@ -293,9 +333,11 @@ fn recover_log<D: Disk, H: HotTier>(
     settings: &RecoverySettings,
     node_state: &NodeStateStore<D::File>,
     boot: Boot,
+    check: impl FnOnce(&Scanned<H>) -> Result<(), RecoveryError>,
 ) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
     let previous = node_state.state();
     let (scan, start, rollback) = judge(disk, hot, settings, previous.as_ref(), boot)?;
+    check(&scan)?;
     if settings.mutants.has(Mutant::KeepCleanMark) && previous.is_some() {
         node_state.assume_start(&start.state);
     } else {
@@ -344,13 +386,9 @@ fn judge<D: Disk, H: HotTier>(
 ) -> Result<(Scanned<H>, StartDecision, Option<Rollback>), RecoveryError> {
     let same_tier = is_same_tier(previous, hot, boot);
     let mut scan = scan::examine(disk, hot, settings, previous, same_tier)?;
+    let rollback = rollback::compare(disk, settings, previous, &mut scan)?;
     if scan.decision == Decision::Damage {
         return Err(damaged(disk, settings, &scan));
-    }
-    let rollback = rollback::detect(disk, settings, previous, &scan)?;
-    if rollback.is_some() {
-        // The lost seals may have claimed more than the log now holds.
-        (scan.zone, scan.decision) = (Zone::Claimed, Decision::CutProvisional);
     }
     let input = StartInput {
         boot_id: boot.boot_id,

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 
 use super::scan::Scan;
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::journal::recovery::table::Decision;
+use crate::journal::recovery::table::{Decision, Zone};
 use crate::journal::segment::file::seal_base;
 use crate::journal::state::node_state::{Extent, NODE_STATE_NAME, NodeState};
 use crate::journal::storage::{Disk, DurableFile, segment_name};
@@ -26,33 +26,50 @@ pub(crate) enum Rollback {
     Copied,
 }
 
-/// Compares the scanned log with the extent recorded in `node.state`. Changes nothing.
-pub(super) fn detect<D: Disk, M, V>(
+/// Compares the scanned log with the extent recorded in `node.state`, and corrects the scan's
+/// decision. Writes nothing.
+pub(super) fn compare<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
     previous: Option<&NodeState>,
-    scan: &Scan<M, V>,
+    scan: &mut Scan<M, V>,
 ) -> Result<Option<Rollback>, RecoveryError> {
-    let Some(previous) = previous else { return Ok(None) };
+    let Some(previous) = previous.filter(|_| scan.decision != Decision::Damage) else {
+        return Ok(None);
+    };
     let file = match disk.open(NODE_STATE_NAME) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(io_error("opening", NODE_STATE_NAME))?,
     };
     let Some(extent) = Extent::read(&file) else { return Ok(None) };
-    if extent.created.zip(file.created()).is_some_and(|(recorded, found)| recorded != found) {
-        return Ok(Some(Rollback::Copied));
-    }
-    // Nothing was made durable after the newest truncation, and its own record says where the log
-    // must end.
-    if extent.epoch < previous.cut_epoch() || extent.end == Position(0) {
-        return Ok(None);
-    }
+    let copied = extent.created.zip(file.created()).is_some_and(|(was, is)| was != is);
     let base = seal_base(extent.end, Position(0), settings.segment_bytes);
     let tail = scan.tail.position;
     // Only a seal can show that bytes after the recorded end were never acknowledged.
     let sealed = scan.files.range(base..).any(|(_, found)| found.seal.is_some());
-    let lost = tail < extent.end || (!sealed && scan.decision == Decision::CutTorn);
-    Ok(lost.then_some(Rollback::SegmentLost { base, tail }))
+    // If nothing was made durable after the newest truncation, its own record says where the log
+    // must end.
+    let is_current = extent.epoch >= previous.cut_epoch() && extent.end > Position(0);
+    let lost = is_current && (tail < extent.end || (!sealed && scan.decision == Decision::CutTorn));
+    // The extent proves that the log was synced up to the start of its segment, so that segment's
+    // header stands in for the lost seals. A provisional node may have begun to truncate.
+    if lost
+        && !sealed
+        && !previous.provisional
+        && tail < base
+        && let Some(header) = scan.files.get(&base).and_then(|found| found.header)
+    {
+        scan.marks.certain = header.before;
+        (scan.zone, scan.decision) = (Zone::BelowCertain, Decision::Damage);
+        return Ok(None);
+    }
+    scan.lost_segment = lost.then_some(base);
+    if lost || copied {
+        // The lost seals may have claimed more than the log now holds.
+        (scan.zone, scan.decision) = (Zone::Claimed, Decision::CutProvisional);
+    }
+    let segment_lost = scan.lost_segment.map(|base| Rollback::SegmentLost { base, tail });
+    Ok(if copied { Some(Rollback::Copied) } else { segment_lost })
 }
 
 impl fmt::Display for Rollback {

@@ -95,6 +95,9 @@ pub(super) struct Scan<M, V> {
     pub(super) strays: Vec<Position>,
     /// The file whose seals would decide the outcome, if both of them are corrupt.
     pub(super) lost_seals: Option<Position>,
+    /// The segment that the node state records as synced, if the log lacks entries of it. The scan
+    /// leaves this to [`super::rollback::compare`].
+    pub(super) lost_segment: Option<Position>,
     pub(super) hot: BTreeMap<Position, (M, V)>,
     pub(super) hot_whole: bool,
 }
@@ -188,6 +191,7 @@ pub(super) fn examine<D: Disk, H: HotTier>(
         beyond,
         strays,
         lost_seals,
+        lost_segment: None,
         hot: opened,
         hot_whole,
         marks,

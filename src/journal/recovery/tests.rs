@@ -589,6 +589,25 @@ fn term_starts_are_recovered() {
     assert_eq!(rig.node().log.last_leadership().term.0, 5);
 }
 
+/// One batch carried the log into its second segment, so that file had the only seals that cover the
+/// first one.
+#[test]
+fn damage_below_a_segment_that_lost_both_seals_is_not_truncated() {
+    let mut rig = written(SEGMENT + 9000);
+    let tail = rig.tail();
+    rig.power_loss(1);
+    let injuries = [Injury::Header(1024 + 9), Injury::Header(1536 + 9), Injury::Flip(10_600)];
+    for injury in &injuries {
+        injury.inflict(&rig);
+    }
+    let ranges = damage(&mut rig);
+    assert!(ranges.len() == 1 && (ranges[0].from.0..ranges[0].to.0).contains(&10_600));
+    // A peer repairs the entry.
+    injuries[2].inflict(&rig);
+    rig.start().unwrap();
+    assert_eq!(rig.tail(), tail);
+}
+
 /// A kind of damage to the segment files.
 #[derive(Clone, Debug)]
 enum Injury {
@@ -652,7 +671,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     /// After any damage, recovery either returns a prefix that includes everything certain, or reports
-    /// where the damage is and changes nothing.
+    /// where the damage is and changes nothing. If the newest seal is damaged together with its batch,
+    /// the node may instead start as provisional.
     #[test]
     fn any_injury_gives_a_prefix_or_names_the_damage(
         certain in 0_u64..2 * SEGMENT,
@@ -665,13 +685,15 @@ proptest! {
         rig.step_sync();
         rig.power_loss(certain.position.0);
         let certain = newest_seal(&rig).certain;
-        rig.reported = certain.position;
         for injury in &injuries {
             injury.inflict(&rig);
         }
+        rig.reported = newest_seal(&rig).certain.position;
         let names: BTreeSet<_> = rig.disk.list().unwrap().into_iter().collect();
         match rig.start() {
-            Ok(()) => prop_assert!(rig.tail().position >= certain.position),
+            Ok(()) => {
+                prop_assert!(rig.tail().position >= certain.position || rig.node().report.provisional);
+            }
             Err(RecoveryError::Damage { ranges, .. }) => {
                 let first = &ranges[0];
                 prop_assert!(first.from < certain.position || first.finding == Finding::SealsLost);

@@ -28,10 +28,13 @@ pub use self::single_node::ENGINE_FILE;
 use self::supervisor::{Supervisor, Watch, restarting};
 use super::config::{ConfigErrors, Layers, Settings};
 use super::environment::{Environment, Host, Transport};
+use super::node::recovery::accept_loss;
+use super::node::recovery::force_new_cluster::SurvivorError;
 use super::node::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
 use super::telemetry::event_sink::NodeEvent;
 use crate::control::event::Event;
+use crate::journal::recovery::AcceptedLoss;
 use crate::link::{Inlet, SharedWords, outlet};
 use crate::runtime::client::reader::HostReader;
 use crate::runtime::client::session::{ConnectError, ConnectOptions, HostClient};
@@ -228,6 +231,38 @@ impl<E: Environment> EngineBuilder<E> {
         self.open_with(service, Some(watch))
     }
 
+    /// Accepts that the node, as the only voter, has lost entries that it had synced. Returns what was
+    /// given up, or `None` if nothing is missing. The node is not started.
+    ///
+    /// Until then, [`open`](Self::open) fails with
+    /// [`SyncedEntriesLost`](crate::journal::recovery::RecoveryError::SyncedEntriesLost) or
+    /// [`Damage`](crate::journal::recovery::RecoveryError::Damage). This call does what `quorate recover
+    /// --accept-loss` does, also on a custom storage. **Acknowledged commands are lost**, so make it only
+    /// on an operator's decision, and never at every start.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open). It also fails if the cluster has other voters.
+    pub fn accept_loss(&self) -> Result<Option<AcceptedLoss>, EngineError> {
+        let layers = match &self.start.base {
+            Base::Folder(folder) => {
+                let path = folder.join(ENGINE_FILE);
+                let file = std::path::absolute(&path);
+                Layers::new().file(&file.map_err(|error| EngineError::File { path, error })?)
+            }
+            Base::Node(layers) => layers.clone(),
+        };
+        let settings = self.start.lay(layers).check().map_err(EngineError::Config)?;
+        accept_loss::accept(&self.environment, &settings, "the program").map_err(|error| {
+            EngineError::Node(match error {
+                SurvivorError::Node(error) => *error,
+                other => {
+                    let error = io::Error::other(other.to_string());
+                    NodeError::Host { action: "accepting the loss", error }
+                }
+            })
+        })
+    }
+
     fn open_with<S: Service + Clone + 'static>(
         self,
         service: S,
@@ -285,7 +320,8 @@ impl Engine {
     /// loopback ports, and events go only to `events.jsonl`.
     ///
     /// # Errors
-    /// See [`EngineError`]. For example, another process may have locked the directory.
+    /// See [`EngineError`]. For example, another process may have locked the directory, or the log may
+    /// have [lost synced entries](EngineBuilder::accept_loss).
     pub fn open<S: Service + Clone + 'static>(
         path: impl AsRef<Path>,
         service: S,

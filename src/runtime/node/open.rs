@@ -9,6 +9,7 @@ use serde_json::json;
 use super::control::{Bell, Sources};
 use super::forced_state::SharedForced;
 use super::monitoring::Monitoring;
+use super::recovery::accept_loss::voter_hints;
 use super::recovery::startup_repair::{Damaged, mend};
 use super::skip_files::skip_files;
 use super::{MARKER_NAMES, NodeError, NodeOptions, description, host};
@@ -17,7 +18,7 @@ use crate::io::disk::read_only::BesideDisk;
 use crate::io::memory::hot_tier::HOT_PATH_FILE;
 use crate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, Rollback, is_logged_voter,
-    recover_with_rollback,
+    recover_unless_lost,
 };
 use crate::journal::snapshot::incoming::{INCOMING_FOLDER, IncomingSettings, install};
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
@@ -170,7 +171,8 @@ impl<E: Environment> Opened<E> {
         let epoch = store.state().map_or(CutEpoch(0), |state| state.cut_epoch());
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
         let outputs = Outputs { dry_run, ..handles.outputs(options.quiet) };
-        let mut recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
+        let start = (boot, voter_hints(settings, store.state().as_ref()));
+        let mut recovered = recover_unless_lost(&disk, &mut hot, &recovery, &store, start);
         // Recovery lists only the first damaged ranges, so repair until a round gets no further.
         let mut repaired_from = None;
         while let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
@@ -184,7 +186,14 @@ impl<E: Environment> Opened<E> {
                 break;
             }
             repaired_from = first;
-            recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
+            recovered = recover_unless_lost(&disk, &mut hot, &recovery, &store, start);
+        }
+        // The error is returned even if the event file cannot be opened.
+        if let Err(lost @ RecoveryError::SyncedEntriesLost { last, end, .. }) = &recovered
+            && let Ok(mut events) = outputs.open(settings)
+        {
+            let fields = json!({"entry": last.0, "position": end.0});
+            events.emit(EventCode::SYNCED_ENTRIES_LOST, lost.to_string(), fields);
         }
         let (mut recovered, rollback) = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;

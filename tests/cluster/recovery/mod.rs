@@ -3,4 +3,5 @@
 mod faults;
 mod matrix;
 mod rollback;
+mod sole_voter;
 mod startup_repair;

@@ -71,14 +71,3 @@ fn two_intact_nodes_elect_a_leader_after_a_reboot() {
     group.start_node(1);
     assert_nothing_lost(group, &[&first, &second]);
 }
-
-#[test]
-fn group_of_one_reports_a_lost_segment_and_serves() {
-    let (mut group, _) = grown(1, &[]);
-    group.kill(0);
-    reboot(&group, 0);
-    fs::remove_file(segments(&group, 0).last().unwrap()).unwrap();
-    group.start_node(0);
-    group.wait_for_event(0, "Q-1230");
-    assert_nothing_lost(group, &[]);
-}

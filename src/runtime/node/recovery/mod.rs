@@ -1,5 +1,6 @@
 //! Recovery of a node that is not serving: start-up repair, restarts and forced recovery.
 
+pub(crate) mod accept_loss;
 pub mod discard;
 mod dry_run;
 pub mod force_new_cluster;

@@ -1,0 +1,79 @@
+//! Lets an operator accept that a stopped sole voter has lost synced entries, so that it starts again.
+
+use serde_json::json;
+
+use super::force_new_cluster::SurvivorError;
+use crate::io::disk::files::HostDisk;
+use crate::journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
+use crate::journal::state::node_state::{NodeState, NodeStateStore};
+use crate::runtime::config::Settings;
+use crate::runtime::environment::Storage;
+use crate::runtime::node::open::{boot, recovery};
+use crate::runtime::node::{NodeError, host};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::subscription::history::may_be_recovery_of;
+
+pub(in crate::runtime::node) fn voter_hints(
+    settings: &Settings,
+    state: Option<&NodeState>,
+) -> VoterHints {
+    let own = settings.node.id;
+    let voters = settings.members.iter().filter(|member| !member.observer);
+    let opened = |state: &NodeState| {
+        state.founded && !state.left && may_be_recovery_of(state.leadership.generation, own)
+    };
+    VoterHints {
+        configured_alone: voters.map(|member| member.id).eq([own]),
+        opened_generation: state.is_some_and(opened),
+    }
+}
+
+/// Returns what [`accept`] would give up. Changes no file.
+#[cfg(feature = "cli")]
+pub(crate) fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, SurvivorError> {
+    let folder = HostDisk::open_unchanged(&settings.node.data_dir).map_err(NodeError::Disk)?;
+    accept_on(&super::dry_run::DryRun, &folder, settings)
+}
+
+/// Accepts the loss in the name of the operator `by`. Returns `None` if nothing is lost.
+pub(crate) fn accept(
+    storage: &impl Storage,
+    settings: &Settings,
+    by: &str,
+) -> Result<Option<AcceptedLoss>, SurvivorError> {
+    let node = &settings.node;
+    let folder = HostDisk::open(&node.data_dir).map_err(NodeError::Disk)?;
+    let events = EventSink::open(&node.data_dir, node.id, true);
+    let mut events = events.map_err(host("opening events.jsonl"))?;
+    let Some(loss) = accept_on(storage, &folder, settings)? else { return Ok(None) };
+    let AcceptedLoss { evidence, last, end, truncated, kept_at, superseded_segments } = &loss;
+    let what = if *truncated {
+        format!("the entries after entry {last}")
+    } else {
+        format!("{superseded_segments} old segments, which a snapshot replaces")
+    };
+    let fields = json!({
+        "by": by, "entry": last.0, "position": end.0, "truncated": truncated, "file": kept_at,
+        "superseded_segments": superseded_segments,
+    });
+    events.emit(
+        EventCode::LOSS_ACCEPTED,
+        format!("{by} accepted the loss of {what}: {evidence}"),
+        fields,
+    );
+    Ok(Some(loss))
+}
+
+fn accept_on(
+    storage: &impl Storage,
+    folder: &HostDisk,
+    settings: &Settings,
+) -> Result<Option<AcceptedLoss>, SurvivorError> {
+    let disk = storage.disk(folder)?;
+    let (mut hot, _) = storage.hot_tier(folder, settings)?;
+    let store = NodeStateStore::open(&disk, settings.group.id, settings.node.id)
+        .map_err(NodeError::NodeState)?;
+    let start = (boot()?, voter_hints(settings, store.state().as_ref()));
+    accept_loss(&disk, &mut hot, &recovery(settings), &store, start)
+        .map_err(|error| SurvivorError::Log(Box::new(error)))
+}

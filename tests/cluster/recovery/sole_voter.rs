@@ -1,0 +1,91 @@
+//! The only voter does not serve without synced entries until an operator accepts the loss.
+
+use std::fs;
+use std::process::Command;
+
+use quorate::Engine;
+use quorate::service::Echo;
+
+use crate::group::{Folder, Group, PATIENCE, err, out};
+use crate::recovery::faults::{assert_nothing_lost, grown, reboot, segments, truncate, write};
+
+/// Empties the newest segment of node 0, which must then refuse to start.
+fn lose_newest_segment(group: &mut Group) {
+    group.kill(0);
+    reboot(group, 0);
+    truncate(segments(group, 0).last().unwrap(), 0);
+    assert_refuses_to_start(group);
+}
+
+fn assert_refuses_to_start(group: &mut Group) {
+    let refusals = group.events_with(0, "Q-1231");
+    group.start_node(0);
+    assert_eq!(group.wait_end(0).code(), Some(3));
+    assert_eq!(group.events_with(0, "Q-1231"), refusals + 1, "{}", group.told(0));
+}
+
+fn accept(group: &Group) {
+    let accepted = group.run(0, "recover", &["--accept-loss", "--yes"]);
+    assert!(accepted.status.success(), "{}", err(&accepted));
+    assert_eq!(group.events_with(0, "Q-1232"), 1);
+}
+
+#[test]
+fn single_node_serves_only_after_the_loss_is_accepted() {
+    let (mut group, _) = grown(1, &[]);
+    lose_newest_segment(&mut group);
+    // Neither a plan nor a repair lifts the refusal.
+    let plan = group.run(0, "recover", &["--accept-loss"]);
+    assert!(plan.status.code() == Some(1) && out(&plan).contains("lost "), "{}", err(&plan));
+    let mut repair = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+    let repair = repair.args(["repair", "--apply"]).arg(group.data(0)).output().unwrap();
+    assert!(err(&repair).contains("--accept-loss"), "{}", err(&repair));
+    assert_refuses_to_start(&mut group);
+    accept(&group);
+    assert_eq!(group.run(0, "recover", &["--accept-loss", "--yes"]).status.code(), Some(1));
+    group.start_node(0);
+    assert_nothing_lost(group, &[]);
+}
+
+#[test]
+fn designated_primary_that_continued_alone_refuses_to_start() {
+    // With one more command, the entries that made it the only voter are lost too.
+    for commands in [1, 100] {
+        let (mut group, _) = grown(2, &[]);
+        let agreed = group.run(0, "member solo", &["0", "--after", "1s"]);
+        assert!(agreed.status.success(), "{}", err(&agreed));
+        group.settle();
+        group.kill(1);
+        group.wait_for_event(0, "Q-1185");
+        write(&mut group, commands);
+        lose_newest_segment(&mut group);
+        accept(&group);
+    }
+}
+
+#[test]
+fn sole_voter_takes_the_lost_entries_from_an_observer() {
+    let (mut group, caller) = grown(2, &["members.1.observer=true"]);
+    lose_newest_segment(&mut group);
+    accept(&group);
+    group.start_node(0);
+    write(&mut group, 1);
+    group.settle();
+    group.stop_all();
+    group.replay(0).assert_holds(&caller);
+}
+
+#[test]
+fn engine_opens_only_after_the_loss_is_accepted() {
+    let folder = Folder::new();
+    let builder = Engine::builder(folder.path()).set("threads.idle", "park");
+    let engine = builder.clone().open(Echo::new()).unwrap();
+    engine.execute(b"paid", PATIENCE).unwrap();
+    engine.stop();
+    assert_eq!(builder.accept_loss().unwrap(), None);
+    fs::write(folder.path().join("node-0/0000000000000000.qlog"), "").unwrap();
+    let refusal = builder.clone().open(Echo::new()).unwrap_err().to_string();
+    assert!(refusal.contains("--accept-loss"), "{refusal}");
+    assert!(builder.accept_loss().unwrap().unwrap().truncated);
+    builder.open(Echo::new()).unwrap().execute(b"again", PATIENCE).unwrap();
+}
