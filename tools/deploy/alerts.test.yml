@@ -261,6 +261,32 @@ tests:
             exp_annotations:
               summary: "The disk of a is full."
               runbook: "docs/how-to/respond-to-alerts.md#quoratediskunusable"
+  - name: InodesLow
+    interval: 10s
+    input_series:
+      - {series: 'quorate_disk_free_inodes{job="quorate",instance="a"}', values: 5000x30 900x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateInodesLow}
+      - eval_time: 12m
+        alertname: QuorateInodesLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "The disk of a has few free inodes."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateinodeslow"
+  - name: RetentionFailing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_retention_failing{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateRetentionFailing}
+      - eval_time: 12m
+        alertname: QuorateRetentionFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "Old log cannot be archived or deleted on a."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateretentionfailing"
   - name: SnapshotFailing
     interval: 10s
     input_series:

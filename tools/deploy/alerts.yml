@@ -145,6 +145,20 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}."
           runbook: "docs/how-to/respond-to-alerts.md#quoratediskunusable"
+      - alert: QuorateInodesLow
+        expr: quorate_disk_free_inodes < 1000
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has few free inodes."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateinodeslow"
+      - alert: QuorateRetentionFailing
+        expr: quorate_retention_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Old log cannot be archived or deleted on {{ $labels.instance }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateretentionfailing"
       - alert: QuorateSnapshotFailing
         expr: quorate_snapshot_failing == 1
         for: 1m

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::AdminError;
 use quorate::runtime::config::units;
-use quorate::runtime::status::{Health, OutputHistory, Standing};
+use quorate::runtime::status::{Disk, Health, OutputHistory, Standing};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use serde_json::json;
@@ -14,6 +14,8 @@ use crate::cli::admin::{NodeFlags, Target};
 use crate::cli::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long `--synced` waits for the node's trial write.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Check whether a node is ready
 ///
@@ -26,7 +28,7 @@ pub(crate) struct Args {
     /// Check only that the node is alive, as /healthz does
     #[arg(long)]
     alive: bool,
-    /// Also require full standing and no output holes left to fill, as before stopping another node
+    /// Also require full standing, a working disk and no output holes left to fill, as before stopping another node
     #[arg(long, conflicts_with = "alive")]
     synced: bool,
     /// Repeat a failing check for up to this long
@@ -94,7 +96,25 @@ fn check(target: &Target, synced: bool) -> Result<(Health, OutputHistory), Failu
         if history.state == "filling" {
             health.problems.push(format!("{} output messages are still missing", history.missing));
         }
+        health.problems.extend(disk_problem(target, &status.disk, health.ready));
         health.ready &= health.problems.len() == known;
     }
     Ok((health, history))
+}
+
+/// Why the node's disk cannot be relied on. An idle disk shows a stall only in a trial write, so `probe` asks for one.
+fn disk_problem(target: &Target, disk: &Disk, probe: bool) -> Option<String> {
+    if matches!(disk.state.as_str(), "full" | "stalled") {
+        let cause =
+            disk.allocation_error.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+        return Some(format!("the disk is {}{cause}", disk.state));
+    }
+    match probe.then(|| target.admin().probe_disk(PROBE_TIMEOUT))? {
+        Ok(true) => None,
+        Ok(false) => Some(format!(
+            "the disk is stalled: a trial write was not synced within {} s",
+            PROBE_TIMEOUT.as_secs()
+        )),
+        Err(error) => Some(error.to_string()),
+    }
 }

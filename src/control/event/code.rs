@@ -151,7 +151,7 @@ catalogue! {
         "Repair the disk and restart the node. A failed sync is never retried; recovery rewrites the unsynced data.",
     1108 SEGMENT_ALLOCATION_FAILED Error
         "The next log segment cannot be allocated. Commands are rejected once the log reaches it."
-        "Free space in `node.data_dir` or `node.hot_dir`.",
+        "Free space or inodes in `node.data_dir` or `node.hot_dir`, as the text says.",
     1109 SEGMENT_ALLOCATION_RESUMED Info "Log segments can be allocated again." "",
     1110 FOREIGN_DATAGRAMS Warning
         "The data port receives datagrams of another group or protocol version. They are counted and ignored."
@@ -223,7 +223,7 @@ catalogue! {
         "Identify the peer, or give the edge the right secret file.",
     1150 SEGMENTS_PURGED Info "Retention deleted old segments." "",
     1151 ARCHIVE_FAILED Warning
-        "A segment could not be copied to `retention.archive_dir`. It is kept, and the copy is retried every 500 ms."
+        "A segment could not be copied to `retention.archive_dir`, or the copy has hung for 10 s. The segment is kept, and the copy is retried every 500 ms."
         "Free space there or restore the directory. The log grows meanwhile.",
     1152 PURGE_FAILED Warning
         "Retention could not read or delete a file. It retries after 5 seconds."

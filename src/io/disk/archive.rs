@@ -4,11 +4,20 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
+
+use crate::io::process::background;
 use crate::journal::DurableFile;
 
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
+/// The archive counts as hung after this long without progress.
+const HUNG_AFTER: Duration = Duration::from_secs(10);
+/// How often a caller that waits for the archive may give up.
+const WAIT_STEP: Duration = Duration::from_millis(50);
 
 /// The folder. A copy has its own name only once all of it is durable.
 #[derive(Clone, Debug)]
@@ -37,7 +46,8 @@ impl ArchiveFolder {
         fs::create_dir_all(&self.path)?;
         let part = self.path.join(format!("{name}.part"));
         let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
+        // No truncation on opening: an abandoned attempt that resumes here must not empty a later copy.
+        options.write(true).create(true).truncate(false).mode(0o600);
         let mut copy = options.open(&part)?;
         let mut piece = vec![0; PIECE_BYTES];
         let mut offset = 0;
@@ -50,9 +60,101 @@ impl ArchiveFolder {
             copy.write_all(&piece[..read])?;
             offset += read as u64;
         }
+        copy.set_len(offset)?;
         copy.sync_all()?;
         fs::rename(&part, self.path.join(name))?;
         File::open(&self.path)?.sync_all()
+    }
+}
+
+/// Copies to the archive on another thread, so that a hung file system holds up only that thread.
+#[derive(Debug)]
+pub(crate) struct Archiver {
+    folder: ArchiveFolder,
+    hung_after: Duration,
+    /// A copy that the last call stopped waiting for.
+    running: Option<Copying>,
+}
+
+#[derive(Debug)]
+struct Copying {
+    name: String,
+    progress: Receiver<Progress>,
+    /// When the thread last reported.
+    heard: Instant,
+}
+
+#[derive(Debug)]
+enum Progress {
+    Piece(usize),
+    Done(io::Result<()>),
+}
+
+impl Archiver {
+    pub(crate) const fn new(folder: ArchiveFolder) -> Self {
+        Self { folder, hung_after: HUNG_AFTER, running: None }
+    }
+
+    /// Like [`ArchiveFolder::keep`], but fails with `TimedOut` if the archive makes no progress. The copy then continues, and
+    /// later calls fail at once until it moves again, so there is never more than one thread.
+    pub(crate) fn keep<F: DurableFile + Send + 'static>(
+        &mut self,
+        name: &str,
+        open: impl FnOnce() -> io::Result<F>,
+        pace: &mut dyn FnMut(usize) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if let Some(earlier) = self.running.take() {
+            let is_same = earlier.name == name;
+            self.wait(earlier, pace)?;
+            if is_same {
+                return Ok(());
+            }
+        }
+        let copying = self.start(name, open()?)?;
+        self.wait(copying, pace)
+    }
+
+    fn start(&self, name: &str, file: impl DurableFile + Send + 'static) -> io::Result<Copying> {
+        let (reports, progress) = bounded(1);
+        let (folder, target) = (self.folder.clone(), name.to_owned());
+        let yields = background::is_entered();
+        thread::Builder::new().name("quorate-archive".to_owned()).spawn(move || {
+            background::enter_if(yields);
+            // The channel holds the copy to the caller's pace, and ends it once the caller has gone.
+            let done = folder.keep(&target, &file, &mut |bytes| {
+                reports.send(Progress::Piece(bytes)).map_err(|_| io::ErrorKind::Interrupted.into())
+            });
+            drop(file); // an open segment cannot be recycled
+            let _ = reports.send(Progress::Done(done));
+        })?;
+        Ok(Copying { name: name.to_owned(), progress, heard: Instant::now() })
+    }
+
+    fn wait(
+        &mut self,
+        mut copying: Copying,
+        pace: &mut dyn FnMut(usize) -> io::Result<()>,
+    ) -> io::Result<()> {
+        loop {
+            let left = self.hung_after.saturating_sub(copying.heard.elapsed());
+            match copying.progress.recv_timeout(left.min(WAIT_STEP)) {
+                Ok(Progress::Done(done)) => return done,
+                Ok(Progress::Piece(bytes)) => {
+                    pace(bytes)?;
+                    copying.heard = Instant::now();
+                }
+                Err(RecvTimeoutError::Timeout) if left.is_zero() => break,
+                Err(RecvTimeoutError::Timeout) => pace(0)?,
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(io::Error::other("the archive thread has panicked"));
+                }
+            }
+        }
+        let (path, seconds) = (self.folder.path.display(), copying.heard.elapsed().as_secs());
+        let text =
+            format!("the archive {path} hangs: the copy has made no progress for {seconds} s");
+        self.running = Some(copying);
+        Err(io::Error::new(io::ErrorKind::TimedOut, text))
     }
 }
 
@@ -62,6 +164,48 @@ mod tests {
     use crate::io::disk::files::HostDisk;
     use crate::io::disk::test_directory::TestDirectory;
     use crate::journal::Disk;
+
+    /// A file whose first read waits until the sender is dropped, which stalls the copy as a hung archive does.
+    struct Stalling(Receiver<()>);
+
+    impl DurableFile for Stalling {
+        fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+            let _ = self.0.recv();
+            bytes[0] = 7;
+            Ok(usize::from(offset == 0))
+        }
+        fn write_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+        fn sync(&mut self) -> io::Result<()> {
+            unreachable!()
+        }
+        fn length(&self) -> io::Result<u64> {
+            Ok(1)
+        }
+        fn set_length(&mut self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn hung_copy_is_named_and_is_finished_when_it_resumes() {
+        let directory = TestDirectory::new("archive-hangs");
+        let mut archiver = Archiver::new(ArchiveFolder::new(directory.path()));
+        archiver.hung_after = Duration::from_millis(20);
+        let (resume, stalled) = bounded(0);
+        let mut file = Some(Stalling(stalled));
+        let mut keep = |archiver: &mut Archiver| {
+            archiver.keep("a", || Ok(file.take().expect("one copy at a time")), &mut |_| Ok(()))
+        };
+        for _ in 0..2 {
+            assert!(keep(&mut archiver).unwrap_err().to_string().contains("hangs"));
+        }
+        archiver.hung_after = Duration::from_secs(60);
+        drop(resume);
+        keep(&mut archiver).unwrap();
+        assert_eq!(fs::read(directory.path().join("a")).unwrap(), [7]);
+    }
 
     #[test]
     fn a_file_is_kept_as_it_is_and_again_after_a_failure() {

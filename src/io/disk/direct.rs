@@ -21,6 +21,19 @@ use super::file_system::is_ext4_or_xfs;
 const SECTOR_BYTES: usize = 512;
 const BUFFER_BYTES: usize = 32 * 1024;
 const WRITES_MAX: usize = 4;
+/// The errors with which the kernel refuses a request: for its alignment or its operation, by a
+/// security policy, or for lack of a worker thread or memory. Any other error is the device's own,
+/// such as `ETIMEDOUT` or `ENODATA`, and is final as it is for an ordinary write.
+const REFUSALS: [i32; 8] = [
+    libc::EINVAL,
+    libc::EOPNOTSUPP,
+    libc::ENOSYS,
+    libc::EPERM,
+    libc::EACCES,
+    libc::EAGAIN,
+    libc::ECANCELED,
+    libc::ENOMEM,
+];
 
 /// The ring of one data directory. It is created on first use.
 #[derive(Clone, Debug, Default)]
@@ -131,20 +144,25 @@ impl Ring {
                 _ => {}
             }
         }
-        let failures = self.queues.completion().filter_map(|done| match done.result() {
-            // A failure of the disk is final, as it is for an ordinary write.
-            code if [libc::EIO, libc::ENOSPC].contains(&-code) => {
-                Some(io::Error::from_raw_os_error(-code))
-            }
-            code @ ..0 => Some(unsupported(
-                "O_DIRECT with 512-byte sectors",
-                io::Error::from_raw_os_error(-code),
-            )),
-            bytes if u64::from(bytes.unsigned_abs()) == done.user_data() => None,
-            _ => Some(unsupported("O_DIRECT", "short transfer")),
-        });
+        let failures =
+            self.queues.completion().filter_map(|done| failure(done.result(), done.user_data()));
         failures.min_by_key(|error| error.kind() == ErrorKind::Unsupported).map_or(Ok(()), Err)
     }
+}
+
+/// The error of a completed request for `wanted` bytes, if it failed.
+fn failure(result: i32, wanted: u64) -> Option<io::Error> {
+    let bytes = u64::from(result.unsigned_abs());
+    if result >= 0 {
+        let short = || io::Error::other(format!("the disk transferred {bytes} of {wanted} bytes"));
+        return (bytes != wanted).then(short);
+    }
+    let error = io::Error::from_raw_os_error(-result);
+    Some(if REFUSALS.contains(&-result) {
+        unsupported("O_DIRECT with 512-byte sectors", error)
+    } else {
+        error
+    })
 }
 
 impl fmt::Debug for Ring {
@@ -165,4 +183,20 @@ fn confine_workers(queues: &IoUring) {
 
 fn unsupported(what: &str, why: impl fmt::Display) -> io::Error {
     io::Error::new(ErrorKind::Unsupported, format!("{what}: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_by_the_kernel_allows_the_fallback() {
+        let falls_back = |result| failure(result, 1024).unwrap().kind() == ErrorKind::Unsupported;
+        assert!(falls_back(-libc::EINVAL) && falls_back(-libc::EOPNOTSUPP));
+        for code in [libc::EIO, libc::ENOSPC, libc::ETIMEDOUT, libc::ENODATA, libc::ENOLINK] {
+            assert!(!falls_back(-code), "errno {code}");
+        }
+        assert!(!falls_back(512), "a short write");
+        assert!(failure(1024, 1024).is_none());
+    }
 }

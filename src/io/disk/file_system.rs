@@ -5,13 +5,42 @@
 //! SIGBUS.
 #![allow(unsafe_code)] // system calls that the standard library does not have
 
+use std::ffi::CString;
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// `FS_NOCOW_FL` of linux/fs.h, the `C` attribute of chattr(1).
 const NO_COPY_ON_WRITE: libc::c_int = 0x0080_0000;
 /// `XFS_SUPER_MAGIC` of linux/magic.h.
 const XFS_MAGIC: i128 = 0x5846_5342;
+
+/// The size and use of the file system of `path`.
+pub(in crate::io) fn usage(path: &Path) -> io::Result<libc::statvfs> {
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    let mut found = core::mem::MaybeUninit::<libc::statvfs>::uninit();
+    // SAFETY: `path` is a terminated string and `found` has room for the result; both outlive the call.
+    if unsafe { libc::statvfs(path.as_ptr(), found.as_mut_ptr()) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the call succeeded, so it filled the structure.
+    Ok(unsafe { found.assume_init() })
+}
+
+/// The free inodes of the file system of `path`. `None` if it has no fixed number, like btrfs.
+pub(super) fn free_inodes(path: &Path) -> Option<u64> {
+    usage(path).ok().filter(|found| found.f_files > 0).map(|found| found.f_favail)
+}
+
+/// Names the cause if `path` could not be created for lack of inodes. The kernel calls that a lack of space.
+pub(super) fn explain_creation(path: &Path, error: io::Error) -> io::Error {
+    if error.kind() == ErrorKind::StorageFull && path.parent().and_then(free_inodes) == Some(0) {
+        return io::Error::new(ErrorKind::StorageFull, "the file system has no free inodes");
+    }
+    error
+}
 
 /// Whether the file is on tmpfs.
 pub(in crate::io) fn is_in_memory(file: &File) -> bool {

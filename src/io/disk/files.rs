@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::direct::{Direct, SharedRing};
-use super::file_system::{is_in_memory, overwrite_in_place};
+use super::file_system::{free_inodes, is_in_memory, overwrite_in_place};
 use super::host_files::is_host_file;
 use super::ownership::Owner;
 use super::recyclable::{can_recycle, open_pinned};
@@ -196,6 +196,10 @@ impl Disk for HostDisk {
 
     fn space_left(&self) -> io::Result<Option<u64>> {
         self.free_bytes().map(Some)
+    }
+
+    fn files_left(&self) -> Option<u64> {
+        free_inodes(&self.directory)
     }
 }
 

@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use super::file_system::explain_creation;
 use crate::io::net::peer::Peer;
 use crate::journal::state::node_state::NODE_STATE_NAME;
 
@@ -47,7 +48,8 @@ impl Owner {
 
     /// Creates a file for this owner. Fails with `AlreadyExists` if the name is taken.
     pub(crate) fn create(self, options: &OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
-        let file = options.clone().create_new(true).mode(mode).open(path)?;
+        let file = options.clone().create_new(true).mode(mode).open(path);
+        let file = file.map_err(|error| explain_creation(path, error))?;
         self.assign(&file)?;
         Ok(file)
     }
@@ -104,7 +106,9 @@ impl Owner {
     pub(crate) fn create_directory(self, path: &Path, mode: u32) -> io::Result<()> {
         match DirBuilder::new().mode(mode).create(path) {
             Ok(()) if self.0.is_some() => self.assign(&open_directory(path)?),
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                Err(explain_creation(path, error))
+            }
             _ => Ok(()),
         }
     }

@@ -8,7 +8,6 @@
 //! <tier>/shared.words            what the node shares with tools (io::shared_page)
 //! <data directory>/hot.path      where the tier is, for tools; then, whose: a copied data directory has none
 //! ```
-#![allow(unsafe_code)] // one call: free space of a file system
 
 use core::fmt;
 use std::fs::{self, File, TryLockError};
@@ -19,7 +18,7 @@ use std::path::{Path, PathBuf};
 use super::mapping::{MappedMemory, MappedView, map_segment};
 use super::spares::Spares;
 use super::tier_place::{Place, choose, prepare};
-use crate::io::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place};
+use crate::io::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place, usage};
 use crate::io::disk::files::Held;
 use crate::io::disk::ownership::Owner;
 use crate::io::process::background;
@@ -321,15 +320,7 @@ pub(in crate::io) fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError
 /// # Errors
 /// The host's.
 pub fn free_bytes(path: &Path) -> io::Result<u64> {
-    use std::os::unix::ffi::OsStrExt;
-    let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-    let mut found = core::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `path` is a terminated string and `found` has room for the result; both outlive the call.
-    if unsafe { libc::statvfs(path.as_ptr(), found.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the call succeeded, so it filled the structure.
-    let found = unsafe { found.assume_init() };
+    let found = usage(path)?;
     Ok(found.f_bavail * found.f_frsize)
 }
 

@@ -125,6 +125,10 @@ pub struct Keeper<D: Disk, H: HotTier> {
     events: VecDeque<KeeperEvent>,
     /// Segments made from spares.
     pub(crate) recycled: u64,
+    /// [`Disk::files_left`] at the last check of the free space.
+    pub(crate) files_left: Option<u64>,
+    /// The text of the last failure, until it is taken.
+    pub(crate) error: Option<String>,
     pub(crate) mutants: Mutants,
 }
 
@@ -184,6 +188,8 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             catch_up_to: Position(0),
             events,
             recycled: 0,
+            files_left: None,
+            error: None,
             mutants: Mutants::NONE,
         }
     }
@@ -258,6 +264,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             self.events.push_back(KeeperEvent::HotTierRecreated);
             self.retry_now();
         }
+        self.files_left = self.disk.files_left();
         let left = self.space_left().ok().flatten();
         let word = left.map_or(0, |bytes| bytes.saturating_add(1));
         self.shared.words().free_bytes.store(word, Ordering::Relaxed);
@@ -408,6 +415,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     /// Removes the failed step's partial file and schedules a retry with exponential backoff.
     fn block(&mut self, now: Nanos, step: KeeperStep, error: &io::Error) {
         let base = self.next;
+        self.error = Some(error.to_string());
         self.lacked_room =
             step == KeeperStep::DurableFile && error.kind() == io::ErrorKind::StorageFull;
         match step {

@@ -192,6 +192,10 @@ pub trait Disk {
     fn space_left(&self) -> io::Result<Option<u64>> {
         Ok(None)
     }
+    /// How many more files can be created. `None`, the default, means no limit or an unknown one.
+    fn files_left(&self) -> Option<u64> {
+        None
+    }
     /// Whether the file may be renamed and overwritten instead of deleted: nobody has it open, it has
     /// no other name, and overwriting it needs no space. The default, false, turns recycling off.
     fn can_recycle(&self, _name: &str) -> bool {

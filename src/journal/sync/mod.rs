@@ -231,9 +231,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         match done {
             Ok(done) => work += done,
             Err(failure) => {
-                self.shared.words().sync_failed.store(1, Ordering::Release);
-                self.outbox.failed = Some(SyncToCore::Failed);
-                self.failure = Some(failure);
+                self.fail(failure);
                 work += 1;
             }
         }
@@ -276,11 +274,31 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     }
 
     /// Finds out now, instead of under load, whether the storage refuses joint writes.
+    /// A failure of the disk itself is final, as in a batch.
     #[cfg(feature = "io")]
     pub(crate) fn probe_joint_writes(&mut self) {
         let base = seal_base(self.durable.position, self.log_start, self.settings.segment_bytes);
-        let file = self.disk.open(&segment_name(base));
-        self.appender.joint.refusal = file.and_then(|mut file| file.write_together(&[])).err();
+        // The first batch reports a file that cannot be opened.
+        let Ok(mut file) = self.disk.open(&segment_name(base)) else { return };
+        match file.write_together(&[]) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                self.appender.joint.refusal = Some(error);
+            }
+            Err(error) => self.fail(failed("reading", base)(error)),
+        }
+    }
+
+    /// Makes the next step write and sync a seal even if the log is idle, to show that the disk works.
+    #[cfg(feature = "io")]
+    pub(crate) fn probe_disk(&mut self) {
+        self.settle_at = Some(Nanos(0));
+    }
+
+    fn fail(&mut self, failure: SyncFailure) {
+        self.shared.words().sync_failed.store(1, Ordering::Release);
+        self.outbox.failed = Some(SyncToCore::Failed);
+        self.failure = Some(failure);
     }
 
     /// Changes the settle delay, and makes a pending settle due at once. A clean shutdown passes 0.

@@ -233,7 +233,9 @@ impl<D: Disk> Retainer<D> {
         let uncovered = mutants.has(Mutant::TrimUncovered)
             && matches!(self.view.pin, Some(Pin::Snapshots | Pin::Member(_)));
         if self.view.pin.is_some() && !uncovered {
-            return reviewed.map(|()| false);
+            reviewed?;
+            self.view.failure = None;
+            return Ok(false);
         }
         if self.verified != kept {
             return self.verify(&kept, pace);

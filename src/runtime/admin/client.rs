@@ -111,6 +111,21 @@ impl AdminClient<'_> {
         decode(&self.ask("status")?)
     }
 
+    /// Has the node write to its log's disk, and returns whether that was synced within `timeout`. An
+    /// older release cannot be asked, and passes.
+    #[cfg(feature = "cli")]
+    pub(crate) fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
+        let begin = Instant::now();
+        let Some(request) = self.ask("probe-disk")?["request"].as_u64() else { return Ok(true) };
+        while self.status()?.disk.probed < request {
+            if begin.elapsed() >= timeout {
+                return Ok(false);
+            }
+            sleep(POLL_INTERVAL);
+        }
+        Ok(true)
+    }
+
     /// Requests a snapshot, and waits until it is on disk.
     pub(crate) fn snapshot(self, timeout: Duration) -> Result<Snapshot, AdminError> {
         let begin = Instant::now();

@@ -75,6 +75,7 @@ pub(crate) enum Command {
     Credential,
     Upgrade,
     FinalizeUpgrade,
+    ProbeDisk,
 }
 
 const COMMANDS: &[(&str, Command, Role)] = &[
@@ -109,6 +110,7 @@ const COMMANDS: &[(&str, Command, Role)] = &[
     ("credential", Command::Credential, Role::Operate),
     ("upgrade", Command::Upgrade, Role::View),
     ("upgrade-finalize", Command::FinalizeUpgrade, Role::Operate),
+    ("probe-disk", Command::ProbeDisk, Role::View),
 ];
 
 /// The error of a command that only the leader runs. Released tools look for these words.
@@ -164,6 +166,7 @@ impl<'a> Request<'a> {
             | Credential
             | Command::Group
             | Command::Export
+            | Command::ProbeDisk
             | Command::Recover => false,
             _ => true,
         }

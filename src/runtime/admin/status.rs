@@ -241,6 +241,9 @@ objects! {
         write_mode: String,
         write_mode_reason: Option<String>,
         io_uring_batches: u64,
+        free_inodes: Option<u64>,
+        allocation_error: Option<String>,
+        probed: u64,
     }
 
     /// The output server. All but `connected` and `stalled` are totals since the node started.

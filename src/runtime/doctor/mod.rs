@@ -4,6 +4,7 @@
 //! are safe beside a running group.
 
 mod catch_up;
+mod cpu_quota;
 mod diagnose;
 pub mod host;
 mod local;
@@ -58,6 +59,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     let (own, others) = (&members[0], &members[1..]);
 
     let mut checks = local::host(settings, options.tuning);
+    checks.push(cpu_quota::check(settings, admin_answers));
     checks.extend(local::subscribers(settings));
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);

@@ -252,7 +252,11 @@ fn storage(page: &mut Page, status: &Status) {
     page.histogram("sync_duration_seconds", help, &status.latency.sync);
     page.metric("disk_free_bytes", "Free space of the data directory's file system.")
         .optional(status.disk.free_bytes);
+    page.metric("disk_free_inodes", "Free inodes of that file system, if it has a fixed number.")
+        .optional(status.disk.free_inodes);
     disk_state(page, &status.disk.state);
+    page.metric("retention_failing", "1 while the oldest segment cannot be archived or deleted.")
+        .value(u8::from(status.retention.failure.is_some()));
     let snapshot = &status.snapshot;
     page.metric("snapshots", "Snapshots on disk.").value(status.retention.snapshots.len());
     page.metric("snapshot_position_bytes", "The log position of the newest snapshot.")

@@ -260,12 +260,17 @@ impl<E: Storage> SyncThread<E> {
             self.share_write_mode();
             background::enter_if(sync_gives_way(self.shared.words()));
             let syncs = self.shared.words().syncs.load(Ordering::Relaxed);
+            let probes = self.activity.probes_asked.load(Ordering::Relaxed);
+            if probes != self.activity.probes_done.load(Ordering::Relaxed) {
+                self.syncer.probe_disk();
+            }
             let work = self.syncer.step(now);
             self.ring_keeper();
             let took_ns = self.clock.now().since(now);
             cycles.took(work > 0, took_ns);
             if self.shared.words().syncs.load(Ordering::Relaxed) != syncs {
                 self.durations.record(took_ns);
+                self.activity.probes_done.store(probes, Ordering::Relaxed);
             }
             cycles.share(self.shared.words());
             if work > 0 {
@@ -356,6 +361,16 @@ impl<E: Storage> SegmentAllocatorThread<E> {
         )
     }
 
+    /// Must precede the sending of an event, whose text is made from the allocator's error.
+    fn share_activity(&mut self) {
+        self.activity.recycled_segments.store(self.keeper.recycled, Ordering::Relaxed);
+        let mut allocation = self.activity.allocation();
+        allocation.free_inodes = self.keeper.files_left;
+        if let Some(error) = self.keeper.error.take() {
+            allocation.error = Some(error);
+        }
+    }
+
     /// Runs until the node ends.
     pub(crate) fn run(mut self) {
         let mut quiet: u32 = 0;
@@ -365,7 +380,7 @@ impl<E: Storage> SegmentAllocatorThread<E> {
             background::enter_if(keeps_up(self.shared.words()) && !self.keeper.is_behind());
             self.keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
             let work = self.keeper.step(now);
-            self.activity.recycled_segments.store(self.keeper.recycled, Ordering::Relaxed);
+            self.share_activity();
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());
             while let Some(event) = self.keeper.poll_event() {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::cluster::settings::ClusterSettings;
 use super::cluster::{membership, service_version, sites, skip, upgrade};
+use super::storage::disk_health;
 use super::thread::ControlThread;
 use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
@@ -190,6 +191,7 @@ impl ControlThread {
             }
             Command::Stop => self.request_stop(argument, who, now),
             Command::Snapshot => self.storage.snapshots.request(),
+            Command::ProbeDisk => disk_health::request_probe(&self.storage.activity),
             Command::Set => match service_version::value_in(argument) {
                 Some(value) => service_version::request(&mut self.controller, value, who),
                 None => ClusterSettings::set(&mut self.controller, argument, who),

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::snapshots::report_unusable;
 use crate::control::holdings::Holdings;
 use crate::control::message::Envelope;
-use crate::io::disk::archive::ArchiveFolder;
+use crate::io::disk::archive::{ArchiveFolder, Archiver};
 use crate::journal::Disk;
 use crate::journal::segment::retention::Pin;
 use crate::replica::maintenance::retainer::{
@@ -76,9 +76,10 @@ pub(crate) fn release_below_bytes(settings: &Settings) -> u64 {
 }
 
 /// Copies segments into a folder before they leave.
-pub(crate) fn archive<D: Disk>(folder: ArchiveFolder) -> Archive<D> {
+pub(crate) fn archive<D: Disk<File: Send + 'static>>(folder: ArchiveFolder) -> Archive<D> {
+    let mut archiver = Archiver::new(folder);
     Box::new(move |disk: &D, name: &str, pace: Paced<'_>| {
-        folder.keep(name, &disk.open(name)?, pace)
+        archiver.keep(name, || disk.open(name), pace)
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::control::disk::{DiskFacts, DiskWatch};
 use crate::journal::segment::allocator::{KeeperEvent, KeeperStep};
@@ -17,10 +17,14 @@ pub(crate) fn status(
     activity: &DiskActivity,
 ) -> status::Disk {
     let DiskFacts { free_bytes, blocked, .. } = DiskFacts::of(words);
+    let allocation = activity.allocation();
     status::Disk {
         state: watch.state().name().to_owned(),
         free_bytes,
+        free_inodes: allocation.free_inodes,
         segments_blocked: blocked,
+        allocation_error: allocation.error.clone().filter(|_| blocked),
+        probed: activity.probes_done.load(Relaxed),
         recycled_segments: activity.recycled_segments.load(Relaxed),
         write_mode: if activity.io_uring.load(Relaxed) { "io_uring" } else { "pwrite" }.to_owned(),
         write_mode_reason: activity.fallback.get().cloned(),
@@ -28,18 +32,28 @@ pub(crate) fn status(
     }
 }
 
-pub(crate) fn report_allocator(event: KeeperEvent, events: &mut EventSink) {
+/// The admin command `probe-disk`. The status reports the returned number as `probed` once a write is synced.
+pub(crate) fn request_probe(activity: &DiskActivity) -> Value {
+    json!({"request": activity.probes_asked.fetch_add(1, Relaxed) + 1})
+}
+
+pub(crate) fn report_allocator(
+    event: KeeperEvent,
+    activity: &DiskActivity,
+    events: &mut EventSink,
+) {
     match event {
         KeeperEvent::Blocked { step, base, kind } => {
             let (what, key) = match step {
                 KeeperStep::DurableFile => ("file", "node.data_dir"),
                 KeeperStep::HotSegment => ("memory", "node.hot_dir"),
             };
+            let error = activity.allocation().error.clone().unwrap_or_else(|| kind.to_string());
             let text = format!(
-                "cannot allocate the {what} of the segment at {base}: {kind}. Retrying; commands \
+                "cannot allocate the {what} of the segment at {base}: {error}. Retrying; commands \
                  are rejected once the log reaches it. Check {key}"
             );
-            let fields = json!({"segment": base.0, "key": key, "error": kind.to_string()});
+            let fields = json!({"segment": base.0, "key": key, "error": error});
             events.emit(EventCode::SEGMENT_ALLOCATION_FAILED, text, fields);
         }
         KeeperEvent::Resumed { base } => events.emit(

@@ -38,7 +38,7 @@ impl NodeStorage {
     /// Reports the failures of the threads that write the log.
     pub(super) fn report_failures(&self, events: &mut EventSink) {
         for event in self.allocator.try_iter() {
-            disk_health::report_allocator(event, events);
+            disk_health::report_allocator(event, &self.activity, events);
         }
         for failure in self.sync_failures.1.try_iter() {
             events.emit(EventCode::DISK_FAILED, &failure, json!({"error": failure}));
