@@ -7,4 +7,6 @@ mod loss;
 mod memory;
 mod outputs;
 mod owners;
+mod power_loss;
 mod support;
+mod volatile_disk;

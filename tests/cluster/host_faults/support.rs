@@ -127,6 +127,11 @@ impl Mount {
         status.success().then(|| Self(target.to_owned()))
     }
 
+    /// Takes over a mount that the caller has made.
+    pub(crate) fn adopt(target: &Path) -> Self {
+        Self(target.to_owned())
+    }
+
     pub(crate) fn memory(size: &str, target: &Path) -> Self {
         Self::new(&["-t", "tmpfs", "-o", &format!("size={size}")], "none", target).unwrap()
     }
