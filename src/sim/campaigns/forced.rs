@@ -191,7 +191,7 @@ impl World {
             return Err(Violation::new("overwrite", text));
         };
         self.coverage.hit("overwritten-log-discarded", 1);
-        let machine = &mut self.machines[node];
+        let machine = &self.machines[node];
         let at = match (lost.keep[node].take(), conflict) {
             (Some(Parts::Behind(from)), Conflict::ExtraEntries) => {
                 match LogFiles::new(&machine.disk, machine.segment_bytes).look_at(GROUP, from) {
@@ -201,7 +201,6 @@ impl World {
             }
             _ => None,
         };
-        let discarded = machine.give_up(&self.plan, at);
-        discarded.map_err(|error| Violation::recovery(format!("node {node}: {error}")))
+        self.discard_log(node, at)
     }
 }

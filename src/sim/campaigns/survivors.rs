@@ -32,6 +32,7 @@ use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::link::Recency;
 use crate::replica::{Doing, Observation};
 use crate::sim::check::Violation;
+use crate::sim::faults::interruptions::Interrupt;
 use crate::sim::faults::members::configured;
 use crate::sim::faults::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
 use crate::sim::faults::{Fault, Strike};
@@ -126,6 +127,22 @@ pub(crate) fn survivors_list(
 }
 
 impl Lost {
+    /// For the recovery of a stopped survivor, whose history stays.
+    fn new(survivor: usize, plan: &Plan, since: Nanos) -> Self {
+        Self {
+            survivor,
+            online: false,
+            overwriting: Overwriting::Off,
+            down: 0,
+            know_more: 0,
+            keep: vec![None; plan.nodes],
+            overwrites: false,
+            since,
+            before: Vec::new(),
+            answered: BTreeSet::new(),
+        }
+    }
+
     /// Records a reply to a client.
     pub(crate) fn record_reply(&mut self, ended: &Ended) {
         // Ignore earlier commands: replies from the lost nodes may still be in flight.
@@ -187,26 +204,24 @@ impl World {
             return Ok(());
         }
         let survivor = able[self.fault_random.below(able.len() as u64) as usize];
-        let (down, know_more, keep) = (0, 0, vec![None; self.plan.nodes]);
-        let (since, before, answered) = (self.now, Vec::new(), BTreeSet::new());
-        let (overwrites, overwriting) = (self.fault_random.below(2) == 0, Overwriting::Off);
+        let overwrites = self.fault_random.below(2) == 0;
         let online = !self.plan.observers[survivor] && self.fault_random.below(2) == 0;
-        self.lost = Some(Lost {
-            survivor,
-            online,
-            overwriting,
-            down,
-            know_more,
-            keep,
-            overwrites,
-            since,
-            before,
-            answered,
-        });
+        self.lost = Some(Lost { online, overwrites, ..Lost::new(survivor, &self.plan, self.now) });
+        self.interruptions.when = Interrupt::AtRandom;
         if !(online && self.fault_random.below(2) == 0 && self.begin_doubt()?) {
             self.approach_loss();
         }
         Ok(())
+    }
+
+    /// Begins the phase in a scenario: the other nodes are lost now, and return with their disks.
+    #[cfg(test)]
+    #[cfg(feature = "sim")]
+    pub(crate) fn lose_all_but(&mut self, survivor: usize) {
+        self.paths.heal();
+        self.phase = Phase::Lost(Stage::Loss);
+        self.lost = Some(Lost::new(survivor, &self.plan, self.now));
+        self.recover_offline(survivor, self.know_more_than(survivor));
     }
 
     /// Schedules the loss, and may isolate the survivor until then, so that it lags.
@@ -381,8 +396,7 @@ impl World {
             self.coverage.hit(what, 1);
             self.trace.line(self.now, || format!("node {node}: gives up what is behind {at:?}"));
             self.crash(node);
-            let given = self.machines[node].give_up(&self.plan, at);
-            given.map_err(|error| Violation::recovery(format!("node {node}: {error}")))?;
+            self.discard_log(node, at)?;
             self.schedule(self.now.plus(1), Event::Start(node));
         }
         Ok(true)

@@ -6,6 +6,7 @@ pub(super) mod foreign_disks;
 pub(super) mod hints;
 pub(super) mod host_faults;
 pub(super) mod identities;
+pub(super) mod interruptions;
 pub(super) mod locations;
 pub(super) mod members;
 pub(super) mod nemesis;

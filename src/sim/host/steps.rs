@@ -252,6 +252,7 @@ impl World {
         let local = self.machines[node].clock.local(self.now);
         self.choose_build(node);
         self.pause_at_start(node);
+        self.interrupt_opening(node)?;
         let started = self.machines[node].start(&self.plan, local, seed);
         if let Some(why) = self.machines[node].stopped {
             return Err(Violation::service_stopped(node, why));

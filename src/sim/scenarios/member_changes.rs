@@ -1,12 +1,15 @@
-//! Member changes that leave a node outside the group, or the group with one voter.
+//! Member changes that a crash interrupts, and those that leave a node outside the cluster, or the
+//! cluster with one voter.
 
 use super::nemesis::{corrupt_first_segment, long_log};
 use super::stage::Stage;
 use super::{Fault, MS, Script};
+use crate::frame::members::{ListedMember, MemberRole};
 use crate::replica::Doing;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::Part;
 use crate::sim::world::Event;
+use crate::types::NodeId;
 
 // Values of `sides` that select what `Fault::Members` does to a voter.
 const DEMOTE: u64 = 0;
@@ -91,4 +94,77 @@ fn run_does_not_wait_for_the_repair_of_the_last_member() -> Result<(), Violation
     corrupt_first_segment(&mut stage, 0)?;
     assert_eq!(stage.end()?.outcome.coverage.of("file-repaired"), 0);
     Ok(())
+}
+
+/// The member that is changed. It never leads before it is promoted.
+const SUBJECT: usize = 3;
+
+/// How far a member change has come.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Requested,
+    Appended,
+    Replicated,
+    Committed,
+}
+
+/// Crashes each of `victims` at `step` for its time in ms, and repeats `change` until it gives `role`.
+fn interrupt_change(
+    (earlier, change, role): (Option<u64>, u64, MemberRole),
+    step: Step,
+    victims: &[(usize, u64)],
+) -> Result<(), Violation> {
+    let mut script = Script::of(4).priorities(&[1, 1, 1, 0]);
+    (script.plan.chaos_ns, script.plan.clients, script.plan.commands) = (2500 * MS, 1, 100);
+    script.plan.members_change = true;
+    let mut stage = script.serving();
+    earlier.map_or(Ok(()), |earlier| stage.change(SUBJECT, earlier))?;
+    let role_on = |stage: &Stage, node: usize| {
+        let list = &stage.process(node).core.list().list;
+        list.find(NodeId(SUBJECT as u16)).and_then(ListedMember::role)
+    };
+    stage.inject(Fault::Members, SUBJECT, change);
+    stage.until_so(|stage| match step {
+        Step::Requested => stage.process(0).change.is_some(),
+        Step::Appended => role_on(stage, 0) == Some(role),
+        Step::Replicated => role_on(stage, 1) == Some(role),
+        Step::Committed => stage.process(0).change.is_none(),
+    })?;
+    for &(node, down_ms) in victims {
+        stage.world.crash(node);
+        stage.world.schedule(stage.world.now.plus(down_ms * MS), Event::Start(node));
+    }
+    let mut is_done = false;
+    while stage.now_ms() < 2400 {
+        stage.run(100)?;
+        let Some(leader) = (0..4).find(|node| stage.serves(*node)) else { continue };
+        let has_role = role_on(&stage, leader) == Some(role);
+        assert!(has_role || !is_done, "a committed change was lost");
+        is_done = has_role && stage.process(leader).change.is_none();
+        if !has_role {
+            stage.inject(Fault::Members, SUBJECT, change);
+        }
+    }
+    assert!(is_done, "{role:?} at {step:?}, {victims:?}");
+    stage.end().map(drop)
+}
+
+#[test]
+fn member_change_survives_a_crash_at_every_step() {
+    let changes = [
+        (None, DEMOTE, MemberRole::Observer),
+        (None, REMOVE, MemberRole::Removed),
+        (Some(DEMOTE), PRIORITY_1, MemberRole::Voter),
+        (Some(REMOVE), PRIORITY_1, MemberRole::Observer),
+    ];
+    // The leader returns before or after its successor is elected, and before or after the subject.
+    let orders: [&[_]; 3] = [&[(0, 20)], &[(0, 600), (SUBJECT, 20)], &[(0, 20), (SUBJECT, 600)]];
+    for change in changes {
+        for step in [Step::Requested, Step::Appended, Step::Replicated, Step::Committed] {
+            for victims in orders {
+                let result = interrupt_change(change, step, victims);
+                assert!(result.is_ok(), "{change:?} at {step:?}, {victims:?}: {result:?}");
+            }
+        }
+    }
 }

@@ -10,6 +10,7 @@ mod elections;
 mod failures;
 mod hints;
 mod holes;
+mod interruptions;
 mod locations;
 mod lost_segments;
 mod member_changes;

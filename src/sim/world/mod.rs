@@ -30,6 +30,7 @@ use crate::sim::check::{Checks, Subscribers, Violation};
 use crate::sim::faults::Strike;
 use crate::sim::faults::hints::Hints;
 use crate::sim::faults::identities::Credentials;
+use crate::sim::faults::interruptions::Interruptions;
 use crate::sim::faults::nemesis::Phase;
 use crate::sim::faults::replay::Captured;
 use crate::sim::host::catch_up::CatchUpMessage;
@@ -142,6 +143,7 @@ pub(crate) struct World {
     pub(crate) rot_random: Prng,
     pub(crate) host_random: Prng,
     pub(crate) hints: Hints,
+    pub(crate) interruptions: Interruptions,
     /// How far the one bad wall clock is off, ns.
     pub(crate) clock_error_ns: i64,
     /// When a start-up repair last ran a step.
@@ -273,6 +275,7 @@ impl World {
             rot_random: Prng::new(plan.seed ^ 0x524F_5421),
             host_random: Prng::new(plan.seed ^ 0x484F_5354),
             hints: Hints::new(plan.seed, plan.nodes),
+            interruptions: Interruptions::new(plan.seed),
             clock_error_ns: 0,
             repair_seen_at: Nanos(0),
             rotten: vec![None; plan.nodes],

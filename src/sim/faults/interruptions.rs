@@ -1,0 +1,179 @@
+//! Crashes a node at a chosen disk operation of a forced recovery or a discard. The node then
+//! starts again, and the operator repeats the command if that start has undone it.
+//!
+//! The campaign that runs the operation checks the result. The coverage shows which step was hit.
+
+use crate::frame::Predecessor;
+use crate::journal::Disk;
+use crate::journal::state::node_state::{NodeState, NodeStateStore};
+use crate::sim::check::Violation;
+use crate::sim::host::machine::{Alone, GROUP};
+use crate::sim::world::World;
+use crate::stream::prng::Prng;
+use crate::types::{NodeId, Position};
+
+/// The steps after which a node can crash.
+#[cfg(test)]
+#[cfg(feature = "sim")]
+pub(crate) const INTERRUPTED_STATES: [&str; 9] = [
+    "opening-not-begun",
+    "opening-undone-at-start",
+    "opening-finished-at-start",
+    "opening-entered",
+    "discard-not-begun",
+    "discard-saved",
+    "discard-recorded",
+    "whole-discard-not-begun",
+    "whole-discard-recorded",
+];
+
+/// Most operations write, sync or rename less often than this.
+const CHANGES_MAX: u64 = 96;
+
+/// Where operations are interrupted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Interrupt {
+    Never,
+    /// Every second operation, at a random step.
+    AtRandom,
+    /// After this many changes of the disk.
+    #[cfg(test)]
+    #[cfg(feature = "sim")]
+    After(u64),
+}
+
+pub(crate) struct Interruptions {
+    pub(crate) when: Interrupt,
+    random: Prng,
+    /// Bit mask of the nodes that have been interrupted. Their next attempt succeeds.
+    struck: u32,
+}
+
+impl Interruptions {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { when: Interrupt::Never, random: Prng::new(seed ^ 0x5354_4550), struck: 0 }
+    }
+
+    /// The number of disk changes after which `node` crashes, if it does.
+    fn draw(&mut self, node: usize) -> Option<u64> {
+        let changes = match self.when {
+            _ if self.struck >> node & 1 == 1 => return None,
+            Interrupt::AtRandom if self.random.below(2) == 0 => self.random.below(CHANGES_MAX),
+            Interrupt::Never | Interrupt::AtRandom => return None,
+            #[cfg(test)]
+            #[cfg(feature = "sim")]
+            Interrupt::After(changes) => changes,
+        };
+        self.struck |= 1 << node;
+        Some(changes)
+    }
+}
+
+impl World {
+    /// Precedes a start that would force a generation, and may replace it by an interrupted one.
+    pub(crate) fn interrupt_opening(&mut self, node: usize) -> Result<(), Violation> {
+        if let Some(Alone::Survivor | Alone::Confirmed { .. }) = self.machines[node].alone
+            && let Some(changes) = self.interruptions.draw(node)
+            && !self.crash_while_opening(node, changes)?
+        {
+            self.machines[node].alone = Some(Alone::Survivor);
+        }
+        Ok(())
+    }
+
+    /// Crashes the node after `changes`, lets it start once, and leaves it down. Returns whether it
+    /// has opened its generation.
+    fn crash_while_opening(&mut self, node: usize, changes: u64) -> Result<bool, Violation> {
+        let before = self.stored_state(node)?.leadership.generation;
+        let local = self.machines[node].clock.local(self.now);
+        let machine = &mut self.machines[node];
+        machine.disk.stop_after(changes);
+        let result = machine.start(&self.plan, local, changes);
+        let is_interrupted = machine.disk.has_stopped();
+        machine.crash_process();
+        if !is_interrupted {
+            result.map_err(|error| failed(node, &error))?;
+        }
+        let left = self.stored_state(node)?;
+        let is_entered = left.leadership.generation != before;
+        // Before that, a power loss would take entries that the campaign counts on.
+        if left.is_opening() || is_entered {
+            self.maybe_lose_power(node);
+        }
+        let machine = &mut self.machines[node];
+        let started = machine.start(&self.plan, local, changes);
+        let is_open = started.map_err(|error| failed(node, &error))?.fence.generation != before;
+        machine.crash_process();
+        let step = match (left.is_opening(), is_open) {
+            (false, false) => "opening-not-begun",
+            (true, false) => "opening-undone-at-start",
+            (true, true) => "opening-finished-at-start",
+            (false, true) => "opening-entered",
+        };
+        if is_interrupted {
+            self.count_step(node, step, changes);
+        }
+        Ok(is_open)
+    }
+
+    /// Discards the log of a stopped node after `at`, or all of it. This may be interrupted, and
+    /// the node then finds its divergence again.
+    pub(crate) fn discard_log(
+        &mut self,
+        node: usize,
+        at: Option<Predecessor>,
+    ) -> Result<(), Violation> {
+        let Some(changes) = self.interruptions.draw(node) else {
+            let discarded = self.machines[node].give_up(&self.plan, at);
+            return discarded.map_err(|error| failed(node, &error));
+        };
+        let (epoch, saved) = (self.stored_state(node)?.cut_epoch(), self.saved_files(node));
+        let machine = &mut self.machines[node];
+        machine.disk.stop_after(changes);
+        let result = machine.give_up(&self.plan, at);
+        if !machine.disk.has_stopped() {
+            machine.disk.stop_after(u64::MAX);
+            return result.map_err(|error| failed(node, &error));
+        }
+        machine.crash_process();
+        let recorded = self.stored_state(node)?.truncation.filter(|it| it.epoch > epoch);
+        let step = match recorded {
+            Some(truncation) if truncation.at.position == Position(0) => "whole-discard-recorded",
+            Some(_) => "discard-recorded",
+            None if at.is_none() => "whole-discard-not-begun",
+            None if self.saved_files(node) > saved => "discard-saved",
+            None => "discard-not-begun",
+        };
+        self.count_step(node, step, changes);
+        self.maybe_lose_power(node);
+        Ok(())
+    }
+
+    fn maybe_lose_power(&mut self, node: usize) {
+        if self.interruptions.random.below(2) == 0 {
+            let seed = self.interruptions.random.next_u64();
+            self.power_off(node, seed);
+        }
+    }
+
+    fn count_step(&mut self, node: usize, step: &'static str, changes: u64) {
+        self.trace.line(self.now, || format!("node {node}: crashes at change {changes}: {step}"));
+        self.coverage.hit(step, 1);
+    }
+
+    fn stored_state(&self, node: usize) -> Result<NodeState, Violation> {
+        let id = NodeId(node as u16);
+        let store = NodeStateStore::open(&self.machines[node].disk, GROUP, id);
+        let state = store.map_err(|error| failed(node, &error))?.state();
+        Ok(state.unwrap_or_else(|| NodeState::blank(GROUP, id)))
+    }
+
+    fn saved_files(&self, node: usize) -> usize {
+        let names = self.machines[node].disk.list().unwrap_or_default();
+        names.iter().filter(|name| name.starts_with("quarantine/")).count()
+    }
+}
+
+fn failed(node: usize, error: &dyn core::fmt::Display) -> Violation {
+    Violation::recovery(format!("node {node}: {error}"))
+}
