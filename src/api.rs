@@ -23,8 +23,8 @@ pub mod config {
 ///
 /// [`Host`](environment::Host) is the default. Pass your own to [`EngineBuilder::environment`], for
 /// example for a kernel-bypass network card. `(mine, Host)` replaces only the transport, and
-/// `(Host, mine)` only the storage. Calls are dispatched statically. Test an implementation with
-/// [`conformance`].
+/// `(Host, mine)` only the storage. The core thread calls the network and the segment memory
+/// statically; all other calls are dynamic. Test an implementation with [`conformance`].
 ///
 /// [`EngineBuilder::environment`]: crate::EngineBuilder::environment
 /// [`conformance`]: crate::conformance

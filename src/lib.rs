@@ -91,6 +91,8 @@ pub mod link;
 #[doc(hidden)]
 pub mod mutants;
 #[doc(hidden)]
+pub mod node;
+#[doc(hidden)]
 pub mod replica;
 #[cfg(feature = "io")]
 #[doc(hidden)]

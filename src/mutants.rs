@@ -221,6 +221,8 @@ pub enum Mutant {
     OverlookTakeover,
     /// A resent command gets the stored reply whatever its bytes.
     ReplyUncompared,
+    /// A wiring error: a node lists itself first in the digests of the members that peers compare.
+    OwnMemberFirst,
 }
 
 impl Mutant {
@@ -331,6 +333,7 @@ impl Mutant {
         (Self::KeepReplacedChannel, "keep-replaced-channel", &["fenced"]),
         (Self::OverlookTakeover, "overlook-takeover", &["fenced"]),
         (Self::ReplyUncompared, "reply-uncompared", &["same_bytes"]),
+        (Self::OwnMemberFirst, "own-member-first", &["liveness"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

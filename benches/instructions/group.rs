@@ -3,31 +3,18 @@
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use quorate::client::{Client, ClientSettings, ClientState};
-use quorate::frame::Predecessor;
-use quorate::frame::levels::LEVEL_5;
-use quorate::limits::{
-    COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES, SEGMENT_BYTES_DEFAULT,
-    SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
-};
-use quorate::link::{
-    ControlLink, ControlToCore, CoreWakers, Durability, Identity, KeeperLink, NoWake, Rung, Shared,
-    SharedWords, SyncLink, link,
-};
-use quorate::mutants::Mutants;
-use quorate::replica::{Core, CoreSettings, Now, Peer, Start};
-use quorate::session::{State, StateLimits};
+use quorate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES};
+use quorate::node::{CoreParts, test_settings};
+use quorate::replica::Now;
 use quorate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate::stream::transport::network::{Destination, Network};
-use quorate::types::{
-    Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Term, Timestamp,
-};
+use quorate::types::{GroupId, Nanos, NodeId, Timestamp};
 use zerocopy::IntoBytes;
 
 use crate::counted;
-use crate::memory::{Memory, log};
+use crate::memory::Memory;
 use crate::numbering::Numbering;
 
 const GROUP: GroupId = GroupId(3);
@@ -62,16 +49,9 @@ struct End {
     batch: Letters,
 }
 
-struct Node {
-    core: Core<End, Memory, Numbering>,
-    control: ControlLink,
-    /// Nobody is at these ends: nothing waits for a disk, and one segment is enough.
-    _others: (SyncLink<()>, KeeperLink<Memory, ()>),
-}
-
 /// The group, and its client.
 pub(crate) struct Group {
-    nodes: Vec<Node>,
+    nodes: Vec<CoreParts<End, Memory, Numbering>>,
     client: Client<End>,
     now: Nanos,
 }
@@ -132,52 +112,6 @@ impl Network for End {
     }
 }
 
-/// What a node has when nobody sets anything, but that nothing waits for disks.
-fn settings(node: u16) -> CoreSettings {
-    let peer = |n| Peer { node: NodeId(n), address: address(n), voter: true };
-    CoreSettings {
-        group: GROUP,
-        identity: Identity {
-            node: NodeId(node),
-            incarnation: Incarnation(0),
-            provisional: false,
-            stateless: false,
-            generation: Generation::default(),
-            fence: Term(0),
-        },
-        peers: (0..NODES).map(peer).collect(),
-        segment_bytes: SEGMENT_BYTES_DEFAULT,
-        window_bytes: WINDOW_BYTES_DEFAULT,
-        command_bytes_max: COMMAND_BYTES_MAX,
-        durability: Durability { leader: Rung::Memory, follower: Rung::Memory },
-        heartbeat_ns: 10 * Nanos::MILLISECOND,
-        leader_timeout_ns: 150 * Nanos::MILLISECOND,
-        multicast: false,
-        hash_interval: 256,
-        in_flight_max: SESSION_IN_FLIGHT_MAX as u64,
-        session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
-        lane_pool_bytes: 1 << 20,
-        limits: StateLimits::default(),
-        lanes_max: 16,
-        seed: u64::from(node) + 1,
-        mutants: Mutants::NONE,
-    }
-}
-
-impl Node {
-    fn new(node: u16, end: End) -> Self {
-        let (core_link, control, sync, keeper) = link();
-        let settings = settings(node);
-        let shared: Shared = Arc::new(SharedWords::default());
-        let wakers = CoreWakers { control: Arc::new(NoWake), sync: Arc::new(NoWake) };
-        let state = State::new(Numbering::default(), settings.limits);
-        let start = Start { tail: Predecessor::genesis(GROUP), ..Start::default() };
-        let log = log(GROUP);
-        let core = Core::new(settings, end, log, state, core_link, shared, wakers, start);
-        Self { core, control, _others: (sync, keeper) }
-    }
-}
-
 impl Group {
     /// Node 0 leads, and the client is welcome.
     pub(crate) fn start() -> Self {
@@ -186,26 +120,17 @@ impl Group {
         let end = |own| End { own, boxes: Rc::clone(&boxes), batch: Letters::default() };
         let members = (0..NODES).map(address).collect();
         let client = Client::new(ClientSettings::new(GROUP, members, 7), end(NODES));
-        let nodes = (0..NODES).map(|node| Node::new(node, end(node))).collect();
+        let node = |node| {
+            let settings = test_settings(GROUP, NodeId(node), (0..NODES).map(address));
+            // Nothing waits for a disk, and one segment is enough.
+            let parts =
+                CoreParts::empty(settings, Numbering::default(), end(node), Some(Memory::new()));
+            parts.bootstrap(NodeId(node), NodeId(0));
+            parts
+        };
+        let nodes = (0..NODES).map(node).collect();
         let mut group =
             Self { nodes, client: client.expect("the defaults are good"), now: Nanos(1) };
-        let generation = Generation { counter: 1, random: 5 };
-        let leadership = Leadership { generation, term: Term(1) };
-        for (node, number) in group.nodes.iter().zip(0..) {
-            let role = if number == 0 {
-                ControlToCore::Lead(leadership)
-            } else {
-                ControlToCore::Follow { leadership, leader: NodeId(0) }
-            };
-            for order in [
-                ControlToCore::FoundingLevel(LEVEL_5),
-                ControlToCore::Fence(leadership),
-                ControlToCore::MayAckMemory(true),
-                role,
-            ] {
-                node.control.to_core.try_send(order).expect("room in the mailbox");
-            }
-        }
         while group.client.state() != ClientState::Open {
             group.turn(None);
             assert!(group.now < Nanos(Nanos::SECOND), "the client is not let in");

@@ -4,15 +4,13 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use quorate::io::disk::read_only::BesideDisk;
-use quorate::runtime::config::{GroupSettings, Settings};
+use quorate::runtime::Host;
+use quorate::runtime::config::GroupSettings;
+use quorate::runtime::erased::AnyService;
+use quorate::runtime::node::application::Application;
 use quorate::service::Service;
 
-use super::cluster::service_events::NewHandler;
-use super::cluster::{node, recover};
 use super::data::codec::Codec;
-use super::data::{replay, restore_check};
-use super::failure::Outcome;
 
 /// The name of the executable, if it runs a service of its own. It is global because clap builds
 /// the help without arguments.
@@ -35,34 +33,23 @@ pub(super) fn name() -> &'static str {
     CUSTOM_NAME.get().map_or("quorate", String::as_str)
 }
 
-/// The subcommands that need the service. Implemented by a function that creates the service in
-/// its initial state.
+/// Implemented by a function that creates the service in its initial state.
 pub(crate) trait Program {
-    fn node(&self, args: &node::Args, handler: Option<NewHandler>) -> u8;
-    fn recover(&self, args: &recover::Args) -> Outcome;
-    fn replay(&self, args: &replay::Args) -> Outcome;
-    fn check_backup(&self, backup: &BesideDisk, settings: &Settings) -> Result<(), String>;
-    fn codec(&self, group: &GroupSettings) -> Codec;
+    fn application(&self, group: &GroupSettings) -> Application;
 }
 
 impl<S: Service + Clone + 'static, F: Fn(&GroupSettings) -> S> Program for F {
-    fn node(&self, args: &node::Args, handler: Option<NewHandler>) -> u8 {
-        node::run(args, self, handler)
+    fn application(&self, group: &GroupSettings) -> Application {
+        Application::new::<Host, S>(self(group))
+    }
+}
+
+impl dyn Program + '_ {
+    pub(crate) fn service(&self, group: &GroupSettings) -> AnyService {
+        self.application(group).service
     }
 
-    fn recover(&self, args: &recover::Args) -> Outcome {
-        recover::run(args, self)
-    }
-
-    fn replay(&self, args: &replay::Args) -> Outcome {
-        replay::run(args, self)
-    }
-
-    fn check_backup(&self, backup: &BesideDisk, settings: &Settings) -> Result<(), String> {
-        restore_check::check(backup, settings, self(&settings.group))
-    }
-
-    fn codec(&self, group: &GroupSettings) -> Codec {
-        if is_custom() { Codec::custom(self(group)) } else { Codec::BuiltIn(group.service) }
+    pub(crate) fn codec(&self, group: &GroupSettings) -> Codec {
+        if is_custom() { Codec::custom(self.service(group)) } else { Codec::BuiltIn(group.service) }
     }
 }

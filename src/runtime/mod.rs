@@ -8,6 +8,7 @@ pub mod doctor;
 mod edge;
 pub mod engine;
 pub mod environment;
+pub(crate) mod erased;
 #[cfg(feature = "fix")]
 pub(crate) mod fix;
 #[cfg(feature = "http")]

@@ -265,6 +265,36 @@ impl<S: Service> State<S> {
             mutants: Mutants::NONE,
         }
     }
+    /// The same state, with the service in another form.
+    #[cfg(feature = "io")]
+    pub(crate) fn map_service<T>(self, convert: impl FnOnce(S) -> T) -> State<T> {
+        State {
+            sessions: self.sessions,
+            service: convert(self.service),
+            effects: self.effects,
+            output: self.output,
+            identities: self.identities,
+            feature_level: self.feature_level,
+            allows_runs: self.allows_runs,
+            sequence: self.sequence,
+            time: self.time,
+            term_started: self.term_started,
+            controls: self.controls,
+            members: self.members,
+            locations: self.locations,
+            schema: self.schema,
+            version: self.version,
+            upgraded: self.upgraded,
+            verifier: self.verifier,
+            stopped: self.stopped,
+            skipped: self.skipped,
+            timer_failures: self.timer_failures,
+            scratch: self.scratch,
+            reply_bytes: self.reply_bytes,
+            run_next: self.run_next,
+            mutants: self.mutants,
+        }
+    }
     #[must_use]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions

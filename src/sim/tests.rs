@@ -13,6 +13,16 @@ fn same_seed_produces_the_same_run() {
     }
 }
 
+#[test]
+fn wiring_error_in_the_constants_is_found() {
+    let mut plan = Plan::draw_short(0, Some(3));
+    plan.only(&[]);
+    assert!(run(&plan, false).violation.is_none());
+    plan.mutant = Some(crate::mutants::Mutant::OwnMemberFirst);
+    let (_, violation) = run(&plan, false).violation.expect("the nodes refuse each other");
+    assert_eq!(violation.checker, "liveness");
+}
+
 /// Runs three voters and two observers without faults. `far` is the observers' extra delay and loss.
 fn with_observers(far: (u64, u64)) -> Outcome {
     let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.chaos_ns < 20 * Nanos::SECOND;

@@ -17,6 +17,7 @@ const ORDER: &[&[&str]] = &[
     &["security"],
     // A transport opens a client's network from the client's options.
     &["environment", "client"],
+    &["erased"],
     &["subscription"],
     &["admin"],
     &["edge"],

@@ -4,28 +4,22 @@
 //! The input is a list of changes: an offset (2 bytes) among all channel bytes sent, and a mask.
 
 #[path = "../../benches/instructions/memory.rs"]
+#[allow(dead_code)] // it also has a log without a core
 mod memory;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use quorate::client::{Client, ClientSettings, Gateway, SessionEvent, SessionOptions};
-use quorate::frame::levels::LEVEL_5;
 use quorate::frame::{Predecessor, check_frame};
-use quorate::limits::{SEGMENT_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT};
-use quorate::link::{
-    ControlToCore, CoreWakers, Durability, Identity, NoWake, Rung, SharedWords, link,
-};
-use quorate::mutants::Mutants;
-use quorate::replica::{Core, CoreSettings, Now, Peer, Start};
+use quorate::limits::SEGMENT_BYTES_DEFAULT;
+use quorate::node::{CoreParts, test_settings};
+use quorate::replica::{CoreSettings, Now};
 use quorate::service::Echo;
-use quorate::session::{SessionLimits, State, StateLimits};
+use quorate::session::{SessionLimits, StateLimits};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::stream::transport::network::{Destination, Network};
-use quorate::types::{
-    Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term, Timestamp,
-};
+use quorate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 use zerocopy::IntoBytes;
 
 const GROUP: GroupId = GroupId(3);
@@ -79,31 +73,13 @@ fn settings() -> CoreSettings {
         session_reply_bytes: 1024,
     };
     CoreSettings {
-        group: GROUP,
-        identity: Identity {
-            node: NodeId(0),
-            incarnation: Incarnation(0),
-            provisional: false,
-            stateless: false,
-            generation: Generation::default(),
-            fence: Term(0),
-        },
-        peers: vec![Peer { node: NodeId(0), address: address(0), voter: true }],
-        segment_bytes: SEGMENT_BYTES_DEFAULT,
-        window_bytes: WINDOW_BYTES_DEFAULT,
         command_bytes_max: 64,
-        durability: Durability { leader: Rung::Memory, follower: Rung::Memory },
-        heartbeat_ns: 10 * Nanos::MILLISECOND,
-        leader_timeout_ns: 150 * Nanos::MILLISECOND,
-        multicast: false,
         hash_interval: 4,
         in_flight_max: 8,
         session_timeout_ns: (Nanos::SECOND, Nanos::SECOND),
-        lane_pool_bytes: 1 << 20,
         limits: StateLimits { sessions, reply_bytes_max: 256, timers_max: 4, events_max: 4 },
         lanes_max: 6,
-        seed: 1,
-        mutants: Mutants::NONE,
+        ..test_settings(GROUP, NodeId(0), [address(0)].into_iter())
     }
 }
 
@@ -115,23 +91,9 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
     }
     let wire = &RefCell::new(Wire { inboxes: Default::default(), masks: masks.into_iter() });
     let end = |own| End { own, wire, batch: Vec::new() };
-    let (core_link, control, _sync, _keeper) = link::<_, ()>();
-    let (state, mut before) =
-        (State::new(Echo::new(), settings().limits), Predecessor::genesis(GROUP));
-    let wakers = CoreWakers { control: Arc::new(NoWake), sync: Arc::new(NoWake) };
-    let (shared, start) =
-        (Arc::new(SharedWords::default()), Start { tail: before, ..Start::default() });
-    let mut core =
-        Core::new(settings(), end(0), memory::log(GROUP), state, core_link, shared, wakers, start);
-    let leadership = Leadership { generation: Generation { counter: 1, random: 5 }, term: Term(1) };
-    for order in [
-        ControlToCore::FoundingLevel(LEVEL_5),
-        ControlToCore::Fence(leadership),
-        ControlToCore::MayAckMemory(true),
-        ControlToCore::Lead(leadership),
-    ] {
-        control.to_core.try_send(order).expect("the mailbox is empty");
-    }
+    let segment = Some(memory::Memory::new());
+    let mut node: CoreParts<_, _, _> = CoreParts::empty(settings(), Echo::new(), end(0), segment);
+    node.bootstrap(NodeId(0), NodeId(0));
     let client_settings = |seed| ClientSettings::new(GROUP, vec![address(0)], seed);
     let mut client = Client::new(client_settings(1), end(1)).expect("the defaults");
     let mut gateway = Gateway::new(client_settings(2), end(2)).expect("the defaults");
@@ -139,8 +101,8 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
     let mut answers = [0; 2];
     for turn in 1..30 {
         let at = Nanos(turn * Nanos::MILLISECOND);
-        core.step(Now { at, time: Timestamp(at.0) });
-        control.from_core.try_iter().for_each(drop);
+        node.core.step(Now { at, time: Timestamp(at.0) });
+        node.control.from_core.try_iter().for_each(drop);
         for command in [&b"one"[..], b"", b"three"] {
             let _ = (client.send(command), gateway.send(keys[0], command));
         }
@@ -156,7 +118,8 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
             answers[1] += usize::from(matches!(event, SessionEvent::Answer(_)));
         });
     }
-    for (_, header, payload) in core.log().frames(Position(0), Position(u64::MAX)) {
+    let mut before = Predecessor::genesis(GROUP);
+    for (_, header, payload) in node.core.log().frames(Position(0), Position(u64::MAX)) {
         let frame = [header.as_bytes(), payload, &[0; 32]].concat();
         check_frame(before, SEGMENT_BYTES_DEFAULT, header.length(), &frame).expect("a valid frame");
         before = before.after(&header);

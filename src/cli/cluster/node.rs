@@ -8,7 +8,6 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use quorate::client::ClientConfig;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::io::memory::bus_error::exit_on_mapping_fault;
-use quorate::runtime::config::GroupSettings;
 use quorate::runtime::node::placement::Placement;
 use quorate::runtime::node::restart_loop::Launcher;
 use quorate::runtime::terminal::complain;
@@ -18,6 +17,7 @@ use quorate::service::{Service, ServiceKind};
 use super::systemd::Notifier;
 use super::{delta_control, service_events};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
 
 /// Run a node in the foreground
 ///
@@ -34,9 +34,9 @@ pub(crate) struct Args {
     with_parent: Option<u32>,
 }
 
-pub(crate) fn run<S: Service + Clone + 'static>(
+pub(crate) fn run(
     args: &Args,
-    service: &impl Fn(&GroupSettings) -> S,
+    program: &dyn Program,
     handler: Option<service_events::NewHandler>,
 ) -> u8 {
     let settings = match args.config.settings() {
@@ -54,7 +54,8 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
         return code;
     }
-    let service = service(&settings.group);
+    let application = program.application(&settings.group);
+    let service = &application.service;
     let crew = Some(OWN_PROGRAM.into());
     // The built-in services emit no events.
     let is_custom = handler.is_some() || service.name().parse::<ServiceKind>().is_err();
@@ -89,7 +90,7 @@ pub(crate) fn run<S: Service + Clone + 'static>(
         }
     };
     let watch = |node: Option<&Node>| notifier.watch(node);
-    let mut launcher = Launcher::new(settings, service, options, true);
+    let mut launcher = Launcher::new(settings, application, options, true);
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {

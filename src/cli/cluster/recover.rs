@@ -8,16 +8,16 @@ use quorate::io::net::peer::Peer;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
-use quorate::runtime::config::{GroupSettings, Settings, units};
+use quorate::runtime::config::{Settings, units};
 use quorate::runtime::node::survivor::{Survey, SurvivorError, force_stopped, survey_assuming};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::Service;
 use quorate::text::escape;
 use serde_json::json;
 
 use super::{delta_control, discard, recover_running};
 use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
+use crate::cli::program::Program;
 
 /// Force a new cluster from this node after permanent quorum loss
 ///
@@ -66,7 +66,7 @@ pub(crate) struct Args {
     pub(crate) json: bool,
 }
 
-pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> S) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
     if args.rebuild_state {
         return super::rebuild::run(target.local_settings("--rebuild-state")?, args);
@@ -76,7 +76,7 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
     }
     if args.discard {
         let settings = target.local_settings("--discard")?;
-        return discard::run(settings, args, || service(&settings.group));
+        return discard::run(settings, args, || program.service(&settings.group));
     }
     let node = target.admin();
     let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
@@ -104,7 +104,7 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
              only voter; remove that setting first",
         ));
     }
-    let service = || service(&settings.group);
+    let service = || program.service(&settings.group);
     let found = survey_assuming(settings, service(), args.overwrite, &args.assume_down)?;
     let plan = plan_of(settings, &found);
     let force = || force_stopped(settings, service(), &found, &Peer::own().name(), args.overwrite);

@@ -10,11 +10,10 @@ use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate::limits::REPLY_BYTES_MAX;
 use quorate::replica::{Place, ReplayLog};
-use quorate::runtime::config::GroupSettings;
 use quorate::runtime::node::check_service;
 use quorate::runtime::state_limits;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::{MessageKind, Rejection, Reply, Service};
+use quorate::service::{MessageKind, Rejection, Reply};
 use quorate::session::State;
 use quorate::text::escape;
 use quorate::types::{Position, Sequence};
@@ -57,19 +56,16 @@ struct Report {
     answers: Vec<(Result<(), Rejection>, Vec<u8>)>,
 }
 
-pub(crate) fn run<S: Service + Clone + 'static>(
-    args: &Args,
-    service: &impl Fn(&GroupSettings) -> S,
-) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let settings = args.config.settings()?;
     let (group, directory) = (&settings.group, &settings.node.data_dir);
-    let codec = service.codec(group);
+    let codec = program.codec(group);
     let queries = parse_queries(args, codec)?;
     let disk = BesideDisk::new(directory);
     check_service(&disk, &settings, codec.name()).map_err(Failure::failed)?;
     let end = end_position(directory, args.to)?;
 
-    let mut state = State::new(service(group), state_limits(&settings));
+    let mut state = State::new(program.service(group), state_limits(&settings));
     let log = ReplayLog { disk: &disk, group: group.id, segment_bytes: group.segment_bytes };
     match log.check_against_records(&mut state) {
         Ok(0) => {}

@@ -58,7 +58,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     };
     let disk = HostDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed)?;
     let from = BesideDisk::new(&args.from);
-    let fits = program.check_backup(&from, &settings);
+    let fits = super::restore_check::check(&from, &settings, program.service(&settings.group));
     fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))?;
     let restored = restore(&from, &disk, &restoring, &mut args.pace.pace());
     let restored = restored.map_err(|error| failure(args, &error))?;

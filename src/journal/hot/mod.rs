@@ -265,7 +265,6 @@ impl<M: SegmentMemory> HotLog<M> {
     }
 
     /// Limits the number of term starts kept in memory, so that tests can exceed it.
-    #[cfg(any(test, feature = "sim"))]
     pub fn set_terms_max(&mut self, most: usize) {
         self.terms.set_most(most);
     }

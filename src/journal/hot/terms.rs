@@ -87,7 +87,6 @@ impl TermTable {
     }
 
     /// Limits the table to `most` entries.
-    #[cfg(any(test, feature = "sim"))]
     pub fn set_most(&mut self, most: usize) {
         self.most = most.clamp(1, TERM_STARTS_MAX);
         while self.starts.len() > self.most {

@@ -73,9 +73,11 @@ pub(crate) use members::{is_logged_voter, readable_members};
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;
 #[cfg(any(test, feature = "io"))]
-pub use sole_voter::{AcceptedLoss, check_for_loss};
+pub(crate) use sole_voter::accept_loss;
 #[cfg(any(test, feature = "io"))]
-pub(crate) use sole_voter::{VoterHints, accept_loss, recover_unless_lost};
+pub use sole_voter::{AcceptedLoss, check_for_loss};
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) use sole_voter::{VoterHints, recover_unless_lost};
 
 use self::interrupted::{OpeningProgress, finish_discard, opening_progress};
 use self::table::{Decision, Finding};

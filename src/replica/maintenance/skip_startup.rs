@@ -18,6 +18,7 @@ use crate::types::Position;
 pub(crate) enum ReplayFailure {
     Log(Trouble),
     File(io::Error),
+    Output(io::Error),
 }
 
 /// The replay from a restored snapshot to the commit position, or up to a pause.

@@ -18,30 +18,26 @@ use core::net::{Ipv4Addr, SocketAddr};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use zerocopy::IntoBytes;
 
-use super::core::{Core, Now, Start};
-use super::settings::{CoreSettings, Peer};
-use crate::frame::{Kind, Predecessor};
+use super::core::{Core, Now};
+use super::settings::CoreSettings;
+use crate::frame::Kind;
 use crate::journal::HotTier;
-use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
 use crate::journal::storage::heap::{HeapHotTier, HeapMemory, HeapView};
 use crate::link::{
-    ControlLink, ControlToCore, CoreToControl, CoreToSync, CoreWakers, Durability, Identity,
-    KeeperLink, LogChunk, NoWake, Rung, SegmentReady, Shared, SharedWords, SyncLink, SyncToCore,
-    link,
+    ControlLink, ControlToCore, CoreToControl, CoreToSync, Durability, KeeperLink, LogChunk, Rung,
+    SegmentReady, Shared, SyncLink, SyncToCore,
 };
-use crate::mutants::Mutants;
+use crate::node::{CoreParts, test_settings};
 use crate::service::built_in::echo::Echo;
-use crate::session::{State, StateLimits};
 use crate::stream::prng::Prng;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{
-    Applied, Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, Nanos,
-    NodeId, Position, Term, Timestamp,
+    Applied, Commit, CutEpoch, Durable, Generation, GroupId, Leadership, Nanos, NodeId, Position,
+    Term, Timestamp,
 };
 
 pub(crate) const GROUP: GroupId = GroupId(0x67_726f_7570);
@@ -201,46 +197,17 @@ pub(crate) fn leadership(term: u32) -> Leadership {
     Leadership { generation: Generation { counter: 1, random: 5 }, term: Term(term) }
 }
 
-fn header_page() -> HeaderPage {
-    HeaderPage {
-        enter: |page, start| {
-            page[..8].copy_from_slice(&(start.before.position.0 + 1).to_le_bytes());
-            page[8..16].copy_from_slice(&start.before.sequence.0.to_le_bytes());
-            page[16..20].copy_from_slice(&start.before.term.0.to_le_bytes());
-            page[20..24].copy_from_slice(&start.before.chain.0.to_le_bytes());
-        },
-        before: |_| None,
-    }
-}
-
 fn settings(node: u16, nodes: u16) -> CoreSettings {
-    let peer = |n| Peer { node: NodeId(n), address: address(n), voter: true };
     CoreSettings {
-        group: GROUP,
-        identity: Identity {
-            node: NodeId(node),
-            incarnation: Incarnation(0),
-            provisional: false,
-            stateless: false,
-            generation: Generation::default(),
-            fence: Term(0),
-        },
-        peers: (0..nodes).map(peer).collect(),
         segment_bytes: SEGMENT_BYTES,
         window_bytes: WINDOW_BYTES,
         command_bytes_max: 8192,
         durability: Durability { leader: Rung::Disk, follower: Rung::Memory },
-        heartbeat_ns: 10 * Nanos::MILLISECOND,
-        leader_timeout_ns: 150 * Nanos::MILLISECOND,
         multicast: true,
         hash_interval: 16,
         in_flight_max: 64,
         session_timeout_ns: (Nanos::SECOND, 10 * Nanos::SECOND),
-        lane_pool_bytes: 1 << 20,
-        limits: StateLimits::default(),
-        lanes_max: 16,
-        seed: u64::from(node) + 1,
-        mutants: Mutants::NONE,
+        ..test_settings(GROUP, NodeId(node), (0..nodes).map(address))
     }
 }
 
@@ -349,26 +316,11 @@ impl World {
 
 impl Node {
     fn new(settings: CoreSettings, wire: &Rc<RefCell<Wire>>) -> Self {
-        let (core_link, control, sync, keeper) = link();
         let own = address(settings.identity.node.0);
         let members = settings.peers.iter().map(|peer| (peer.node, peer.address)).collect();
         let network = TestNetwork { own, members, wire: Rc::clone(wire), batch: Vec::new() };
-        let hot = HotSettings {
-            segment_bytes: SEGMENT_BYTES,
-            window_bytes: settings.window_bytes,
-            group: GROUP,
-            generation: Generation::default(),
-            header: header_page(),
-            terms: Vec::new(),
-        };
-        let genesis = Predecessor::genesis(GROUP);
-        let log = HotLog::new(hot, genesis);
-        let shared: Shared = Arc::new(SharedWords::default());
-        let wakers = CoreWakers { control: Arc::new(NoWake), sync: Arc::new(NoWake) };
-        let state = State::new(Echo::new(), settings.limits);
-        let start = Start { tail: genesis, ..Start::default() };
-        let core =
-            Core::new(settings, network, log, state, core_link, Arc::clone(&shared), wakers, start);
+        let CoreParts { core, control, sync, allocator: keeper, shared } =
+            CoreParts::empty(settings, Echo::new(), network, None);
         let tier = HeapHotTier::new(SEGMENT_BYTES, 1);
         let facts = Vec::new();
         let next_segment = Position(0);

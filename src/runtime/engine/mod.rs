@@ -28,6 +28,7 @@ pub use self::single_node::ENGINE_FILE;
 use self::supervisor::{Supervisor, Watch, restarting};
 use super::config::{ConfigErrors, Layers, Settings};
 use super::environment::{Environment, Host, Transport};
+use super::node::application::Application;
 use super::node::recovery::accept_loss;
 use super::node::recovery::force_new_cluster::SurvivorError;
 use super::node::restart_loop::Launcher;
@@ -208,11 +209,11 @@ impl<E: Environment> EngineBuilder<E> {
     /// # Errors
     /// See [`EngineError`].
     pub fn open<S: Service + Clone + 'static>(self, service: S) -> Result<Engine<E>, EngineError> {
-        if TypeId::of::<E>() == TypeId::of::<Host>() {
-            self.open_with(service, Some(restarting(Host)))
-        } else {
-            self.open_with(service, None)
-        }
+        let is_host = TypeId::of::<E>() == TypeId::of::<Host>();
+        self.open_with(
+            Application::new::<E, S>(service),
+            is_host.then(|| restarting(Box::new(Host))),
+        )
     }
 
     /// Like [`open`](Self::open), and restarts the node internally on a custom environment too. A
@@ -227,8 +228,8 @@ impl<E: Environment> EngineBuilder<E> {
     where
         E: Clone + Send,
     {
-        let watch = restarting(self.environment.clone());
-        self.open_with(service, Some(watch))
+        let watch = restarting(Box::new(self.environment.clone()));
+        self.open_with(Application::new::<E, S>(service), Some(watch))
     }
 
     /// Accepts that the node, as the only voter, has lost entries that it had synced. Returns what was
@@ -263,15 +264,15 @@ impl<E: Environment> EngineBuilder<E> {
         })
     }
 
-    fn open_with<S: Service + Clone + 'static>(
+    fn open_with(
         self,
-        service: S,
-        watch: Option<Watch<S>>,
+        application: Application,
+        watch: Option<Watch>,
     ) -> Result<Engine<E>, EngineError> {
         let Self { environment, start } = self;
         let settings = match &start.base {
             Base::Folder(folder) => {
-                single_node::settings(folder, &environment, &start, service.name())?
+                single_node::settings(folder, &environment, &start, application.service.name())?
             }
             Base::Node(layers) => start.lay(layers.clone()).check().map_err(EngineError::Config)?,
         };
@@ -286,7 +287,7 @@ impl<E: Environment> EngineBuilder<E> {
         };
         let node = Supervisor::start(
             &environment,
-            Launcher::new(settings.clone(), service, options, watch.is_some()),
+            Launcher::new(settings.clone(), application, options, watch.is_some()),
             watch.unwrap_or_else(|| Box::new(|_, node| node.wait())),
         );
         let node = Some(node.map_err(EngineError::Node)?);

@@ -13,7 +13,7 @@ use crate::journal::state::node_state::NODE_STATE_NAME;
 use crate::runtime::config::{
     Founding, FoundingMember, Layers, Origin, Settings, TransportKind, Value,
 };
-use crate::runtime::environment::{Environment, Transport};
+use crate::runtime::erased::AnyEnvironment;
 use crate::runtime::node::NodeError;
 use crate::types::GroupId;
 
@@ -23,9 +23,9 @@ pub const ENGINE_FILE: &str = "engine.toml";
 const NODE_FOLDER: &str = "node-0";
 
 /// The settings of the group in `folder`; founds it where there is none.
-pub(super) fn settings<E: Environment>(
+pub(super) fn settings(
     folder: &Path,
-    environment: &E,
+    environment: &dyn AnyEnvironment,
     start: &StartOptions,
     service: &str,
 ) -> Result<Settings, EngineError> {
@@ -60,7 +60,7 @@ fn check(file: &Path, text: &str, start: &StartOptions) -> Result<Settings, Engi
 fn found(
     folder: &Path,
     file: &Path,
-    transport: &impl Transport,
+    transport: &dyn AnyEnvironment,
     start: &StartOptions,
     service: &str,
 ) -> Result<Settings, EngineError> {
@@ -104,7 +104,7 @@ fn plain(value: &Value) -> String {
 fn reopen(
     file: &Path,
     text: &str,
-    transport: &impl Transport,
+    transport: &dyn AnyEnvironment,
     start: &StartOptions,
 ) -> Result<Settings, EngineError> {
     let settings = check(file, text, start)?;

@@ -9,12 +9,11 @@ use std::thread;
 use crossbeam_channel::{Receiver, bounded};
 
 use crate::link::Shared;
-use crate::runtime::environment::Environment;
+use crate::runtime::erased::AnyEnvironment;
 use crate::runtime::node::control::Ended;
 use crate::runtime::node::restart_loop::Launcher;
 use crate::runtime::node::{Node, NodeError};
 use crate::runtime::telemetry::event_sink::NodeEvent;
-use crate::service::Service;
 
 /// A handle to that thread.
 pub(super) struct Supervisor {
@@ -25,14 +24,12 @@ pub(super) struct Supervisor {
 }
 
 /// Waits for a node and any successors.
-pub(super) type Watch<S> = Box<dyn FnOnce(&mut Launcher<S>, Node) -> Ended + Send>;
+pub(super) type Watch = Box<dyn FnOnce(&mut Launcher, Node) -> Ended + Send>;
 
 /// Restarts the node in `environment` whenever it asks.
-pub(super) fn restarting<E: Environment + Send, S: Service + Clone + 'static>(
-    environment: E,
-) -> Watch<S> {
+pub(super) fn restarting(environment: Box<dyn AnyEnvironment + Send>) -> Watch {
     Box::new(move |launcher, node| {
-        launcher.supervise(&environment, node, |_| {}).unwrap_or_else(|error| {
+        launcher.supervise(&*environment, node, |_| {}).unwrap_or_else(|error| {
             launcher.report(&format!("cannot restart, and has stopped: {error}"));
             Ended::Halted
         })
@@ -41,15 +38,15 @@ pub(super) fn restarting<E: Environment + Send, S: Service + Clone + 'static>(
 
 impl Supervisor {
     /// Starts the node on the calling thread, and hands it to `watch` on a new one.
-    pub(super) fn start<E: Environment, S: Service + Clone + 'static>(
-        environment: &E,
-        mut launcher: Launcher<S>,
-        watch: Watch<S>,
+    pub(super) fn start(
+        environment: &dyn AnyEnvironment,
+        mut launcher: Launcher,
+        watch: Watch,
     ) -> Result<Self, NodeError> {
         // The thread comes first, so that a failure to create it leaves no node running.
         let ended = Arc::<OnceLock<Ended>>::default();
         let result = Arc::clone(&ended);
-        let (hand_over, received) = bounded::<(Launcher<S>, Node)>(1);
+        let (hand_over, received) = bounded::<(Launcher, Node)>(1);
         let thread = thread::Builder::new().name("quorate-engine".to_owned()).spawn(move || {
             let Ok((mut launcher, node)) = received.recv() else { return };
             // A restart replays the log on this thread, where the service may panic.

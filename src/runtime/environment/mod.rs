@@ -283,9 +283,5 @@ impl<T, S: Storage> Storage for (T, S) {
     }
 }
 
-/// A file of an environment's disk.
-pub(super) type FileOf<E> = <<E as Storage>::Disk as Disk>::File;
 /// The core's memory of a segment.
 pub(super) type MemoryOf<E> = <<E as Storage>::HotTier as HotTier>::Memory;
-/// A reader's view of it.
-pub(super) type ViewOf<E> = <<E as Storage>::HotTier as HotTier>::View;

@@ -1,5 +1,6 @@
 //! A node: opens its data directory, recovers its log, and starts and stops its threads.
 
+pub(crate) mod application;
 pub(crate) mod catch_up;
 mod checked_time;
 pub(crate) mod control;
@@ -37,6 +38,7 @@ use std::thread::JoinHandle;
 
 use crossbeam_channel::Receiver;
 
+use self::application::Application;
 use self::control::Ended;
 use self::control::cluster::service_version::report_stop;
 use self::control::cluster::skip::SkipHandler;
@@ -46,37 +48,41 @@ pub use self::open::OWN_NAMES;
 #[cfg(feature = "cli")]
 pub(crate) use self::open::check_service;
 use self::open::{Front, Handles, Opened, Opener};
-use self::output::OutputReplay;
+use self::output::report_start;
 use self::panic_guard::{Activity, PanicGuard};
 use self::placement::Placement;
 pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 pub(crate) use self::settings::description;
-use self::settings::snapshot_settings;
 pub use self::settings::state_limits;
+use self::settings::{output_settings, snapshot_settings};
 use self::skip_files::{DataDirectory, skip_files};
 pub use self::skip_files::{PauseError, pause_before};
 use self::wiring::{Ready, Wakers, wire};
 use super::admin::vitals::Phase;
 use super::config::Settings;
 pub use super::environment::error::NodeError;
-use super::environment::{Environment, Host, Storage};
+use super::environment::{Environment, Host};
+use super::erased::{AnyDisk, AnyEnvironment};
 use crate::control::event::Event;
-use crate::journal::snapshot::{SnapshotError, set_aside_for};
+use crate::journal::output::QueueWakers;
+use crate::journal::snapshot::SnapshotError;
 use crate::journal::state::divergence::Parting;
 use crate::journal::state::service_name;
 use crate::link::{Outlet, Shared, SharedWords};
+use crate::node::parts::ReplayedState;
+use crate::node::replay::{OutputSetup, Progress, Replay, replay};
 use crate::replica::maintenance::recorder::Records;
-use crate::replica::maintenance::skip_files::{SkipFiles, StoredPause, Unapplied};
-use crate::replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
+use crate::replica::maintenance::skip_files::{SkipFiles, Unapplied};
+use crate::replica::maintenance::skip_startup::ReplayFailure;
 use crate::replica::snapshotter::Snapshotter;
-use crate::replica::{ReplayLog, Replayed, stop_in};
+use crate::replica::{ReplayLog, stop_in};
 use crate::runtime::edge::supervisor::OwnModules;
 pub use crate::runtime::node::control::cluster::address_book::MARKER_NAMES;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, NodeEvent};
 use crate::service::Service;
 use crate::session::State;
-use crate::types::{Applied, Commit, Generation, Leadership, Term};
+use crate::types::{Applied, Generation, Leadership, Term};
 
 /// Options for starting a node, in addition to its configuration.
 #[derive(Clone, Debug, Default)]
@@ -141,13 +147,14 @@ impl Node {
         service: S,
         options: NodeOptions,
     ) -> Result<Self, NodeError> {
-        Self::start_with(environment, settings, service, options, &Handles::new())
+        let application = Application::new::<E, S>(service);
+        Self::start_with(environment, settings, application, options, &Handles::new())
     }
 
-    fn start_with<E: Environment, S: Service + Clone + 'static>(
-        environment: &E,
+    fn start_with(
+        environment: &dyn AnyEnvironment,
         settings: &Settings,
-        service: S,
+        Application { service, assemble }: Application,
         options: NodeOptions,
         handles: &Handles,
     ) -> Result<Self, NodeError> {
@@ -175,22 +182,19 @@ impl Node {
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
         let fresh = || State::new(pristine.clone(), state_limits(settings));
-        let mut output = OutputReplay::new(settings, (&bells.output, bells.core_waker()), &fresh);
-        let BroughtUp { replayed, records, pause, guard } =
-            bring_up(settings, &opened, &mut state, &mut front.events, Some(&mut output))?;
+        let wakers = QueueWakers { core: bells.core_waker(), writer: bells.output.writer() };
+        let output = OutputSetup { settings: output_settings(settings), wakers, fresh: &fresh };
+        let BroughtUp { replay, records, guard } =
+            bring_up(settings, &opened, &mut state, &mut front.events, Some(output))?;
+        let Replay { replayed, pause, output, .. } = replay;
         schema::report(&state, settings, opened.recovered.tail.sequence.0 == 0, &mut front.events)?;
-        let output = output.finish(&state, replayed.at, &mut front.events);
-        let output = output.map_err(host("opening the output files"))?;
-        let (skipped, pause) =
-            (state.skipped_mut().clone(), (pause, opened.recovered.tail.position));
-        let skips = SkipHandler::new(
-            settings.node.id,
-            Arc::clone(&guard),
-            skipped,
-            pause,
-            &mut front.events,
-        );
-        let skips = skips.map_err(host("recording the pause"))?;
+        let output = output.expect("the replay was asked to open the store");
+        report_start(&output.report, &mut front.events);
+        let skips = SkipHandler::new(Arc::clone(&guard), state.skipped_mut().clone());
+        let pause = pause.map(|pause| {
+            skips.start_paused(pause.entry, &mut front.events).map(|unapplied| (pause, unapplied))
+        });
+        let pause = pause.transpose().map_err(host("recording the pause"))?;
         if let Err(error) = service_name::record(&opened.disk, name) {
             front.events.host_refused(format!("cannot record the service's name: {error}"));
         }
@@ -206,15 +210,15 @@ impl Node {
             pristine,
         );
         let mut snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
-        snapshotter.follow_core(Arc::clone(&skips.0.for_snapshots));
+        snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
         snapshotter.wait_for(output.store.floor());
         let newest = replayed.snapshot;
         let ready = Ready {
             opened,
             front,
             bells,
-            state,
-            applied,
+            assemble,
+            replayed: ReplayedState { state, applied, pause },
             snapshotter,
             newest,
             records,
@@ -270,20 +274,19 @@ impl Node {
 
 /// What rebuilding the state found.
 struct BroughtUp {
-    replayed: Replayed,
+    replay: Replay<AnyDisk>,
     /// The replay hashes, against which the state checks itself.
     records: Records,
-    pause: Option<StoredPause>,
     guard: Arc<PanicGuard>,
 }
 
 /// Restores the newest snapshot that can be used, and applies the log from there on.
-fn bring_up<E: Storage, S: Service>(
+fn bring_up<S: Service>(
     settings: &Settings,
-    opened: &Opened<E>,
+    opened: &Opened,
     state: &mut State<S>,
     events: &mut EventSink,
-    output: Option<&mut OutputReplay<'_, E::Disk, S>>,
+    output: Option<OutputSetup<'_, S>>,
 ) -> Result<BroughtUp, NodeError> {
     let records = read_records(&opened.disk, events);
     // `recover` opens a diverged node, whose recorded hashes are wrong.
@@ -297,67 +300,50 @@ fn bring_up<E: Storage, S: Service>(
     let unapplied = unapplied.map_err(host("reading the record of an earlier panic"))?;
     let guard = PanicGuard::new(events, &opened.shared, unapplied);
     let files = &guard.unapplied.files;
-    let replayed =
-        guard.run(Activity::Startup, || replay(settings, opened, files, state, events, output));
-    let (replayed, pause) = replayed.map_err(NodeError::Panicked)??;
-    Ok(BroughtUp { replayed, records, pause, guard })
+    let run = || replay_and_report(settings, opened, files, state, events, output);
+    let replay = guard.run(Activity::Startup, run).map_err(NodeError::Panicked)??;
+    Ok(BroughtUp { replay, records, guard })
 }
 
-fn replay<E: Storage, S: Service>(
+fn replay_and_report<S: Service>(
     settings: &Settings,
-    opened: &Opened<E>,
+    opened: &Opened,
     files: &SkipFiles<DataDirectory>,
     state: &mut State<S>,
     events: &mut EventSink,
-    mut output: Option<&mut OutputReplay<'_, E::Disk, S>>,
-) -> Result<(Replayed, Option<StoredPause>), NodeError> {
+    output: Option<OutputSetup<'_, S>>,
+) -> Result<Replay<AnyDisk>, NodeError> {
     let (group, disk) = (&settings.group, &opened.disk);
     let log = ReplayLog { disk, group: group.id, segment_bytes: group.segment_bytes };
-    let (commit, tail) = (opened.recovered.known_commit.position(), opened.recovered.tail.position);
-    let mut explain = |failure, state: &mut State<S>| {
-        let trouble = match failure {
-            ReplayFailure::Log(trouble) => trouble,
-            ReplayFailure::File(error) => {
-                return host("updating the files about skipped entries")(error);
-            }
-        };
-        if let Some(why) = stop_in(&trouble) {
-            report_stop(why, events);
-        }
-        let (_, mut refused) = log.restore(tail, state);
-        refused.retain(|(_, error)| !matches!(error, SnapshotError::ServiceVersion(_)));
-        let refused = refused.iter().map(|(position, error)| unusable(*position, error));
-        let directory = settings.node.data_dir.clone();
-        NodeError::Replay { directory, trouble, refused: refused.collect() }
-    };
     let vitals = &opened.monitoring.vitals;
     vitals.enter(Phase::Restoring);
-    // Only the snapshot at first: which entries are applied depends on the log after it.
-    let restored = log.replay(Commit::default(), tail, state);
-    let restored = restored.map_err(|trouble| explain(ReplayFailure::Log(trouble), state))?;
-    let replay = StartupReplay::prepare(&log, files, (restored.at, commit, tail), state);
-    let replay = replay.map_err(|failure| explain(failure, state))?;
-    vitals.start_replay(restored.at.before.position, replay.goal());
-    if let Some(output) = &mut output {
-        let opened = output.open(&log, state, restored.at, replay.goal());
-        opened.map_err(host("opening the output files"))?;
-    }
-    let at = replay.run(state, |state, end| {
-        vitals.replayed(end.position);
-        if let Some(output) = &mut output {
-            output.entry(state, end);
+    let progress = |progress| match progress {
+        Progress::Restored { from, goal } => vitals.start_replay(from, goal),
+        Progress::Applied(end) => vitals.replayed(end),
+    };
+    let replay = replay(&log, &opened.recovered, files, state, output, progress);
+    let replay = replay.map_err(|failure| match failure {
+        ReplayFailure::File(error) => host("updating the files about skipped entries")(error),
+        ReplayFailure::Output(error) => host("opening the output files")(error),
+        ReplayFailure::Log(trouble) => {
+            if let Some(why) = stop_in(&trouble) {
+                report_stop(why, events);
+            }
+            let (_, mut refused) = log.restore(opened.recovered.tail.position, state);
+            refused.retain(|(_, error)| !matches!(error, SnapshotError::ServiceVersion(_)));
+            let refused = refused.iter().map(|(position, error)| unusable(*position, error));
+            let directory = settings.node.data_dir.clone();
+            NodeError::Replay { directory, trouble, refused: refused.collect() }
         }
-    });
-    let replayed = Replayed { at: at.map_err(|failure| explain(failure, state))?, ..restored };
-    for (position, error) in &replayed.refused {
-        let kept = set_aside_for(disk, *position, error);
+    })?;
+    for ((position, error), kept) in replay.replayed.refused.iter().zip(&replay.set_aside) {
         report_unusable(*position, error, kept.as_deref(), events);
     }
-    if let Some(stamp) = &replayed.snapshot {
+    if let Some(stamp) = &replay.replayed.snapshot {
         let text = format!("restored the snapshot {}", describe(stamp));
         events.emit(EventCode::NODE_STARTED, text, snapshot_fields(stamp));
     }
-    Ok((replayed, replay.pause))
+    Ok(replay)
 }
 
 /// The generation and term in a node's counters.

@@ -16,10 +16,7 @@ use super::{MARKER_NAMES, NodeError, NodeOptions, description, host};
 use crate::io::disk::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::disk::read_only::BesideDisk;
 use crate::io::memory::hot_tier::HOT_PATH_FILE;
-use crate::journal::recovery::{
-    Boot, Recovered, RecoveryError, RecoverySettings, Rollback, is_logged_voter,
-    recover_unless_lost,
-};
+use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, Rollback};
 use crate::journal::snapshot::incoming::{INCOMING_FOLDER, IncomingSettings, install};
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
 use crate::journal::state::description::Description;
@@ -28,9 +25,11 @@ use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::journal::state::service_name;
 use crate::journal::{Disk, HotTier, parse_segment_name};
 use crate::link::{Shared, Wake};
+use crate::node::replay::{Recovery, RecoveryStart, recover};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{
-    Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, Transport, ViewOf,
+use crate::runtime::environment::LaneNet;
+use crate::runtime::erased::{
+    AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView,
 };
 use crate::runtime::node::control::security::keys::KeyHandler;
 use crate::runtime::security::key_file::NUMBERS_NAME;
@@ -114,13 +113,13 @@ pub(crate) fn check_service<D: Disk>(
 }
 
 /// What a node owns, and the log in it.
-pub(super) struct Opened<E: Storage> {
+pub(super) struct Opened {
     /// Of the data directory, wherever the log is.
     pub(super) lock: HostDisk,
-    pub(super) disk: E::Disk,
-    pub(super) hot: E::HotTier,
-    pub(super) store: Arc<NodeStateStore<FileOf<E>>>,
-    pub(super) recovered: Recovered<MemoryOf<E>, ViewOf<E>>,
+    pub(super) disk: AnyDisk,
+    pub(super) hot: AnyHotTier,
+    pub(super) store: Arc<NodeStateStore<AnyFile>>,
+    pub(super) recovered: Recovered<AnyMemory, AnyView>,
     pub(super) shared: Shared,
     pub(super) outputs: Outputs,
     pub(super) forced: SharedForced,
@@ -138,9 +137,9 @@ pub(super) struct Opened<E: Storage> {
     pub(super) is_observer: bool,
 }
 
-impl<E: Environment> Opened<E> {
+impl Opened {
     pub(super) fn open(
-        storage: &E,
+        storage: &dyn AnyEnvironment,
         settings: &Settings,
         opener: Opener<'_>,
     ) -> Result<Self, NodeError> {
@@ -171,8 +170,9 @@ impl<E: Environment> Opened<E> {
         let epoch = store.state().map_or(CutEpoch(0), |state| state.cut_epoch());
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
         let outputs = Outputs { dry_run, ..handles.outputs(options.quiet) };
-        let start = (boot, voter_hints(settings, store.state().as_ref()));
-        let mut recovered = recover_unless_lost(&disk, &mut hot, &recovery, &store, start);
+        let hints = Some(voter_hints(settings, store.state().as_ref()));
+        let start = RecoveryStart { boot, observer: settings.own().observer, hints };
+        let mut recovered = recover(&disk, &mut hot, &recovery, &store, start);
         // Recovery lists only the first damaged ranges, so repair until a round gets no further.
         let mut repaired_from = None;
         while let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
@@ -186,7 +186,7 @@ impl<E: Environment> Opened<E> {
                 break;
             }
             repaired_from = first;
-            recovered = recover_unless_lost(&disk, &mut hot, &recovery, &store, start);
+            recovered = recover(&disk, &mut hot, &recovery, &store, start);
         }
         // The error is returned even if the event file cannot be opened.
         if let Err(lost @ RecoveryError::SyncedEntriesLost { last, end, .. }) = &recovered
@@ -195,14 +195,8 @@ impl<E: Environment> Opened<E> {
             let fields = json!({"entry": last.0, "position": end.0});
             events.emit(EventCode::SYNCED_ENTRIES_LOST, lost.to_string(), fields);
         }
-        let (mut recovered, rollback) = recovered
+        let Recovery { recovered, rollback, is_observer } = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
-        let is_observer = settings.own().observer
-            && !is_logged_voter(&disk, &recovery, recovered.tail.position)
-                .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
-        if is_observer {
-            recovered.state = store.update(NodeState::observe).map_err(NodeError::NodeState)?;
-        }
         let shared = match &handles.shared {
             Some(shared) => {
                 shared.words().clear();
@@ -269,24 +263,24 @@ fn first_incarnation() -> Incarnation {
 }
 
 /// How a node is reached: its networks, and where its events go.
-pub(super) struct Front<E: Transport> {
+pub(super) struct Front {
     pub(super) sources: Sources,
     /// Ends a sleep of the control thread.
     pub(super) control_waker: Arc<dyn Wake>,
-    pub(super) network: E::Network,
+    pub(super) network: Box<dyn AnyNetwork>,
     /// Over which nodes take each other's files.
     pub(super) catch_up: Option<Box<dyn LaneNet>>,
     pub(super) keys: KeyHandler,
     pub(super) events: EventSink,
 }
 
-impl<E: Environment> Front<E> {
+impl Front {
     /// Opens them, and says how the node was found. The network may end sleeps of the core with `core_waker`.
     pub(super) fn open(
-        environment: &E,
+        environment: &dyn AnyEnvironment,
         settings: &Settings,
         options: &NodeOptions,
-        opened: &Opened<E>,
+        opened: &Opened,
         core_waker: Arc<dyn Wake>,
     ) -> Result<Self, NodeError> {
         let bell = Bell::new().map_err(NodeError::Control)?;
@@ -304,7 +298,7 @@ impl<E: Environment> Front<E> {
             events.listen(listener.clone());
         }
         events.count_in(Arc::clone(&opened.shared));
-        announce(&mut events, opened, &network);
+        announce(&mut events, opened, &*network);
         if settings.transport.shared_memory
             && let Err(error) = network.serve_shared_memory(settings.group.id, core_waker)
         {
@@ -320,7 +314,7 @@ impl<E: Environment> Front<E> {
 }
 
 /// Reports what the start found.
-fn announce<E: Environment>(events: &mut EventSink, opened: &Opened<E>, network: &E::Network) {
+fn announce(events: &mut EventSink, opened: &Opened, network: &dyn AnyNetwork) {
     let recovered = &opened.recovered;
     if opened.created {
         let text = "created a new node: the data directory had no node state";

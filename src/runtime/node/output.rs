@@ -8,31 +8,17 @@ use crossbeam_channel::Receiver;
 use serde_json::json;
 
 use super::checked_time::CheckedTime;
-use crate::frame::Predecessor;
 use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::Disk;
 use crate::journal::output::{
-    History, OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers,
-    StallWatch,
+    History, OutputEvent, OutputKeeper, OutputStore, OutputWriter, StallWatch,
 };
 use crate::link::Wake;
-use crate::replica::maintenance::output_start::{OutputReport, OutputStart, StartedOutput};
-use crate::replica::{Place, ReplayLog};
+use crate::replica::maintenance::output_start::OutputReport;
 use crate::runtime::admin::status::OutputHistory;
-use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Nanos, Position};
-
-/// Follows start-up replay on behalf of the output store.
-pub(super) struct OutputReplay<'a, D: Disk, S> {
-    settings: OutputSettings,
-    wakers: QueueWakers,
-    fresh: &'a dyn Fn() -> State<S>,
-    start: Option<OutputStart<D>>,
-}
+use crate::types::Nanos;
 
 /// How the store's threads sleep.
 pub(super) struct OutputBells {
@@ -45,66 +31,17 @@ impl OutputBells {
         Ok(Self { writer: parking()?, keeper: parking()? })
     }
 
+    pub(super) fn writer(&self) -> Arc<dyn Wake> {
+        Arc::new(self.writer.1.clone())
+    }
+
     pub(super) fn wakers(&self) -> [Waker; 2] {
         [self.writer.1.clone(), self.keeper.1.clone()]
     }
 }
 
-impl<'a, D: Disk + Clone, S: Service> OutputReplay<'a, D, S> {
-    /// `fresh` makes the state before the first entry.
-    pub(super) fn new(
-        settings: &Settings,
-        (bells, core): (&OutputBells, Arc<dyn Wake>),
-        fresh: &'a dyn Fn() -> State<S>,
-    ) -> Self {
-        Self {
-            settings: OutputSettings {
-                reserve_bytes: settings.disk.full_bytes,
-                scrub_interval_ns: settings.scrub.interval_ns,
-                scrub_bytes_per_second: settings.scrub.bytes_per_second,
-                ..OutputSettings::new(settings.group.id, settings.output_retention)
-            },
-            wakers: QueueWakers { core, writer: Arc::new(bells.writer.1.clone()) },
-            fresh,
-            start: None,
-        }
-    }
-
-    /// Opens the store once the snapshot is restored at `at`. The replay will continue to `limit`.
-    pub(super) fn open(
-        &mut self,
-        log: &ReplayLog<'_, D>,
-        state: &mut State<S>,
-        at: Place,
-        limit: Position,
-    ) -> io::Result<()> {
-        let limit = limit.max(at.before.position);
-        let wakers = self.wakers.clone();
-        let start = OutputStart::open(log, self.settings, wakers, limit, state.output().lineage())?;
-        let skipped = state.skipped_mut().clone();
-        self.start.insert(start).reach(log, (&*state, at), &skipped, self.fresh)
-    }
-
-    pub(super) fn entry(&mut self, state: &mut State<S>, end: Predecessor) {
-        if let Some(start) = &mut self.start {
-            start.entry(state, end);
-        }
-    }
-
-    /// Ends a replay that has succeeded, and reports what it found.
-    pub(super) fn finish(
-        self,
-        state: &State<S>,
-        at: Place,
-        events: &mut EventSink,
-    ) -> io::Result<StartedOutput<D>> {
-        let started = self.start.expect("a successful replay opens the store").finish(state, at)?;
-        report_start(&started.report, events);
-        Ok(started)
-    }
-}
-
-fn report_start(report: &OutputReport, events: &mut EventSink) {
+/// Reports what the start found in the store.
+pub(super) fn report_start(report: &OutputReport, events: &mut EventSink) {
     let OutputReport { reopened, rebuilt, missing: (missing, entry) } = *report;
     let (damaged, foreign) = (reopened.damaged_bytes, reopened.foreign_bytes);
     if damaged + foreign + rebuilt > 0 {

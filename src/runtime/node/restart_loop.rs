@@ -5,49 +5,48 @@ use std::sync::atomic::Ordering;
 
 use serde_json::json;
 
+use super::application::Application;
 use super::control::Ended;
 use super::open::Handles;
 use super::recovery::force_new_cluster::take_over;
 use super::recovery::ordered::Stopped;
 use super::{Node, NodeError, NodeOptions};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::Environment;
+use crate::runtime::erased::AnyEnvironment;
 use crate::runtime::telemetry::event_sink::EventCode;
-use crate::service::Service;
 
 /// Everything that starts a node, the first time and again.
-pub(crate) struct Launcher<S> {
+pub(crate) struct Launcher {
     pub(crate) settings: Settings,
-    /// In its initial state.
-    pub(crate) service: S,
+    application: Application,
     pub(crate) options: NodeOptions,
     pub(crate) handles: Handles,
 }
 
-impl<S: Service + Clone + 'static> Launcher<S> {
+impl Launcher {
     /// `restarts` says that the caller will [`supervise`](Self::supervise) the node. The node must
     /// know this before it answers its first admin command.
     pub(crate) fn new(
         settings: Settings,
-        service: S,
+        application: Application,
         options: NodeOptions,
         restarts: bool,
     ) -> Self {
         let handles = Handles::new();
         handles.forced.lock().modes.supervised = restarts;
-        Self { settings, service, options, handles }
+        Self { settings, application, options, handles }
     }
 
-    pub(crate) fn start<E: Environment>(&self, environment: &E) -> Result<Node, NodeError> {
-        let (service, options) = (self.service.clone(), self.options.clone());
-        Node::start_with(environment, &self.settings, service, options, &self.handles)
+    pub(crate) fn start(&self, environment: &dyn AnyEnvironment) -> Result<Node, NodeError> {
+        let (application, options) = (self.application.clone(), self.options.clone());
+        Node::start_with(environment, &self.settings, application, options, &self.handles)
     }
 
     /// Waits for `node` and restarts it whenever it asks, until it is stopped or fails. Never
     /// returns [`Ended::Renewed`] or [`Ended::Alone`]. `watch` gets each node, and `None` when it has ended.
-    pub(crate) fn supervise<E: Environment>(
+    pub(crate) fn supervise(
         &mut self,
-        environment: &E,
+        environment: &dyn AnyEnvironment,
         mut node: Node,
         watch: impl Fn(Option<&Node>),
     ) -> Result<Ended, NodeError> {
@@ -71,15 +70,17 @@ impl<S: Service + Clone + 'static> Launcher<S> {
         }
     }
 
-    fn carry_out_order<E: Environment>(&self, environment: &E) {
+    fn carry_out_order(&self, environment: &dyn AnyEnvironment) {
         let Some(order) = self.handles.forced.lock().order.take() else { return };
-        let (settings, service, handles) = (&self.settings, &self.service, &self.handles);
+        let (settings, service, handles) =
+            (&self.settings, &self.application.service, &self.handles);
         let quiet = self.options.quiet;
         Stopped { environment, settings, service, handles, quiet }.carry_out(&order);
     }
 
-    fn continue_alone<E: Environment>(&mut self, environment: &E) {
-        let done = take_over(environment, &self.settings, self.service.clone(), &self.handles);
+    fn continue_alone(&mut self, environment: &dyn AnyEnvironment) {
+        let service = self.application.service.clone();
+        let done = take_over(environment, &self.settings, service, &self.handles);
         if let Err(error) = &done {
             self.report(&format!("cannot continue alone, and will try again: {error}"));
         }

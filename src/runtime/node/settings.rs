@@ -1,25 +1,25 @@
 //! Derives the settings of each component from the node's configuration.
 
 use super::catch_up::transport::TransferSettings;
-use crate::control::constants::{Constant, GroupConstants};
-use crate::control::election::{ElectionSettings, Member, Mutants};
-use crate::control::message::Standing;
+use super::control::cluster::address_book::configured;
+use crate::control::constants::Constant;
+use crate::control::election::Mutants;
+use crate::control::message::FEATURE_LEVEL;
 use crate::control::repair::Repairs;
 use crate::frame::controls::GroupControl;
 use crate::io::clock::HostClock;
 use crate::io::random::random_u64;
 use crate::journal::Disk;
-use crate::journal::hot::{HeaderPage, HotSettings};
-use crate::journal::recovery::Recovered;
+use crate::journal::output::OutputSettings;
 use crate::journal::repair::scrub::ScrubSettings;
 use crate::journal::repair::worker::Mender;
+use crate::journal::segment::allocator::KeeperSettings;
 use crate::journal::state::description::Description;
-use crate::journal::state::node_state::NodeState;
-use crate::journal::sync::SyncerSettings;
+use crate::limits::TERM_STARTS_MAX;
 use crate::link::Shared;
+use crate::node::settings::{NodeMember, NodeSettings, Seeds};
 use crate::replica::retainer::RetainerSettings;
 use crate::replica::snapshotter::SnapshotSettings;
-use crate::replica::{CoreSettings, Peer};
 use crate::runtime::admin::status::Identity;
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::service::ServiceKind;
@@ -58,70 +58,45 @@ pub(crate) fn description(settings: &Settings, service: &str) -> Description {
     description
 }
 
-pub(super) fn core_settings(
-    settings: &Settings,
-    identity: crate::link::Identity,
-    multicast: bool,
-) -> CoreSettings {
-    let group = &settings.group;
-    let peer = |member: &MemberSettings| Peer {
-        node: member.id,
-        address: member.data,
-        voter: settings.starts_as_voter(member),
+/// The settings of one start, with new random seeds.
+pub(super) fn node_settings(settings: &Settings) -> NodeSettings {
+    let (group, timing) = (&settings.group, &settings.timing);
+    let member = |member: &MemberSettings| {
+        let [data, control, _] = settings.endpoints(member);
+        NodeMember {
+            node: member.id,
+            data: member.data,
+            voter: settings.starts_as_voter(member),
+            priority: member.priority,
+            endpoints: [data.to_string(), control.to_string()],
+        }
     };
-    CoreSettings {
+    let [core, election, instance, generation] = [(); 4].map(|()| random_u64());
+    NodeSettings {
         group: group.id,
-        identity,
-        peers: settings.members.iter().map(peer).collect(),
+        node: settings.node.id,
+        members: settings.members.iter().map(member).collect(),
+        list: configured(settings),
+        feature_level: FEATURE_LEVEL,
         segment_bytes: group.segment_bytes,
         window_bytes: group.window_bytes,
         command_bytes_max: group.command_bytes_max,
         durability: group.durability,
-        heartbeat_ns: settings.timing.heartbeat_ns,
-        leader_timeout_ns: settings.timing.leader_timeout_ns,
-        multicast,
         hash_interval: group.state_hash_interval,
-        in_flight_max: group.session_in_flight_max as u64,
-        session_timeout_ns: settings.timing.session_timeout_ns,
-        lane_pool_bytes: settings.transport.client_pool_bytes,
         limits: state_limits(settings),
-        lanes_max: group.sessions_max,
-        seed: random_u64(),
-        mutants: Mutants::NONE,
-    }
-}
-
-pub(super) fn election_settings(
-    settings: &Settings,
-    state: &NodeState,
-    stateless: bool,
-) -> ElectionSettings {
-    let member = |m: &MemberSettings| Member {
-        node: m.id,
-        voter: settings.starts_as_voter(m),
-        priority: m.priority,
-    };
-    ElectionSettings {
-        node: settings.node.id,
-        members: settings.members.iter().map(member).collect(),
-        promised: state.leadership,
-        vote: state.vote,
-        standing: match (stateless, state.provisional) {
-            (true, _) => Standing::Stateless,
-            (false, true) => Standing::Provisional,
-            (false, false) => Standing::Clean,
-        },
-        won_founding: state.won_founding,
-        left: state.left,
-        may_ack_memory: state.may_ack_memory,
-        incarnation: state.incarnation,
-        durability: settings.group.durability,
-        leader_timeout_ns: settings.timing.leader_timeout_ns,
-        takeover: false,
+        book: group.book,
+        heartbeat_ns: timing.heartbeat_ns,
+        leader_timeout_ns: timing.leader_timeout_ns,
         start_wait_ns: GroupControl::StartWait.unset() * Nanos::MILLISECOND,
-        generation_random: random_u64() as u32,
-        instance: random_u64() | 1,
-        seed: random_u64(),
+        primary_second_ns: Nanos::SECOND,
+        session_timeout_ns: timing.session_timeout_ns,
+        multicast: false,
+        client_pool_bytes: settings.transport.client_pool_bytes,
+        sync_batch_bytes_max: settings.sync.batch_bytes_max,
+        segments_ahead: KeeperSettings::new(group.segment_bytes).segments_ahead,
+        terms_max: TERM_STARTS_MAX,
+        disk: settings.disk,
+        seeds: Seeds { core, election, instance, generation },
         mutants: Mutants::NONE,
     }
 }
@@ -154,43 +129,12 @@ pub(crate) fn mender<D: Disk + Clone>(settings: &Settings, disk: D, shared: Shar
     Mender::new(disk, shared, scrub, HostClock.now())
 }
 
-/// What the nodes compare when they meet; the service is the one that runs, whatever the file calls it.
-pub(super) fn group_constants(settings: &Settings, service: &str) -> GroupConstants {
-    let group = &settings.group;
-    let list = |of: &dyn Fn(&MemberSettings) -> String| {
-        let lines: String = settings.members.iter().map(|member| of(member) + "\n").collect();
-        GroupConstants::digest(&lines)
-    };
-    GroupConstants::from_fn(|constant| match constant {
-        Constant::Service => GroupConstants::digest(service),
-        Constant::BookOrders => group.book.orders_max as u64,
-        Constant::BookLevels => group.book.levels_max as u64,
-        Constant::BookChanges => group.book.changes_max as u64,
-        Constant::SegmentBytes => group.segment_bytes,
-        Constant::WindowBytes => group.window_bytes,
-        Constant::CommandBytes => group.command_bytes_max as u64,
-        Constant::LeaderRung => group.durability.leader as u64,
-        Constant::FollowerRung => group.durability.follower as u64,
-        Constant::HashInterval => group.state_hash_interval,
-        Constant::Sessions => group.sessions_max as u64,
-        Constant::InFlight => group.session_in_flight_max as u64,
-        Constant::ReplyBytes => group.reply_bytes_total as u64,
-        Constant::SessionReplyBytes => group.session_reply_bytes as u64,
-        Constant::DataAddresses => list(&|member| settings.endpoints(member)[0].to_string()),
-        Constant::ControlAddresses => list(&|member| settings.endpoints(member)[1].to_string()),
-        Constant::Priorities => list(&|member| member.priority.to_string()),
-        Constant::Observers => list(&|member| (!settings.starts_as_voter(member)).to_string()),
-    })
-}
-
-pub(super) fn hot_settings<M, V>(settings: &Settings, recovered: &Recovered<M, V>) -> HotSettings {
-    HotSettings {
-        segment_bytes: settings.group.segment_bytes,
-        window_bytes: settings.group.window_bytes,
-        group: settings.group.id,
-        generation: recovered.last.generation,
-        header: HeaderPage::standard(),
-        terms: recovered.terms.clone(),
+pub(super) fn output_settings(settings: &Settings) -> OutputSettings {
+    OutputSettings {
+        reserve_bytes: settings.disk.full_bytes,
+        scrub_interval_ns: settings.scrub.interval_ns,
+        scrub_bytes_per_second: settings.scrub.bytes_per_second,
+        ..OutputSettings::new(settings.group.id, settings.output_retention)
     }
 }
 
@@ -210,13 +154,6 @@ pub(super) fn retainer_settings(settings: &Settings) -> RetainerSettings {
         segment_bytes: settings.group.segment_bytes,
         limits: settings.retention.limits,
         mutants: Mutants::NONE,
-    }
-}
-
-pub(super) fn syncer_settings(settings: &Settings) -> SyncerSettings {
-    SyncerSettings {
-        batch_bytes_max: settings.sync.batch_bytes_max,
-        ..SyncerSettings::new(settings.group.id, settings.group.segment_bytes)
     }
 }
 

@@ -12,10 +12,12 @@ use crate::io::process::background;
 use crate::io::wake::{Parker, Waker, Woke};
 use crate::journal::segment::allocator::{Keeper, KeeperEvent};
 use crate::journal::sync::Syncer;
+use crate::journal::{HotTier, SegmentMemory};
 use crate::link::{Durability, Rung, Shared, SharedWords, ThreadOf};
 use crate::replica::{Core, Now};
 use crate::runtime::config::{Settings, ThreadSettings};
-use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf, Storage, Transport, ViewOf};
+use crate::runtime::environment::LiveNetwork;
+use crate::runtime::erased::{AnyDisk, AnyView};
 use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::runtime::telemetry::histogram::Histogram;
 use crate::service::Service;
@@ -38,9 +40,6 @@ const KEEPER_SLEEP_NS: u64 = 2 * Nanos::MILLISECOND;
 /// After so many looks in vain it sleeps until the log or the disk reaches another segment, or for so long, ns.
 const KEEPER_LOOKS: u32 = 50;
 const KEEPER_QUIET_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
-
-/// The core of a node in an environment.
-pub(crate) type CoreOf<E, S> = Core<<E as Transport>::Network, MemoryOf<E>, S>;
 
 /// What the threads of a node have in common.
 pub(crate) struct Common {
@@ -85,8 +84,7 @@ impl Hurry {
 }
 
 /// The core thread.
-pub(crate) struct CoreThread<E: Environment, S> {
-    core: CoreOf<E, S>,
+pub(crate) struct CoreThread {
     idler: Idler,
     hurry: Hurry,
     clock: HostClock,
@@ -96,10 +94,9 @@ pub(crate) struct CoreThread<E: Environment, S> {
     shared: Shared,
 }
 
-impl<E: Environment, S: Service> CoreThread<E, S> {
+impl CoreThread {
     /// The thread, not started yet.
     pub(crate) fn new(
-        core: CoreOf<E, S>,
         (idler, hurry): (Idler, Hurry),
         wall: WallOffset,
         common: &Common,
@@ -107,18 +104,21 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
     ) -> Self {
         let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
         let own_cycles = settings.own_cycles;
-        Self { core, idler, hurry, clock: HostClock, wall, own_cycles, ended, shared }
+        Self { idler, hurry, clock: HostClock, wall, own_cycles, ended, shared }
     }
 
     /// Runs until the node ends.
-    pub(crate) fn run(&mut self) {
+    pub(crate) fn run(
+        &mut self,
+        core: &mut Core<impl LiveNetwork, impl SegmentMemory, impl Service>,
+    ) {
         // One reading of the clock serves a duty cycle and the idling before it.
         let mut at = self.clock.now();
         let mut cycles = Cycles::new(ThreadOf::Core);
         let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
         let mut share_at = Nanos(0);
         loop {
-            let work = self.core.step(Now { at, time: self.wall.timestamp(at) });
+            let work = core.step(Now { at, time: self.wall.timestamp(at) });
             if self.ended.load(Ordering::Acquire) {
                 return;
             }
@@ -126,16 +126,16 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
             if at >= share_at {
                 share_at = at.plus(COUNTERS_NS);
                 self.shared.words().core_clock.store(at.0, Ordering::Relaxed);
-                share(&cycles, self.core.network(), &self.shared);
+                share(&cycles, core.network(), &self.shared);
             }
-            let deadlines = self.core.deadlines();
-            let release = self.core.network().next_release();
+            let deadlines = core.deadlines();
+            let release = core.network().next_release();
             let soft = [deadlines.soft, release].into_iter().flatten().min();
             let deadlines = Deadlines { sharp: deadlines.sharp, soft };
             let began = at;
             at = self.clock.now();
             cycles.took(work > 0, at.since(began).saturating_sub(waits.take_ns()));
-            let (core, network) = (&self.core, self.core.network());
+            let network = core.network();
             let mail = || core.has_mail() || network.waits();
             self.idler.idle(work, deadlines, at, network.descriptors(), mail);
             if work == 0 {
@@ -171,8 +171,8 @@ fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
 }
 
 /// The sync thread.
-pub(crate) struct SyncThread<E: Storage> {
-    syncer: Syncer<E::Disk, ViewOf<E>>,
+pub(crate) struct SyncThread {
+    syncer: Syncer<AnyDisk, AnyView>,
     parker: Parker,
     gathering: Gathering,
     shared: Shared,
@@ -192,10 +192,10 @@ pub(crate) struct SyncThread<E: Storage> {
     io_uring: bool,
 }
 
-impl<E: Storage> SyncThread<E> {
+impl SyncThread {
     /// The thread, not started yet.
     pub(crate) fn new(
-        syncer: Syncer<E::Disk, ViewOf<E>>,
+        syncer: Syncer<AnyDisk, AnyView>,
         (parker, gathering): (Parker, Gathering),
         keeper_waker: Waker,
         settings: &Settings,
@@ -327,8 +327,7 @@ pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
 }
 
 /// The keeper thread.
-pub(crate) struct SegmentAllocatorThread<E: Storage> {
-    keeper: Keeper<E::Disk, E::HotTier>,
+pub(crate) struct SegmentAllocatorThread {
     clock: HostClock,
     ended: Arc<AtomicBool>,
     parker: Parker,
@@ -343,10 +342,9 @@ pub(crate) struct SegmentAllocatorThread<E: Storage> {
 /// Reports of the keeper that wait for control, at most: it says each thing once.
 const KEEPER_EVENTS_MAX: usize = 64;
 
-impl<E: Storage> SegmentAllocatorThread<E> {
+impl SegmentAllocatorThread {
     /// The thread, not started yet, and where its reports come out.
     pub(crate) fn new(
-        keeper: Keeper<E::Disk, E::HotTier>,
         parker: Parker,
         coming: Arc<AtomicU64>,
         common: &Common,
@@ -355,35 +353,32 @@ impl<E: Storage> SegmentAllocatorThread<E> {
         let (ended, core_waker) = (Arc::clone(&common.ended), common.core_waker.clone());
         let (shared, clock) = (Arc::clone(&common.shared), HostClock);
         let activity = Arc::clone(&common.disk);
-        (
-            Self { keeper, clock, ended, parker, core_waker, events, shared, coming, activity },
-            reports,
-        )
+        (Self { clock, ended, parker, core_waker, events, shared, coming, activity }, reports)
     }
 
     /// Must precede the sending of an event, whose text is made from the allocator's error.
-    fn share_activity(&mut self) {
-        self.activity.recycled_segments.store(self.keeper.recycled, Ordering::Relaxed);
+    fn share_activity(&self, keeper: &mut Keeper<AnyDisk, impl HotTier>) {
+        self.activity.recycled_segments.store(keeper.recycled, Ordering::Relaxed);
         let mut allocation = self.activity.allocation();
-        allocation.free_inodes = self.keeper.files_left;
-        if let Some(error) = self.keeper.error.take() {
+        allocation.free_inodes = keeper.files_left;
+        if let Some(error) = keeper.error.take() {
             allocation.error = Some(error);
         }
     }
 
     /// Runs until the node ends.
-    pub(crate) fn run(mut self) {
+    pub(crate) fn run(self, mut keeper: Keeper<AnyDisk, impl HotTier>) {
         let mut quiet: u32 = 0;
         let mut cycles = Cycles::new(ThreadOf::Keeper);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
-            background::enter_if(keeps_up(self.shared.words()) && !self.keeper.is_behind());
-            self.keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
-            let work = self.keeper.step(now);
-            self.share_activity();
+            background::enter_if(keeps_up(self.shared.words()) && !keeper.is_behind());
+            keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
+            let work = keeper.step(now);
+            self.share_activity(&mut keeper);
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());
-            while let Some(event) = self.keeper.poll_event() {
+            while let Some(event) = keeper.poll_event() {
                 // A full channel has enough to tell already.
                 let _ = self.events.try_send(event);
             }
@@ -395,9 +390,9 @@ impl<E: Storage> SegmentAllocatorThread<E> {
             quiet = quiet.saturating_add(1);
             let longest =
                 if quiet > KEEPER_LOOKS { KEEPER_QUIET_SLEEP_NS } else { KEEPER_SLEEP_NS };
-            let retry = self.keeper.deadline().map_or(longest, |at| at.since(now));
+            let retry = keeper.deadline().map_or(longest, |at| at.since(now));
             let sleep_ns = retry.clamp(KEEPER_SLEEP_NS, longest);
-            let mail = || self.keeper.has_mail() || self.ended.load(Ordering::Acquire);
+            let mail = || keeper.has_mail() || self.ended.load(Ordering::Acquire);
             if self.parker.park(core::iter::empty(), Some(sleep_ns), mail) == Woke::Bell {
                 quiet = 0;
             }

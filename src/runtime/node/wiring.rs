@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Sender, bounded};
 
+use super::application::{Assemble, Assembled, Inputs, RunAllocator, RunCore};
 use super::catch_up::CatchUpHandler;
 use super::catch_up::transport::CatchUpTransport;
 use super::checked_time::CheckedTime;
@@ -13,7 +14,7 @@ use super::control::admin::Admin;
 #[cfg(feature = "http")]
 use super::control::admin::http::HttpHandler;
 use super::control::cluster::Cluster;
-use super::control::cluster::feature_level::LevelHandler;
+use super::control::cluster::feature_level::{LevelHandler, level_markers};
 use super::control::cluster::membership::Membership;
 use super::control::cluster::overwrite::OverwriteHandler;
 use super::control::cluster::settings::ClusterSettings;
@@ -41,18 +42,11 @@ use super::output::{KeeperThread, OutputBells, WriterThread, output_threads};
 use super::panic_guard::{Activity, PanicGuard};
 use super::placement::CorePlacement;
 use super::run_queue::RunQueueWatch;
-use super::settings::{
-    carrier_settings, core_settings, election_settings, group_constants, hot_settings, identity,
-    retainer_settings, syncer_settings,
-};
+use super::settings::{carrier_settings, identity, node_settings, retainer_settings};
 use super::threads::{
-    Common, CoreOf, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
+    Common, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
 };
 use super::{NodeError, NodeOptions, host, query_shield};
-use crate::control::cluster::skips::Skips;
-use crate::control::controller::{Controller, ControllerSettings};
-use crate::control::election::ElectionSettings;
-use crate::frame::controls::GroupControl;
 use crate::io::clock::HostClock;
 use crate::io::disk::archive::ArchiveFolder;
 use crate::io::disk::files::HostDisk;
@@ -60,21 +54,15 @@ use crate::io::process::background;
 use crate::io::process::cpu::{self, Refused};
 use crate::io::process::panic_shield::Shield;
 use crate::io::wake::{Parker, Waker, parking};
-use crate::journal::Disk;
-use crate::journal::hot::HotLog;
 use crate::journal::output::OutputFloor;
-use crate::journal::recovery::Recovered;
-use crate::journal::segment::allocator::{Keeper, KeeperSettings};
 use crate::journal::snapshot::Stamp;
-use crate::journal::state::node_state::NodeStateStore;
-use crate::journal::sync::Syncer;
-use crate::link::{CoreWakers, KeeperLink, Shared, SyncLink, Wake, link};
+use crate::link::{CoreWakers, Shared, Wake};
+use crate::node::parts::{Connections, RecoveredLog, ReplayedState};
+use crate::node::settings::NodeSettings;
 use crate::replica::maintenance::output_start::StartedOutput;
 use crate::replica::maintenance::recorder::Records;
-use crate::replica::members::in_force;
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
-use crate::replica::{Core, CoreSettings, Start};
 use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::edge::leader::log_server::LogServer;
@@ -82,51 +70,50 @@ use crate::runtime::edge::net::listener::EdgeListener;
 use crate::runtime::edge::supervisor::{
     CrewOptions, SupervisorHandle, SupervisorRunner, open_supervisor,
 };
-use crate::runtime::environment::{
-    Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, ViewOf,
-};
+use crate::runtime::environment::LaneNet;
+use crate::runtime::erased::{AnyDisk, AnyService};
 use crate::runtime::idle::Idler;
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::server::{Links, Server};
 use crate::service::schema::BuildSchema;
 use crate::service::{Service, ServiceKind};
 use crate::session::State;
-use crate::types::{Applied, Commit, Nanos};
+use crate::types::Nanos;
 
 /// Priority of a core thread of class fifo: above everything ordinary, below the kernel's own.
 const FIFO_PRIORITY: u8 = 10;
 /// How often the designated primary's wait is doubled after failed attempts to continue alone.
 const SOLO_DOUBLINGS_MAX: u32 = 7;
 
-/// What recovery and the networks gave, and the state brought up to `applied`.
-pub(super) struct Ready<E: Environment, S> {
-    pub(super) opened: Opened<E>,
-    pub(super) front: Front<E>,
+/// A node whose log is recovered, whose sockets are open and whose state is replayed.
+pub(super) struct Ready {
+    pub(super) opened: Opened,
+    pub(super) front: Front,
     pub(super) bells: Wakers,
-    pub(super) state: State<S>,
-    pub(super) applied: Applied,
-    pub(super) snapshotter: Snapshotter<E::Disk, S>,
+    pub(super) assemble: Assemble,
+    pub(super) replayed: ReplayedState<AnyService>,
+    pub(super) snapshotter: Snapshotter<AnyDisk, AnyService>,
     /// The snapshot that the state begins with.
     pub(super) newest: Option<Stamp>,
     /// The replay hashes that earlier runs recorded.
     pub(super) records: Records,
     pub(super) guard: Arc<PanicGuard>,
-    pub(super) skips: (SkipHandler, Skips),
-    pub(super) output: StartedOutput<E::Disk>,
+    pub(super) skips: SkipHandler,
+    pub(super) output: StartedOutput<AnyDisk>,
 }
 
 /// Builds every thread's machine and shell; nothing runs yet.
-pub(super) fn wire<E: Environment, S: Service + Clone>(
+pub(super) fn wire(
     settings: &Settings,
     options: &NodeOptions,
-    ready: Ready<E, S>,
-) -> Result<Threads<E, S>, NodeError> {
+    ready: Ready,
+) -> Result<Threads, NodeError> {
     let Ready {
         opened,
         front,
         bells,
-        state,
-        applied,
+        assemble,
+        replayed,
         snapshotter,
         newest,
         records,
@@ -136,73 +123,63 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     } = ready;
     let Opened { lock, disk, hot, store, recovered, shared, forced, monitoring, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
+    let state = &replayed.state;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let identity = identity(settings, state.service().name(), multicast);
-    let cluster_settings = ClusterSettings::new(&state, settings.group.durability);
+    let cluster_settings = ClusterSettings::new(state, settings.group.durability);
     let (identities, identity_link) =
         IdentityHandler::new(settings.group.id, state.identities().registry(), keys.guard.keys());
-    let (level_handler, levels) = LevelHandler::new(settings, &state);
+    let level_handler = LevelHandler::new(settings, state);
     let (recording_work, recording, recorder) =
         recording(disk.clone(), records, &settings.node.data_dir);
-    let (core_link, control_link, sync_link, keeper_link) = link();
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
-    let (carrier, lane) = lane::<E>(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
+    let (carrier, lane) = lane(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
     let carrier = carrier.map(|carrier| carrier.with_output(output.store.history()));
-    let (edges, locations) =
-        locations(settings, &state, options, (&disk, &shared, &waker, &ended))?;
+    let (edges, locations) = locations(settings, state, options, (&disk, &shared, &waker, &ended))?;
     #[cfg(feature = "http")]
     let http = monitoring
         .http()
         .map(|end| HttpHandler::new(end, Arc::clone(&waker), output.store.reader()));
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
-    let core_settings = core_settings(settings, recovered.identity(), multicast);
-    let election = election(settings, &recovered, &state);
     let time = CheckedTime::default();
     let (retention_work, retention) =
-        retention_parts::<E>(settings, &disk, &shared, output.store.floor(), time.clone());
-    let segment_bytes = core_settings.segment_bytes;
+        retention_parts(settings, &disk, &shared, output.store.floor(), time.clone());
+    let segment_bytes = settings.group.segment_bytes;
     let control_disk = NodeDisk { disk: disk.clone(), store: Arc::clone(&store), segment_bytes };
     let snapshot_at = newest.as_ref().map(|stamp| stamp.before.position);
-    let runs = RunSearch::new(settings, (disk.clone(), Arc::clone(&shared)), &state, snapshot_at);
-    let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
-    let Machines { log, syncer, keeper, start } =
-        tiers.machines(settings, recovered, &core_settings, applied);
-    let (members, changes) =
-        Membership::new(settings, (&log, &state, applied), (waker, &mut events));
-    let logged = in_force(&log, &state, applied.0).list;
-    let overwrite = OverwriteHandler::new(settings, &logged, forced.clone(), &mut events);
-    let controller = ControllerSettings {
-        election,
-        heartbeat_ns: settings.timing.heartbeat_ns,
-        members: changes,
-        primary_second_ns: Nanos::SECOND << options.alone_tries.min(SOLO_DOUBLINGS_MAX),
-        constants: group_constants(settings, state.service().name()),
-        levels,
-        service_versions: state.service().versions().into(),
-        service_version: state.service_version(),
-        skips: skips.1,
-        modes: overwrite.modes(),
-        disk: settings.disk,
-    };
-    let controller = Controller::new(HostClock.now(), controller, Arc::clone(&shared));
-    let monitor = NetworkMonitor::new(settings, &network);
-    let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id, time.clone()));
+    let runs = RunSearch::new(settings, (disk.clone(), Arc::clone(&shared)), state, snapshot_at);
+    let monitor = NetworkMonitor::new(settings, &*network);
+    let wall = ClockMonitor::new(settings.node.id, time.clone());
     let schema = state.schema().build().map_or(&[][..], BuildSchema::json);
-    let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
-    let mut core = equip::<E, S>(core, settings, options);
-    core.set_recorder(recorder);
-    core.set_output(output.tap);
-    core.link_identities(identity_link);
-    core.pause_before(controller.skips().pause());
+
+    let primary_second_ns = Nanos::SECOND << options.alone_tries.min(SOLO_DOUBLINGS_MAX);
+    let node = NodeSettings { multicast, primary_second_ns, ..node_settings(settings) };
+    let markers = level_markers(settings);
+    let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers };
+    let connections = Connections {
+        shared: Arc::clone(&shared),
+        wakers,
+        outlet: options.outlet.clone(),
+        output: Some(output.tap),
+        recorder: Some(recorder),
+        identities: Some(identity_link),
+    };
+    let Assembled { core, syncer, allocator, mut control } =
+        assemble(settings, &node, Inputs { log, replayed, network, connections });
+    let (logged, changes) = (&control.logged, &mut control.settings.members);
+    let members = Membership::new(settings, logged, changes, waker, &mut events);
+    let overwrite = OverwriteHandler::new(settings, logged, forced.clone(), &mut events);
+    let (controller, control_link) = control.start(HostClock.now(), overwrite.modes());
+
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
-    let core_thread = CoreThread::new(core, core_sleep, wall.reader(), &common, &settings.threads);
+    let core_thread = CoreThread::new(core_sleep, wall.reader(), &common, &settings.threads);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
     let (keeper_thread, from_keeper) =
-        SegmentAllocatorThread::new(keeper, bells.keeper.0, lane.coming(), &common);
+        SegmentAllocatorThread::new(bells.keeper.0, lane.coming(), &common);
     let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work, runs));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
@@ -237,7 +214,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
             members,
             cluster_settings,
             level_handler,
-            skips.0,
+            skips,
             overwrite,
             forced,
         ),
@@ -266,6 +243,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         sleepers,
     };
     Ok(Threads {
+        core,
+        allocator,
         core_thread,
         sync_thread,
         keeper_thread,
@@ -281,47 +260,19 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     })
 }
 
-/// The core with what its node is to show and to hand out.
-fn equip<E: Environment, S: Service>(
-    mut core: CoreOf<E, S>,
-    settings: &Settings,
-    options: &NodeOptions,
-) -> CoreOf<E, S> {
-    core.set_outlet(options.outlet.clone());
-    core.set_pack_runs(settings.node.pack_runs);
-    core.set_query_runner(query_shield::run);
-    core.keep_stages(settings.node.stages_every, || HostClock.now());
-    core
-}
-
-/// The election's settings, with the cluster settings that the log has changed.
-fn election<M, V, S: Service>(
-    settings: &Settings,
-    recovered: &Recovered<M, V>,
-    state: &State<S>,
-) -> ElectionSettings {
-    let mut of = election_settings(settings, &recovered.state, recovered.stateless);
-    for control in GroupControl::ALL {
-        if let Some(set) = state.control(control) {
-            of.take(control, set.value);
-        }
-    }
-    of
-}
-
 fn common(shared: &Shared, ended: &Arc<AtomicBool>, core_waker: &Waker) -> Common {
     let (shared, ended, core_waker) = (Arc::clone(shared), Arc::clone(ended), core_waker.clone());
     Common { shared, ended, core_waker, disk: Arc::default() }
 }
 
 /// What lets segments leave, and control's side of it.
-fn retention_parts<E: Environment>(
+fn retention_parts(
     settings: &Settings,
-    disk: &E::Disk,
+    disk: &AnyDisk,
     shared: &Shared,
     output: OutputFloor,
     time: CheckedTime,
-) -> (RetentionWork<E::Disk>, RetentionHandler) {
+) -> (RetentionWork<AnyDisk>, RetentionHandler) {
     let folder = settings.retention.archive.as_deref().map(ArchiveFolder::new);
     let archive = folder.map(archive);
     let mut machine =
@@ -334,16 +285,16 @@ fn retention_parts<E: Environment>(
 }
 
 /// A node's catch-up lane.
-type CatchUp<E> = (Option<CatchUpTransport<<E as Storage>::Disk>>, CatchUpHandler);
+type CatchUp = (Option<CatchUpTransport<AnyDisk>>, CatchUpHandler);
 
 /// The thread that carries the catch-up lane over `net`, if there is one, and control's side of it.
-fn lane<E: Environment>(
+fn lane(
     settings: &Settings,
     net: Option<Box<dyn LaneNet>>,
-    disk: &E::Disk,
+    disk: &AnyDisk,
     repairs: RepairHandler,
     (shared, ended, control): (&Shared, &Arc<AtomicBool>, &Arc<dyn Wake>),
-) -> Result<CatchUp<E>, NodeError> {
+) -> Result<CatchUp, NodeError> {
     let Some(net) = net else {
         return Ok((None, CatchUpHandler::new(None, repairs)));
     };
@@ -360,21 +311,21 @@ fn lane<E: Environment>(
 }
 
 /// What a node has for the locations of its group.
-struct Edges<D: Disk> {
+struct Edges {
     /// Where their edges connect.
     door: Option<EdgeListener>,
     /// What keeps their modules going.
     crew: Option<SupervisorRunner>,
     /// What reads the group's log for them.
-    log: Option<LogServer<D>>,
+    log: Option<LogServer<AnyDisk>>,
 }
 
-impl<D: Disk + Clone> Edges<D> {
+impl Edges {
     /// Edges get the log of this node.
     fn read_log(
         &mut self,
         settings: &Settings,
-        disk: &D,
+        disk: &AnyDisk,
         shared: &Shared,
         ended: &Arc<AtomicBool>,
         locations: &LocationHandler,
@@ -390,12 +341,12 @@ impl<D: Disk + Clone> Edges<D> {
 }
 
 /// The location handler, and the threads that serve edges and modules.
-fn locations<S: Service, D: Disk + Clone>(
+fn locations(
     settings: &Settings,
-    state: &State<S>,
+    state: &State<AnyService>,
     options: &NodeOptions,
-    (disk, shared, control, ended): (&D, &Shared, &Arc<dyn Wake>, &Arc<AtomicBool>),
-) -> Result<(Edges<D>, LocationHandler), NodeError> {
+    (disk, shared, control, ended): (&AnyDisk, &Shared, &Arc<dyn Wake>, &Arc<AtomicBool>),
+) -> Result<(Edges, LocationHandler), NodeError> {
     let mut locations = LocationHandler::new(state);
     let (crew, link) = crew_keeper(settings, options, control, ended)?.unzip();
     locations.crew = link;
@@ -464,88 +415,18 @@ impl Wakers {
     }
 }
 
-/// What the journal's machines are made of.
-struct Durable<'a, E: Storage> {
-    disk: E::Disk,
-    hot: E::HotTier,
-    store: &'a Arc<NodeStateStore<FileOf<E>>>,
-    shared: &'a Shared,
-    sync_link: SyncLink<ViewOf<E>>,
-    keeper_link: KeeperLink<MemoryOf<E>, ViewOf<E>>,
-}
-
-struct Machines<E: Storage> {
-    log: HotLog<MemoryOf<E>>,
-    syncer: Syncer<E::Disk, ViewOf<E>>,
-    keeper: Keeper<E::Disk, E::HotTier>,
-    start: Start,
-}
-
-impl<E: Storage> Durable<'_, E> {
-    /// Hot log, sync and keeper, each taking over from recovery.
-    fn machines(
-        self,
-        settings: &Settings,
-        recovered: Recovered<MemoryOf<E>, ViewOf<E>>,
-        core: &CoreSettings,
-        applied: Applied,
-    ) -> Machines<E> {
-        let start = Start {
-            fence: recovered.state.leadership,
-            // A snapshot is of what was committed, also if the seal did not know that yet.
-            commit: recovered.known_commit.max(Commit(applied.0)),
-            applied,
-            durable: recovered.durable,
-            unsure_to: recovered.state.unsure_to,
-            cut_epoch: recovered.sync.epoch,
-            tail: recovered.tail,
-        };
-        let mut log = HotLog::new(hot_settings(settings, &recovered), recovered.tail);
-        let mut next = recovered.tail.position.segment_base(core.segment_bytes);
-        let lowest = recovered.segments.first().map_or(next, |(base, ..)| *base);
-        let mut views = Vec::new();
-        for (base, memory, view) in recovered.segments {
-            assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
-            views.push((base, view));
-            next = base.plus(core.segment_bytes);
-        }
-        let shared = || Arc::clone(self.shared);
-        let syncer = Syncer::new(
-            self.disk.clone(),
-            Arc::clone(self.store),
-            self.sync_link,
-            shared(),
-            syncer_settings(settings),
-            recovered.sync,
-            views,
-        );
-        let keeper_settings = KeeperSettings {
-            reserve_bytes: settings.disk.full_bytes,
-            ..KeeperSettings::new(core.segment_bytes)
-        };
-        let keeper = Keeper::new(
-            self.disk,
-            self.hot,
-            self.keeper_link,
-            shared(),
-            keeper_settings,
-            lowest,
-            next,
-        );
-        Machines { log, syncer, keeper, start }
-    }
-}
-
 /// Everything that is about to run.
-pub(super) struct Threads<E: Environment, S> {
-    core_thread: CoreThread<E, S>,
-    sync_thread: SyncThread<E>,
-    keeper_thread: SegmentAllocatorThread<E>,
-    snapshot_thread: SnapshotThread<E, S>,
-    output: (WriterThread<E::Disk>, KeeperThread<E::Disk>),
-    carrier: Option<CatchUpTransport<E::Disk>>,
+pub(super) struct Threads {
+    core: RunCore,
+    allocator: RunAllocator,
+    core_thread: CoreThread,
+    sync_thread: SyncThread,
+    keeper_thread: SegmentAllocatorThread,
+    snapshot_thread: SnapshotThread,
+    output: (WriterThread<AnyDisk>, KeeperThread<AnyDisk>),
+    carrier: Option<CatchUpTransport<AnyDisk>>,
     server: Option<Server>,
-    edges: Edges<E::Disk>,
+    edges: Edges,
     control_thread: ControlThread,
     sources: Sources,
     core_number: Arc<AtomicU32>,
@@ -556,7 +437,7 @@ pub(super) struct Threads<E: Environment, S> {
 /// The control thread, whose end is the node's, and the others.
 pub(super) type Running = (JoinHandle<Ended>, Vec<JoinHandle<()>>);
 
-impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
+impl Threads {
     /// Starts the threads, each where the settings want it; what the host refuses is one warning.
     pub(super) fn spawn(
         self,
@@ -568,6 +449,8 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
 
     fn start(self, settings: &Settings, core: CorePlacement) -> std::io::Result<Running> {
         let Self {
+            core: mut run_core,
+            allocator: run_allocator,
             mut core_thread,
             sync_thread,
             keeper_thread,
@@ -606,7 +489,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             let _ = guard.run(Activity::Core, || {
                 let shield = if is_built_in { Ok(Shield::default()) } else { Shield::new() };
                 query_shield::install(shield.expect("cannot start the thread for queries"), panics);
-                core_thread.run();
+                run_core(&mut core_thread);
             });
         })?);
         let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
@@ -628,7 +511,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         })?);
         let snapshot_lock = lock.clone();
         others.push(named("keeper").spawn(move || {
-            keeper_thread.run();
+            run_allocator(keeper_thread);
             drop(lock);
         })?);
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));

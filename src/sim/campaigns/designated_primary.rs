@@ -6,7 +6,6 @@ use std::io;
 use super::survivors::survivors_list;
 use crate::control::changes::Wish;
 use crate::control::rejoin::next_generation;
-use crate::journal::hot::HotLog;
 use crate::journal::recovery::new_generation::Opening;
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use crate::journal::state::node_state::{CleanMark, NodeStateStore};
@@ -15,7 +14,7 @@ use crate::journal::{HeapMemory, HeapView};
 use crate::replica::Doing;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
-use crate::sim::host::machine::{Alone, BroughtUp, Machine, Opened, hot_log, limits};
+use crate::sim::host::machine::{Alone, Machine, Opened};
 use crate::sim::world::plan::Plan;
 use crate::sim::world::{Event, World};
 use crate::types::{Leadership, Nanos, NodeId, Term};
@@ -38,12 +37,9 @@ impl Machine {
         why: Alone,
     ) -> Result<Log, RecoveryError> {
         let own = NodeId(self.node as u16);
-        let BroughtUp { state, start, .. } = self.bring_up(plan, &recovered, limits(plan), None)?;
-        let mut log: HotLog<HeapMemory> = hot_log(plan, &recovered);
-        for (base, memory, _) in recovered.segments.drain(..) {
-            assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
-        }
-        let applied = start.applied.0;
+        let (state, replay) = self.bring_up(plan, &recovered, None)?;
+        let (log, _) = self.settings(plan, 0).hot_log(&mut recovered);
+        let applied = replay.replayed.at.before.position;
         let able = recovered.state.founded && !recovered.state.provisional;
         let list = match why {
             Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),

@@ -30,13 +30,14 @@ use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::journal::recovery::{CutError, RecoveryError, cut_by_hand, give_up_all, recover};
 use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::link::Recency;
+use crate::node::settings::voter_status;
 use crate::replica::{Doing, Observation};
 use crate::sim::check::Violation;
 use crate::sim::faults::interruptions::Interrupt;
 use crate::sim::faults::members::configured;
 use crate::sim::faults::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
 use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::{Alone, GROUP, Machine, Part, standing};
+use crate::sim::host::machine::{Alone, GROUP, Machine, Part};
 use crate::sim::workload::client::{ClientResult, Ended};
 use crate::sim::world::plan::Plan;
 use crate::sim::world::{Event, World};
@@ -114,7 +115,8 @@ pub(crate) fn survivors_list(
 ) -> Result<MemberList, Refusal> {
     let list = if list.is_empty() { configured(plan) } else { *list };
     let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
-    let standing = as_survivor(standing(recovered), recovered.tail.position);
+    let standing =
+        as_survivor(voter_status(&recovered.state, recovered.stateless), recovered.tail.position);
     let (hears, seen_leader, disk) = (false, false, DiskState::Good);
     let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
     let survivor =

@@ -20,7 +20,7 @@ use crate::replica::Doing;
 use crate::replica::clients::identities::IdentityLink;
 use crate::service::hash::Fingerprint;
 use crate::sim::check::Violation;
-use crate::sim::host::machine::{GROUP, Part, SimCore};
+use crate::sim::host::machine::{GROUP, Part};
 use crate::sim::workload::client::{ClientResult, Ended};
 use crate::sim::world::World;
 use crate::sim::world::plan::Plan;
@@ -111,7 +111,7 @@ pub(crate) fn prover(plan: &Plan, client: usize, id: u64) -> Prover {
 }
 
 /// Gives a core the identity key, in a run with identities. Returns the channel for changes.
-pub(crate) fn link_identities(plan: &Plan, core: &mut SimCore) -> Option<Sender<(Change, Who)>> {
+pub(crate) fn identity_link(plan: &Plan) -> Option<(Sender<(Change, Who)>, IdentityLink)> {
     if !plan.has_identities() {
         return None;
     }
@@ -121,8 +121,7 @@ pub(crate) fn link_identities(plan: &Plan, core: &mut SimCore) -> Option<Sender<
     // No subscription server needs a copy of the registry.
     let (spare, copies) = (crossbeam_channel::never(), bounded(1).0);
     let applied = std::sync::Arc::default();
-    core.link_identities(IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied });
-    Some(changes.0)
+    Some((changes.0, IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied }))
 }
 
 impl World {

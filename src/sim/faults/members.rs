@@ -1,9 +1,8 @@
 //! Changes the member list during the faults, through the production code: nodes are added, removed,
 //! promoted and demoted. A removed node keeps running, and may not know that it was removed.
 
-use crate::control::changes::{Changes, Fate, Wish};
+use crate::control::changes::{Fate, Wish};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::link::ListInForce;
 use crate::sim::host::machine::{Part, SimCore};
 use crate::sim::world::World;
 use crate::sim::world::plan::Plan;
@@ -77,16 +76,6 @@ fn record(plan: &Plan, node: usize) -> ListedMember {
 pub(crate) fn configured(plan: &Plan) -> MemberList {
     let list = MemberList::of((0..plan.nodes).map(|node| record(plan, node)));
     list.expect("a few nodes").with_sites(plan.configured_sites())
-}
-
-/// The membership state of a node's control thread at start.
-pub(crate) fn changes(plan: &Plan, node: usize, granted: bool) -> Changes {
-    let mut changes = Changes::new(NodeId(node as u16), configured(plan), ListInForce::default());
-    changes.plant(plan.mutants());
-    if granted {
-        changes.grant();
-    }
-    changes
 }
 
 impl World {

@@ -11,60 +11,55 @@ use crossbeam_channel::Sender;
 use super::catch_up::CatchUpMessage;
 use super::clock::Clock;
 use super::markers::Markers;
-use super::output::{SimOutput, open_output, output_failed};
+use super::output::SimOutput;
 use super::retention::Worker;
 use super::startup_repair::Repairing;
-use crate::control::admission::GroupConstants;
-use crate::control::cluster::feature_level::{FeatureLevels, SERVICE_LEVEL};
-use crate::control::cluster::skips::Skips;
-use crate::control::controller::{Controller, ControllerSettings};
+use crate::control::controller::Controller;
 use crate::control::disk::DiskSettings;
-use crate::control::election::{ElectionSettings, Glance, Member};
+use crate::control::election::Glance;
 use crate::control::forced_recovery::online::Request;
 use crate::control::forced_recovery::overwrite::Modes;
-use crate::control::message::Standing;
 use crate::control::monitor::clock::ClockGuard;
 use crate::control::output::Restart;
 use crate::control::repair::Repairs;
 use crate::edge::Masters;
 use crate::frame::Predecessor;
-use crate::frame::controls::{GroupControl, Who};
+use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
 use crate::frame::identities::Change;
 use crate::frame::levels::LEVEL_5_MARKER;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
-use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
 use crate::journal::output::OUTPUT_FOLDER;
-use crate::journal::recovery::{
-    Boot, Recovered, RecoveryError, RecoverySettings, is_logged_voter, recover_with_rollback,
-};
+use crate::journal::output::QueueWakers;
+use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings};
 use crate::journal::repair::scrub::ScrubSettings;
 use crate::journal::repair::worker::Mender;
-use crate::journal::segment::allocator::{Keeper, KeeperSettings};
+use crate::journal::segment::allocator::Keeper;
+use crate::journal::snapshot::SNAPSHOT_FOLDER;
 use crate::journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, set_aside_for};
-use crate::journal::state::node_state::{BootId, NodeState, NodeStateStore};
+use crate::journal::state::node_state::{BootId, NodeStateStore};
 use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::sync::{Syncer, SyncerSettings};
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
+use crate::link::NoWake;
 use crate::link::{
-    ControlLink, CoreWakers, Inlet, Promise, Rung, Shared, SharedWords, Wake, link, outlet,
+    ControlLink, CoreWakers, Inlet, Promise, Rung, Shared, SharedWords, Wake, outlet,
 };
-use crate::replica::alone::agreed;
-use crate::replica::controls::in_force;
-use crate::replica::maintenance::output_start::StartedOutput;
+use crate::node::parts::{Connections, Parts, RecoveredLog, ReplayedState};
+use crate::node::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
+use crate::node::settings::{NodeMember, NodeSettings, Seeds};
 use crate::replica::maintenance::recorder::{Recorder, Records};
-use crate::replica::maintenance::skip_files::{SkipFiles, StoredPause, Unapplied};
-use crate::replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
+use crate::replica::maintenance::skip_files::{SkipFiles, Unapplied};
+use crate::replica::maintenance::skip_startup::ReplayFailure;
 use crate::replica::stop_in;
-use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Replayed, Start};
-use crate::service::Service;
+use crate::replica::{Core, ReplayLog};
+use crate::service::BookLimits;
 use crate::session::{Locations, SessionLimits, State, StateLimits};
 use crate::sim::campaigns::finalize::Finalizing;
 use crate::sim::campaigns::skipping::Poison;
-use crate::sim::faults::identities::link_identities;
-use crate::sim::faults::members::changes;
+use crate::sim::faults::identities::identity_link;
+use crate::sim::faults::members::configured;
 use crate::sim::workload::ledger::Ledger;
 use crate::sim::workload::service::SimService;
 use crate::sim::world::keyed::{Witness, guard};
@@ -124,14 +119,6 @@ impl WakeFlag {
     pub(crate) fn take(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
-}
-
-/// The state after the start-up replay.
-pub(crate) struct BroughtUp {
-    pub(crate) state: State<SimService>,
-    pub(crate) start: Start,
-    output: Option<StartedOutput<MemoryDisk>>,
-    pause: Option<StoredPause>,
 }
 
 pub(crate) type SimCore = Core<SimNetwork, HeapMemory, SimService>;
@@ -423,14 +410,11 @@ impl Machine {
             error,
         })?;
         let was_voter = store.state().is_some_and(|state| !state.provisional);
-        let (mut recovered, rollback) =
-            recover_with_rollback(&self.disk, &mut self.tier, &settings, &store, boot)?;
-        let is_observer = plan.observers[self.node]
-            && !plan.sites
-            && !is_logged_voter(&self.disk, &settings, recovered.tail.position)?;
-        if is_observer {
-            recovered.state = store.update(NodeState::observe).map_err(RecoveryError::NodeState)?;
-        }
+        let observer = plan.observers[self.node] && !plan.sites;
+        // No simulated operator accepts the loss of synced entries.
+        let start = RecoveryStart { boot, observer, hints: None };
+        let Recovery { mut recovered, rollback, is_observer } =
+            recover(&self.disk, &mut self.tier, &settings, &store, start)?;
         if let Some(why) = self.alone.take() {
             recovered = self.continue_alone(plan, (&store, &settings, boot), recovered, why)?;
         }
@@ -460,62 +444,38 @@ impl Machine {
         Ok(started)
     }
 
-    /// Builds the start-up state and the core's start parameters. With `output_wake`, also opens the
-    /// output store.
+    /// Builds the start-up state. With `output_wake`, also opens the output store.
     pub(crate) fn bring_up(
         &mut self,
         plan: &Plan,
         recovered: &Recovered<HeapMemory, HeapView>,
-        limits: StateLimits,
         output_wake: Option<&Arc<WakeFlag>>,
-    ) -> Result<BroughtUp, RecoveryError> {
-        let ledger = Ledger::of(plan, Arc::clone(&self.twist), self.build).poisoned(&self.poison);
-        let mut state = State::new(SimService::of(plan, self.build, ledger), limits);
+    ) -> Result<(State<SimService>, Replay<MemoryDisk>), RecoveryError> {
+        let build = self.build;
+        let state_of = |ledger| State::new(SimService::of(plan, build, ledger), limits(plan));
+        let ledger = Ledger::of(plan, Arc::clone(&self.twist), build).poisoned(&self.poison);
+        let mut state = state_of(ledger);
         state.expect(&self.records(plan).unwrap_or_default().checkpoints());
         state.plant(plan.mutants());
+        let fresh = || state_of(Ledger::of(plan, Arc::default(), build));
+        let output = output_wake.map(|flag| OutputSetup {
+            settings: plan.output_settings(),
+            wakers: QueueWakers { core: Arc::new(NoWake), writer: flag.clone() },
+            fresh: &fresh,
+        });
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
-        let (commit, tail) = (recovered.known_commit.position(), recovered.tail.position);
-        let mut stopped = |failure| {
-            let why = match &failure {
-                ReplayFailure::Log(trouble) => stop_in(trouble),
-                ReplayFailure::File(error) => unreachable!("the files are in memory: {error}"),
-            };
-            let why =
-                why.unwrap_or_else(|| panic!("recovery has read the same files: {failure:?}"));
-            self.stopped = Some(why);
-            RecoveryError::Io { action: "replaying".to_owned(), error: std::io::Error::other(why) }
-        };
-        let restored = log.replay(Commit::default(), tail, &mut state);
-        let restored = restored.map_err(ReplayFailure::Log).map_err(&mut stopped)?;
-        let replay =
-            StartupReplay::prepare(&log, &self.files, (restored.at, commit, tail), &mut state);
-        let replay = replay.map_err(&mut stopped)?;
-        let output = output_wake.map(|flag| {
-            open_output(plan, (&log, self.build), (&state, restored.at), replay.goal(), flag)
-        });
-        let mut output = output.transpose()?;
-        let at = replay.run(&mut state, |state, end| {
-            if let Some(output) = &mut output {
-                output.entry(state, end);
+        let (action, error) = match replay(&log, recovered, &self.files, &mut state, output, drop) {
+            Ok(replay) => return Ok((state, replay)),
+            Err(ReplayFailure::File(error)) => unreachable!("the files are in memory: {error}"),
+            Err(ReplayFailure::Output(error)) => ("opening the output files", error),
+            Err(ReplayFailure::Log(error)) => {
+                let why = stop_in(&error);
+                let why = why.unwrap_or_else(|| panic!("recovery read the same files: {error:?}"));
+                self.stopped = Some(why);
+                ("replaying", std::io::Error::other(why))
             }
-        });
-        let replayed = Replayed { at: at.map_err(stopped)?, ..restored };
-        for (position, error) in &replayed.refused {
-            let _ = set_aside_for(&self.disk, *position, error); // if this fails, it is refused again
-        }
-        let applied = replayed.at.before.position;
-        let commit = recovered.known_commit.max(Commit(applied));
-        let start = Start {
-            fence: recovered.state.leadership,
-            commit,
-            applied: Applied(applied),
-            durable: recovered.durable,
-            unsure_to: recovered.state.unsure_to,
-            cut_epoch: recovered.sync.epoch,
-            tail: recovered.tail,
         };
-        let output = output.map(|output| output.finish(&state, replayed.at)).transpose();
-        Ok(BroughtUp { state, start, output: output.map_err(output_failed)?, pause: replay.pause })
+        Err(RecoveryError::Io { action: action.to_owned(), error })
     }
 
     /// The node's replay hashes, in a run that records them.
@@ -549,12 +509,9 @@ impl Machine {
         (store, unapplied): (Arc<NodeStateStore<MemoryFile>>, Unapplied<Markers>),
         recovered: Recovered<HeapMemory, HeapView>,
     ) -> Result<Process, RecoveryError> {
-        let (core_link, control_link, sync_link, keeper_link) = link();
-        let shared: Shared = Arc::new(SharedWords::default());
-        let core_settings = core_settings(plan, seed, recovered.identity());
         let wake_flag = plan.publishes().then(Arc::<WakeFlag>::default);
-        let BroughtUp { mut state, start, output, pause } =
-            self.bring_up(plan, &recovered, core_settings.limits, wake_flag.as_ref())?;
+        let (mut state, Replay { replayed, output, pause, .. }) =
+            self.bring_up(plan, &recovered, wake_flag.as_ref())?;
         let record = |entry| unapplied.record(entry).expect("the files are in memory");
         if let Some(entry) = state.service().met_poison().filter(|_| !self.is_fixed) {
             record(entry);
@@ -565,61 +522,41 @@ impl Machine {
         self.output_lost |= self.is_failing();
         let own = NodeId(self.node as u16);
         let skipped = Arc::new(Mutex::new(state.skipped_mut().clone()));
-        let mut skips = Skips::new(own, state.skipped_mut().clone(), plan.mutants());
-        if let Some(StoredPause { entry, since }) = pause {
-            skips.pause_before((entry, record(entry)), since, recovered.tail.position);
-        }
-        let election = control_settings(plan, self.node, seed, &recovered);
-        let mut log = hot_log(plan, &recovered);
-        let mut next = recovered.tail.position.segment_base(plan.segment_bytes);
-        let lowest = recovered.segments.first().map_or(next, |(base, ..)| *base);
-        let mut views = Vec::new();
-        for (base, memory, view) in recovered.segments {
-            assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
-            views.push((base, view));
-            next = base.plus(plan.segment_bytes);
-        }
-        let mut syncer = Syncer::new(
-            self.disk.clone(),
-            Arc::clone(&store),
-            sync_link,
-            Arc::clone(&shared),
-            syncer_settings(plan),
-            recovered.sync,
-            views,
-        );
-        let (disk, tier, words) = (self.disk.clone(), self.tier.clone(), Arc::clone(&shared));
-        let mut allocator =
-            Keeper::new(disk, tier, keeper_link, words, allocator_settings(plan), lowest, next);
-        allocator.mutants = plan.mutants();
-        syncer.joint_writes().wanted = self.node.is_multiple_of(2);
+        let pause = pause.map(|pause| (pause, record(pause.entry)));
+        let replayed =
+            ReplayedState { state, applied: Applied(replayed.at.before.position), pause };
+        let (disk, hot, markers) = (self.disk.clone(), self.tier.clone(), self.files.0.levels());
+        let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers };
+
+        let shared: Shared = Arc::new(SharedWords::default());
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
-        let wakers = CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() };
-        let (network, words) = (self.network(plan), Arc::clone(&shared));
-        let granted = agreed(&log, &state, start.applied.0, own).is_some();
-        let settings = self.controller_settings(plan, election, &state, (granted, skips));
-        let controller = Controller::new(boot_time, settings, Arc::clone(&shared));
-        let mut core =
-            Core::new(core_settings, network, log, state, core_link, words, wakers, start);
-        core.pause_before(controller.skips().pause());
-        let nodes = || (0..plan.nodes as u16).map(NodeId);
         let (outlet, inlet) = outlet();
-        core.set_outlet(plan.effects().then_some(outlet));
-        let output = output.zip(wake_flag).map(|(output, wake_flag)| {
-            core.set_output(output.tap);
-            SimOutput::new(output.store, wake_flag)
-        });
+        let (tap, output) = output
+            .zip(wake_flag)
+            .map(|(output, wake_flag)| (output.tap, SimOutput::new(output.store, wake_flag)))
+            .unzip();
+        let (recorder, checkpoints) =
+            self.records(plan).map(|records| Recorder::new(self.disk.clone(), records)).unzip();
+        let (identity_changes, identities) = identity_link(plan).unzip();
+        let connections = Connections {
+            shared: Arc::clone(&shared),
+            wakers: CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() },
+            outlet: plan.effects().then_some(outlet),
+            output: tap,
+            recorder: checkpoints,
+            identities,
+        };
+        let Parts { core, mut syncer, allocator, control } =
+            Parts::new(&self.settings(plan, seed), log, replayed, self.network(plan), connections);
+        let (controller, control_link) = control.start(boot_time, self.start_modes(plan));
+        syncer.joint_writes().wanted = self.node.is_multiple_of(2);
+        let nodes = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
-        let recorder = self.records(plan).map(|records| {
-            let (recorder, for_core) = Recorder::new(self.disk.clone(), records);
-            core.set_recorder(for_core);
-            recorder
-        });
         Ok(Process {
             controller,
             cycle_at: boot_time,
             unapplied,
-            identity_changes: link_identities(plan, &mut core),
+            identity_changes,
             ask_version_at: Nanos(0),
             recorder,
             locations: core.state().locations().clone(),
@@ -651,37 +588,44 @@ impl Machine {
         })
     }
 
-    /// `granted`: the log names this node as the designated primary.
-    fn controller_settings(
-        &mut self,
-        plan: &Plan,
-        mut election: ElectionSettings,
-        state: &State<SimService>,
-        (granted, skips): (bool, Skips),
-    ) -> ControllerSettings {
-        let durability = in_force(state, plan.durability)[GroupControl::Durability.index()];
-        election.take(GroupControl::Durability, durability);
-        let release = (election.node, self.feature_level(plan));
-        let mut levels =
-            FeatureLevels::new(release, |level| self.files.0.has_level(level), plan.mutants());
-        if self.files.0.is_finalizing() {
-            levels.finalizing_marker_stored();
-        }
-        if state.has_upgraded() {
-            levels.mark_used(SERVICE_LEVEL);
-        }
-        ControllerSettings {
-            election,
+    pub(crate) fn settings(&self, plan: &Plan, seed: u64) -> NodeSettings {
+        let member = |node: usize| {
+            let data = Endpoint::Node(node).address();
+            NodeMember {
+                node: NodeId(node as u16),
+                data,
+                voter: !plan.observers[node],
+                priority: plan.priorities[node],
+                endpoints: [data.to_string(), data.to_string()],
+            }
+        };
+        let is_short = plan.is_short() && plan.guest.is_none();
+        NodeSettings {
+            group: GROUP,
+            node: NodeId(self.node as u16),
+            members: (0..plan.nodes).map(member).collect(),
+            list: configured(plan),
+            feature_level: self.feature_level(plan),
+            segment_bytes: plan.segment_bytes,
+            window_bytes: plan.window_bytes,
+            command_bytes_max: 8192,
+            durability: plan.durability,
+            hash_interval: HASH_INTERVAL,
+            limits: limits(plan),
+            book: BookLimits::default(),
             heartbeat_ns: plan.heartbeat_ns,
-            members: changes(plan, self.node, granted),
+            leader_timeout_ns: plan.leader_timeout_ns,
+            start_wait_ns: plan.start_wait_ns,
             primary_second_ns: plan.leader_timeout_ns,
-            constants: GroupConstants::from_fn(|_| 0),
-            levels,
-            service_versions: state.service().versions().into(),
-            service_version: state.service_version(),
-            skips,
-            modes: self.start_modes(plan),
+            session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
+            multicast: plan.multicast,
+            client_pool_bytes: if is_short { CHANNEL_POOL_BYTES.1 } else { CHANNEL_POOL_BYTES.0 },
+            sync_batch_bytes_max: SyncerSettings::new(GROUP, plan.segment_bytes).batch_bytes_max,
+            segments_ahead: 1,
+            terms_max: plan.terms_max,
             disk: DISK,
+            seeds: Seeds { core: seed, election: seed, instance: seed, generation: seed },
+            mutants: plan.mutants(),
         }
     }
 }
@@ -698,112 +642,9 @@ impl Process {
     }
 }
 
-fn allocator_settings(plan: &Plan) -> KeeperSettings {
-    KeeperSettings { segments_ahead: 1, ..KeeperSettings::new(plan.segment_bytes) }
-}
-
-fn syncer_settings(plan: &Plan) -> SyncerSettings {
-    let mutants = plan.mutants();
-    SyncerSettings { mutants, ..SyncerSettings::new(GROUP, plan.segment_bytes) }
-}
-
 fn incoming_settings(plan: &Plan) -> IncomingSettings {
     let segment_bytes = plan.segment_bytes;
     IncomingSettings { group: GROUP, segment_bytes, mutants: plan.mutants() }
-}
-
-pub(crate) fn hot_log(
-    plan: &Plan,
-    recovered: &Recovered<HeapMemory, HeapView>,
-) -> HotLog<HeapMemory> {
-    let mut log = HotLog::new(hot_settings(plan, recovered), recovered.tail);
-    log.set_terms_max(plan.terms_max);
-    log
-}
-
-fn hot_settings(plan: &Plan, recovered: &Recovered<HeapMemory, HeapView>) -> HotSettings {
-    HotSettings {
-        segment_bytes: plan.segment_bytes,
-        window_bytes: plan.window_bytes,
-        group: GROUP,
-        generation: recovered.last.generation,
-        header: HeaderPage::standard(),
-        terms: recovered.terms.clone(),
-    }
-}
-
-/// The voter status of a node after recovery.
-pub(crate) fn standing(recovered: &Recovered<HeapMemory, HeapView>) -> Standing {
-    match (recovered.stateless, recovered.state.provisional) {
-        (true, _) => Standing::Stateless,
-        (false, true) => Standing::Provisional,
-        (false, false) => Standing::Clean,
-    }
-}
-
-fn control_settings(
-    plan: &Plan,
-    node: usize,
-    seed: u64,
-    recovered: &Recovered<HeapMemory, HeapView>,
-) -> ElectionSettings {
-    let member = |(node, &priority): (usize, &u8)| Member {
-        node: NodeId(node as u16),
-        voter: !plan.observers[node],
-        priority,
-    };
-    let state = &recovered.state;
-    ElectionSettings {
-        node: NodeId(node as u16),
-        members: plan.priorities.iter().enumerate().map(member).collect(),
-        promised: state.leadership,
-        vote: state.vote,
-        standing: standing(recovered),
-        won_founding: state.won_founding,
-        left: state.left,
-        may_ack_memory: state.may_ack_memory,
-        incarnation: state.incarnation,
-        durability: plan.durability,
-        leader_timeout_ns: plan.leader_timeout_ns,
-        takeover: false,
-        start_wait_ns: plan.start_wait_ns,
-        generation_random: seed as u32,
-        instance: seed | 1,
-        seed,
-        mutants: plan.mutants(),
-    }
-}
-
-fn core_settings(plan: &Plan, seed: u64, identity: crate::link::Identity) -> CoreSettings {
-    let peer = |node: usize| Peer {
-        node: NodeId(node as u16),
-        address: Endpoint::Node(node).address(),
-        voter: !plan.observers[node],
-    };
-    CoreSettings {
-        group: GROUP,
-        identity,
-        peers: (0..plan.nodes).map(peer).collect(),
-        segment_bytes: plan.segment_bytes,
-        window_bytes: plan.window_bytes,
-        command_bytes_max: 8192,
-        durability: plan.durability,
-        heartbeat_ns: plan.heartbeat_ns,
-        leader_timeout_ns: plan.leader_timeout_ns,
-        multicast: plan.multicast,
-        hash_interval: HASH_INTERVAL,
-        in_flight_max: plan.in_flight as u64,
-        session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
-        lane_pool_bytes: if plan.is_short() && plan.guest.is_none() {
-            CHANNEL_POOL_BYTES.1
-        } else {
-            CHANNEL_POOL_BYTES.0
-        },
-        limits: limits(plan),
-        lanes_max: SESSIONS_MAX,
-        seed,
-        mutants: plan.mutants(),
-    }
 }
 
 pub(crate) fn limits(plan: &Plan) -> StateLimits {

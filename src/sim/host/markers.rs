@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
+use crate::control::message::FEATURE_LEVEL;
+use crate::node::settings::LevelMarkers;
 use crate::replica::maintenance::skip_files::TextFiles;
 
 const OVERWRITE_USED: &str = "overwrite-used";
@@ -29,6 +31,11 @@ impl Markers {
 
     pub(crate) fn is_finalizing(&self) -> bool {
         self.0.borrow().contains_key(FINALIZING)
+    }
+
+    pub(crate) fn levels(&self) -> LevelMarkers {
+        let used = (1..=FEATURE_LEVEL).filter(|level| self.has_level(*level)).collect();
+        LevelMarkers { used, is_finalizing: self.is_finalizing() }
     }
 
     pub(crate) fn mark_overwrite(&self) {

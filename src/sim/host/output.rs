@@ -3,25 +3,16 @@
 use std::sync::Arc;
 
 use super::machine::{GROUP, Machine, Part, WakeFlag};
-use crate::frame::skip::Skipped;
 use crate::journal::Disk;
 use crate::journal::output::fetch::HistoryFetch;
 use crate::journal::output::source::HistorySource;
 use crate::journal::output::{
     OUTPUT_FOLDER, OutputEvent, OutputReader, OutputRetention, OutputSettings, OutputStore,
-    QueueWakers,
 };
-use crate::journal::recovery::RecoveryError;
 use crate::journal::segment::files::LogFiles;
 use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::NoWake;
 use crate::mutants::Mutant;
-use crate::replica::maintenance::output_start::OutputStart;
-use crate::replica::{Place, ReplayLog};
-use crate::session::State;
 use crate::sim::check::Violation;
-use crate::sim::workload::ledger::Ledger;
-use crate::sim::workload::service::SimService;
 use crate::sim::world::World;
 use crate::sim::world::plan::Plan;
 use crate::types::{Nanos, NodeId, Position, Timestamp};
@@ -91,33 +82,6 @@ impl Plan {
         };
         if self.streams { for_streams } else { usual }
     }
-}
-
-pub(crate) fn output_failed(error: std::io::Error) -> RecoveryError {
-    RecoveryError::Io { action: "opening the output files".to_owned(), error }
-}
-
-/// Opens the store for a state that was restored at `at`, and will be replayed to `commit`.
-pub(crate) fn open_output(
-    plan: &Plan,
-    (log, build): (&ReplayLog<'_, MemoryDisk>, u32),
-    (state, at): (&State<SimService>, Place),
-    commit: Position,
-    wake_flag: &Arc<WakeFlag>,
-) -> Result<OutputStart<MemoryDisk>, RecoveryError> {
-    let wakers = QueueWakers { core: Arc::new(NoWake), writer: wake_flag.clone() };
-    let limit = commit.max(at.before.position);
-    let mut start =
-        OutputStart::open(log, plan.output_settings(), wakers, limit, state.output().lineage())
-            .map_err(output_failed)?;
-    let fresh = || {
-        State::new(
-            SimService::of(plan, build, Ledger::of(plan, Arc::default(), build)),
-            super::machine::limits(plan),
-        )
-    };
-    start.reach(log, (state, at), &Skipped::default(), &fresh).map_err(output_failed)?;
-    Ok(start)
 }
 
 impl Machine {

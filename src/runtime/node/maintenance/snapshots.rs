@@ -25,11 +25,10 @@ use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
 use crate::runtime::admin::commands::answer;
 use crate::runtime::admin::status::{Snapshot, Snapshots};
 use crate::runtime::config::SnapshotSettings;
-use crate::runtime::environment::Storage;
+use crate::runtime::erased::{AnyDisk, AnyService};
 use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::node::threads::Common;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::service::Service;
 use crate::types::{Nanos, NodeId, Position};
 
 /// How often the worker looks whether there is something to do, ns: who asks it for a snapshot wakes it, and the end of the node.
@@ -47,12 +46,12 @@ type Asked = Arc<AtomicU64>;
 type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>, RunSearch<D>);
 
 /// The worker's thread.
-pub(crate) struct SnapshotThread<E: Storage, S> {
-    machine: Snapshotter<E::Disk, S>,
-    retention: RetentionWork<E::Disk>,
-    scrub: ScrubWorker<E::Disk>,
-    recording: Recording<E::Disk>,
-    run_search: RunSearch<E::Disk>,
+pub(crate) struct SnapshotThread {
+    machine: Snapshotter<AnyDisk, AnyService>,
+    retention: RetentionWork<AnyDisk>,
+    scrub: ScrubWorker<AnyDisk>,
+    recording: Recording<AnyDisk>,
+    run_search: RunSearch<AnyDisk>,
     ended: Arc<AtomicBool>,
     shared: Shared,
     bytes_per_second: u64,
@@ -73,11 +72,11 @@ pub(crate) struct SnapshotHandler {
     pub(crate) backlog: BacklogHandler,
 }
 
-impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
+impl SnapshotThread {
     /// The thread of a worker, not started yet, and control's side of it. The state of the node began with `newest`.
     pub(crate) fn new(
-        machine: Snapshotter<E::Disk, S>,
-        (retention, scrub, recording, run_search): OtherWork<E::Disk>,
+        machine: Snapshotter<AnyDisk, AnyService>,
+        (retention, scrub, recording, run_search): OtherWork<AnyDisk>,
         newest: Option<Stamp>,
         common: &Common,
         settings: &SnapshotSettings,
@@ -146,9 +145,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
         self.recording.exchange(&mut self.machine);
         self.recording.finish();
     }
-}
 
-impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
     /// One step towards the next snapshot. Returns the bytes that it handled; 0 if none is due.
     fn snapshot(&mut self, pace: &mut Pace<'_>) -> u64 {
         let (began, from) = (HostClock.now(), self.machine.replayed());

@@ -18,9 +18,8 @@ use crate::journal::segment::reader::FrameWalker;
 use crate::journal::state::divergence::Parting;
 use crate::journal::state::node_state::NodeState;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{Environment, Host};
+use crate::runtime::environment::Host;
 use crate::runtime::node::open::{Handles, Opened, boot, recovery};
-use crate::runtime::node::settings::election_settings;
 use crate::runtime::node::{NodeError, divergence, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
@@ -56,7 +55,7 @@ pub fn look<S: Service>(
     let name = service.name().to_owned();
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
-    let promised = election_settings(settings, &recovered.state, recovered.stateless).promised;
+    let promised = recovered.state.leadership;
     measure(settings, &stopped, all, || {
         // Only an answer allows a discard, so it does not matter why a member gives none.
         let all: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
@@ -65,9 +64,9 @@ pub fn look<S: Service>(
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
-pub(super) fn measure<E: Environment>(
+pub(super) fn measure(
     settings: &Settings,
-    stopped: &StoppedNode<E>,
+    stopped: &StoppedNode,
     all: bool,
     witness: impl FnOnce() -> Result<NodeId, SurvivorError>,
 ) -> Result<Surplus, SurvivorError> {
@@ -147,9 +146,9 @@ pub fn give_up<S: Service>(
 }
 
 /// Moves the entries to `quarantine/`, and reports the loss.
-pub(super) fn discard<E: Environment>(
+pub(super) fn discard(
     settings: &Settings,
-    stopped: StoppedNode<E>,
+    stopped: StoppedNode,
     surplus: &Surplus,
     by: &str,
     events: &mut EventSink,

@@ -22,14 +22,16 @@ use crate::journal::hot::HotLog;
 use crate::journal::recovery::new_generation::Opening;
 use crate::journal::state::node_state::{CleanMark, NODE_STATE_NAME, NodeState};
 use crate::link::Recency;
+use crate::node::settings::voter_status;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{Environment, Host, MemoryOf};
-use crate::runtime::node::control::cluster::feature_level::LevelHandler;
+use crate::runtime::environment::Host;
+use crate::runtime::erased::{AnyEnvironment, AnyMemory};
+use crate::runtime::node::control::cluster::feature_level::level_markers;
 use crate::runtime::node::control::cluster::membership::configured;
 use crate::runtime::node::open::{Handles, Opened, Opener, boot, recovery};
-use crate::runtime::node::settings::{election_settings, hot_settings, state_limits};
+use crate::runtime::node::settings::{node_settings, state_limits};
 use crate::runtime::node::{NodeError, NodeOptions, bring_up, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
@@ -137,18 +139,18 @@ pub(crate) fn survey_assuming<S: Service>(
     let name = service.name().to_owned();
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
-    let own = election_settings(settings, &recovered.state, recovered.stateless);
+    let (own, promised) = (settings.node.id, recovered.state.leadership);
     let astray = recovered.state.is_astray(recovered.last);
-    let opinion = stopped.opinion(settings);
+    let opinion = stopped.opinion();
     let Opinion { standing, recency, .. } = opinion;
-    let said = ask_peers(&Host, settings, &name, &stopped.list, own.promised, down)?;
+    let said = ask_peers(&Host, settings, &name, &stopped.list, promised, down)?;
     let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
     let (commit, list) = (recovered.known_commit, stopped.list);
-    alone(&list, own.node)?;
+    alone(&list, own)?;
     if overwrite {
-        may_overwrite(&list, (own.node, standing), &said)?;
+        may_overwrite(&list, (own, standing), &said)?;
     } else {
-        is_needed(&list, (own.node, opinion), &said, astray)?;
+        is_needed(&list, (own, opinion), &said, astray)?;
     }
     let of = |node| said.iter().find(|(from, _)| *from == node).map(|(_, said)| *said);
     let members = list.members().map(|member| (*member, of(member.node()))).collect();
@@ -200,8 +202,8 @@ pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bo
 }
 
 /// [`go_on_as_agreed`] in any environment.
-pub(in crate::runtime::node) fn take_over<E: Environment, S: Service>(
-    environment: &E,
+pub(in crate::runtime::node) fn take_over<S: Service>(
+    environment: &dyn AnyEnvironment,
     settings: &Settings,
     service: S,
     handles: &Handles,
@@ -242,9 +244,9 @@ fn next_leadership(own: NodeId, state: &NodeState, written: Leadership) -> Leade
 }
 
 /// A node whose log is recovered and whose threads do not run.
-pub(in crate::runtime::node) struct StoppedNode<E: Environment> {
-    pub(in crate::runtime::node) opened: Opened<E>,
-    log: HotLog<MemoryOf<E>>,
+pub(in crate::runtime::node) struct StoppedNode {
+    pub(in crate::runtime::node) opened: Opened,
+    log: HotLog<AnyMemory>,
     /// The member list that holds.
     pub(in crate::runtime::node) list: MemberList,
     /// The one with which it goes on alone, if that is agreed.
@@ -257,7 +259,7 @@ pub(in crate::runtime::node) struct StoppedNode<E: Environment> {
     level: u64,
 }
 
-impl StoppedNode<(Host, DryRun)> {
+impl StoppedNode {
     /// Recovers and replays the log as a start would, but keeps every change in memory.
     pub(in crate::runtime::node) fn inspect<S: Service>(
         settings: &Settings,
@@ -265,11 +267,9 @@ impl StoppedNode<(Host, DryRun)> {
     ) -> Result<Self, SurvivorError> {
         Self::open(&(Host, DryRun), settings, service, &Handles::new(), true)
     }
-}
 
-impl<E: Environment> StoppedNode<E> {
     pub(in crate::runtime::node) fn open<S: Service>(
-        environment: &E,
+        environment: &dyn AnyEnvironment,
         settings: &Settings,
         service: S,
         handles: &Handles,
@@ -285,22 +285,25 @@ impl<E: Environment> StoppedNode<E> {
         let mut opened = Opened::open(environment, settings, by)?;
         let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         let mut state = State::new(service, state_limits(settings));
-        let applied =
-            bring_up(settings, &opened, &mut state, &mut events, None)?.replayed.at.before.position;
+        let applied = bring_up(settings, &opened, &mut state, &mut events, None)?
+            .replay
+            .replayed
+            .at
+            .before
+            .position;
         let recovered = &mut opened.recovered;
-        let mut log = HotLog::new(hot_settings(settings, recovered), recovered.tail);
-        for (base, memory, _) in recovered.segments.drain(..) {
-            assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
-        }
+        let node = node_settings(settings);
+        let (log, _) = node.hot_log(recovered);
         let agreed = agreed(&log, &state, applied, own);
         let mut list = in_force(&log, &state, applied).list;
         if list.is_empty() {
-            list = configured(settings);
+            list = node.list;
         }
         let newest = log.frames(applied, recovered.tail.position).last();
         let written = newest.map_or(state.time(), |(_, header, _)| header.timestamp());
         let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
-        let level = LevelHandler::new(settings, &state).1.in_use().max(state.feature_level());
+        let level =
+            node.levels(&level_markers(settings), &state).in_use().max(state.feature_level());
         Ok(Self { opened, log, list, agreed, written, service_version, level })
     }
 
@@ -314,11 +317,11 @@ impl<E: Environment> StoppedNode<E> {
     }
 
     /// What this node would answer to a pre-vote.
-    pub(super) fn opinion(&self, settings: &Settings) -> Opinion {
+    pub(super) fn opinion(&self) -> Opinion {
         let recovered = &self.opened.recovered;
-        let own = election_settings(settings, &recovered.state, recovered.stateless);
+        let status = voter_status(&recovered.state, recovered.stateless);
         let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
-        let standing = as_survivor(own.standing, recovered.tail.position);
+        let standing = as_survivor(status, recovered.tail.position);
         let (hears, seen_leader, disk) = (false, false, DiskState::Good);
         Opinion { round: 0, hears, seen_leader, standing, recency, disk }
     }

@@ -11,7 +11,7 @@ use crate::control::forced_recovery::online::{
 use crate::frame::members::MemberList;
 use crate::runtime::admin::recovery::Progress;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::Environment;
+use crate::runtime::erased::{AnyEnvironment, AnyService};
 use crate::runtime::node::open::Handles;
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -29,16 +29,16 @@ enum OrderError {
 }
 
 /// The parts of a stopped node.
-pub(in crate::runtime::node) struct Stopped<'a, E, S> {
-    pub(in crate::runtime::node) environment: &'a E,
+pub(in crate::runtime::node) struct Stopped<'a> {
+    pub(in crate::runtime::node) environment: &'a dyn AnyEnvironment,
     pub(in crate::runtime::node) settings: &'a Settings,
     /// In its initial state.
-    pub(in crate::runtime::node) service: &'a S,
+    pub(in crate::runtime::node) service: &'a AnyService,
     pub(in crate::runtime::node) handles: &'a Handles,
     pub(in crate::runtime::node) quiet: bool,
 }
 
-impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
+impl Stopped<'_> {
     /// A failure is reported, and the node then starts with the log that it has.
     pub(in crate::runtime::node) fn carry_out(&self, order: &Order) {
         let (action, result) = match order {
@@ -74,7 +74,7 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
         outputs.open(self.settings).map_err(host("cannot open events.jsonl"))
     }
 
-    fn open(&self) -> Result<StoppedNode<E>, SurvivorError> {
+    fn open(&self) -> Result<StoppedNode, SurvivorError> {
         let service = self.service.clone();
         StoppedNode::open(self.environment, self.settings, service, self.handles, false)
     }
@@ -83,7 +83,7 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
     fn force(
         &self,
         by: &str,
-        decide: impl FnOnce(&StoppedNode<E>) -> Result<MemberList, OrderError>,
+        decide: impl FnOnce(&StoppedNode) -> Result<MemberList, OrderError>,
     ) -> Result<Generation, OrderError> {
         let mut events = self.events()?;
         let node = self.open()?;
@@ -99,7 +99,7 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
     /// Repeats the checks of the plan, because a member may have returned since.
     fn confirm(
         &self,
-        node: &StoppedNode<E>,
+        node: &StoppedNode,
         request: Request,
         planned_tail: Position,
     ) -> Result<MemberList, OrderError> {
@@ -113,7 +113,7 @@ impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
         let said = ask_peers(self.environment, self.settings, name, &node.list, promised, &down)?;
         let survivor = Survivor {
             node: self.settings.node.id,
-            opinion: node.opinion(self.settings),
+            opinion: node.opinion(),
             astray: recovered.state.is_astray(recovered.last),
             // The plan has checked these two, and they cannot change.
             always_follower: false,

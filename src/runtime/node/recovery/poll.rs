@@ -19,12 +19,13 @@ use crate::io::net::interface::unplugged;
 use crate::io::random::random_u64;
 use crate::link::Recency;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{ControlNetwork, Transport};
+use crate::runtime::environment::ControlNetwork;
+use crate::runtime::erased::AnyEnvironment;
 use crate::runtime::names::Names;
 use crate::runtime::node::control::Bell;
 use crate::runtime::node::control::cluster::address_book::reachable;
 use crate::runtime::node::control::security::keys::KeyHandler;
-use crate::runtime::node::settings::group_constants;
+use crate::runtime::node::settings::node_settings;
 use crate::runtime::node::{NodeError, NodeOptions, host, own_address};
 use crate::types::{Leadership, Nanos, NodeId};
 
@@ -55,7 +56,7 @@ impl Responses {
 /// Returns the other members' pre-vote responses. Fails if a member without one may be running,
 /// unless the operator has named it in `down`.
 pub(super) fn ask_peers(
-    transport: &impl Transport,
+    transport: &dyn AnyEnvironment,
     settings: &Settings,
     service: &str,
     list: &MemberList,
@@ -136,7 +137,7 @@ fn canvass(
 ) -> Result<Responses, NodeError> {
     let mut keys = KeyHandler::for_probe(settings)?;
     let (own, group) = (settings.node.id, settings.group.id);
-    let constants = group_constants(settings, service).listed_by_log();
+    let constants = node_settings(settings).constants(service).listed_by_log();
     let round = random_u64();
     let canvass = Envelope { from: own, leadership: promised, message: Message::Canvass { round } };
     let question = canvass.encode(group, &constants);

@@ -24,7 +24,7 @@ use crate::journal::recovery::{DamagedRange, readable_members};
 use crate::journal::repair::worker::Mender;
 use crate::link::{NoWake, Shared, SharedWords};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::Environment;
+use crate::runtime::erased::{AnyDisk, AnyEnvironment};
 use crate::runtime::node::catch_up::transport::{
     CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
 };
@@ -48,12 +48,12 @@ pub(crate) struct Damaged<'a> {
 }
 
 /// Repairs the damaged segments. Returns whether all of them are repaired.
-pub(crate) fn mend<E: Environment>(
-    environment: &E,
+pub(crate) fn mend(
+    environment: &dyn AnyEnvironment,
     settings: &Settings,
     options: &NodeOptions,
     outputs: &Outputs,
-    disk: &E::Disk,
+    disk: &AnyDisk,
     damaged: &Damaged<'_>,
 ) -> Result<bool, NodeError> {
     let &Damaged { ranges, certain, generation } = damaged;

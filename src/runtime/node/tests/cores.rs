@@ -2,8 +2,9 @@
 
 use super::{Pair, settings};
 use crate::link::{CoreEvent, CoreToControl, Identity};
+use crate::node::settings::NodeSettings;
 use crate::replica::tests::{Faults, STEP_NS, World, address};
-use crate::runtime::node::settings::core_settings;
+use crate::runtime::node::settings::node_settings;
 use crate::types::{Generation, Incarnation, Nanos, NodeId, Term};
 
 /// A group of three, with a leader, and with all of its log applied everywhere.
@@ -30,7 +31,8 @@ fn unled(set: &[Pair<'_>]) -> World {
     let members = [0, 1, 2].map(address);
     let node = |node: usize| {
         let identity = Identity { node: NodeId(node as u16), ..identity() };
-        core_settings(&settings(node, &members, set), identity, true)
+        NodeSettings { multicast: true, ..node_settings(&settings(node, &members, set)) }
+            .core(identity)
     };
     World::of((0..3).map(node).collect(), Faults::default(), 1)
 }

@@ -8,7 +8,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-use super::settings::{core_settings, election_settings, group_constants, syncer_settings};
+use super::settings::node_settings;
 use super::threads::group_delay;
 use crate::control::constants::Constant;
 use crate::control::election::tests::rig;
@@ -71,7 +71,7 @@ fn leader(set: &[Pair<'_>]) -> NodeId {
         let settings = settings(node, &members, set);
         let mut state = NodeState::blank(settings.group.id, settings.node.id);
         state.found(leadership(1)).expect("it is new");
-        election_settings(&settings, &state, false)
+        node_settings(&settings).election(&state, false)
     };
     let mut rig = rig::Rig::new((0..3).map(configured));
     NodeId(rig.settle() as u16)
@@ -95,9 +95,9 @@ fn setting_members_observer() {
     assert_eq!(leader(&most), NodeId(0), "whatever its priority");
     // Nor does it count, in the election and in the core.
     let configured = of_three(&most);
-    let election = election_settings(&configured, &NodeState::blank(GROUP, NodeId(0)), true);
+    let election = node_settings(&configured).election(&NodeState::blank(GROUP, NodeId(0)), true);
     assert_eq!((election.voters(), election.quorum()), (2, 2));
-    let core = core_settings(&configured, cores::identity(), false);
+    let core = node_settings(&configured).core(cores::identity());
     assert_eq!(core.peers.iter().map(|peer| peer.voter).collect::<Vec<_>>(), [true, true, false]);
     let refused = |set: &[Pair<'_>]| layers(0, &addresses(3), set).check().unwrap_err().to_string();
     let all = ["members.0.observer", "members.1.observer", "members.2.observer"];
@@ -123,7 +123,7 @@ fn setting_members_id() {
 /// Lengths of the batches in which a log of 20,000 bytes becomes durable.
 fn batches(set: &[Pair<'_>]) -> Vec<u64> {
     let mut rig = Rig::new();
-    let configured = syncer_settings(&of_three(set));
+    let configured = node_settings(&of_three(set)).syncer();
     rig.syncer.batch_bytes_max = configured.batch_bytes_max;
     rig.start().expect("an empty log starts");
     rig.append_term_start(1);
@@ -201,7 +201,7 @@ fn what_must_be_the_same_on_all_nodes_is_compared() {
         assert_ne!(compared, NOT_COMPARED.contains(&key.name), "{}", key.name);
     }
     let members = addresses(3);
-    let constants = |set: &[Pair<'_>]| group_constants(&settings(0, &members, set), "echo");
+    let constants = |set: &[Pair<'_>]| node_settings(&settings(0, &members, set)).constants("echo");
     let own = constants(&[]);
     let others = [
         ("group.book.orders_max", "7"),
@@ -231,9 +231,10 @@ fn what_must_be_the_same_on_all_nodes_is_compared() {
     let found = roomy.difference(&constants(&both)).expect("they differ");
     assert_eq!(found.constant, Constant::SessionReplyBytes);
     // What runs counts, whatever the file says.
-    let service = group_constants(&settings(0, &members, &[("group.service", "book")]), "echo");
+    let service =
+        node_settings(&settings(0, &members, &[("group.service", "book")])).constants("echo");
     assert_eq!(own.difference(&service), None);
-    let service = group_constants(&settings(0, &members, &[]), "book");
+    let service = node_settings(&settings(0, &members, &[])).constants("book");
     assert_eq!(own.difference(&service).map(|found| found.constant), Some(Constant::Service));
     assert_eq!(others.len() + 2, Constant::ALL.len(), "each has been tried");
     let named = constants(&[("group.name", "other"), ("members.1.name", "other")]);

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
-use crate::control::cluster::feature_level::{FeatureLevels, SERVICE_LEVEL};
+use crate::control::cluster::feature_level::SERVICE_LEVEL;
 use crate::control::controller::{Controller, Input};
-use crate::control::election::Mutants;
 use crate::control::message::FEATURE_LEVEL;
+use crate::node::settings::LevelMarkers;
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
@@ -31,22 +31,12 @@ pub(crate) struct LevelHandler {
 }
 
 impl LevelHandler {
-    /// Also returns what the data directory and the state say about the levels in use.
-    pub(crate) fn new<S: Service>(settings: &Settings, state: &State<S>) -> (Self, FeatureLevels) {
+    pub(crate) fn new<S: Service>(settings: &Settings, state: &State<S>) -> Self {
         let data_dir = settings.node.data_dir.clone();
-        let has_marker = |level| data_dir.join(marker(level)).exists();
-        let mut levels =
-            FeatureLevels::new((settings.node.id, FEATURE_LEVEL), has_marker, Mutants::NONE);
-        if data_dir.join(FINALIZING_MARKER).exists() {
-            levels.finalizing_marker_stored();
-        }
-        if state.has_upgraded() {
-            levels.mark_used(SERVICE_LEVEL);
-        }
         let gate = state.service().feature_gate();
         let (finalizes_automatically, may_pack) =
             (settings.node.auto_finalize, settings.node.pack_runs);
-        (Self { data_dir, gate, finalizes_automatically, may_pack }, levels)
+        Self { data_dir, gate, finalizes_automatically, may_pack }
     }
 
     /// Opens the gate once every member supports its level, and tells the controller of its use.
@@ -81,6 +71,13 @@ impl LevelHandler {
             .map_err(|error| events.host_refused(format!("cannot create {name}: {error}")))
             .is_ok()
     }
+}
+
+/// Reads the marker files of the data directory.
+pub(crate) fn level_markers(settings: &Settings) -> LevelMarkers {
+    let exists = |name: &str| settings.node.data_dir.join(name).exists();
+    let used = (1..=FEATURE_LEVEL).filter(|level| exists(marker(*level))).collect();
+    LevelMarkers { used, is_finalizing: exists(FINALIZING_MARKER) }
 }
 
 const fn marker(level: u64) -> &'static str {

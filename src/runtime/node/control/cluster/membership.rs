@@ -15,11 +15,7 @@ use crate::control::cluster::feature_level::NAMES_LEVEL;
 use crate::control::controller::{Controller, Input};
 use crate::control::sites::edit::SiteEdit;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
 use crate::link::{ListInForce, SharedWords, Wake};
-use crate::replica::alone::agreed;
-use crate::replica::members::in_force;
 use crate::runtime::admin::commands::{answer, invalid, refused};
 use crate::runtime::admin::members::{
     ChangeAccepted, ChangeRequest, ChangeState, ChangeStatus, LocatedMember, Member, Members,
@@ -27,9 +23,7 @@ use crate::runtime::admin::members::{
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::core_link::CoreLink;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Applied, Commit, Nanos, NodeId, Position};
+use crate::types::{Commit, Nanos, NodeId, Position};
 
 /// Longest wait for a change, ms.
 const WAIT_MS_MAX: u64 = 600_000;
@@ -42,21 +36,16 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Also returns the controller's part. `log`, of which `state` has applied everything below
-    /// `applied`, decides whether this node may continue alone.
-    pub(crate) fn new<M: SegmentMemory, S: Service>(
+    /// `logged` is the newest member list in the log, and `changes` is the controller's part.
+    pub(crate) fn new(
         settings: &Settings,
-        (log, state, applied): (&HotLog<M>, &State<S>, Applied),
-        (wake, events): (Arc<dyn Wake>, &mut EventSink),
-    ) -> (Self, Changes) {
-        let (own, list) = (settings.node.id, configured(settings));
-        let mut changes = Changes::new(own, list, ListInForce::default());
-        if agreed(log, state, applied.0, own).is_some() {
-            changes.grant();
-        }
-        let logged = in_force(log, state, applied.0).list;
-        let addresses = AddressBook::new(settings, &logged, &mut changes, wake, events);
-        (Self { addresses, lists_requested: false }, changes)
+        logged: &MemberList,
+        changes: &mut Changes,
+        wake: Arc<dyn Wake>,
+        events: &mut EventSink,
+    ) -> Self {
+        let addresses = AddressBook::new(settings, logged, changes, wake, events);
+        Self { addresses, lists_requested: false }
     }
 
     /// Follows DNS, and ends a `quorate readdress` once the log has the new addresses. Returns whether an address changed.

@@ -5,16 +5,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Value, json};
 
-use crate::control::cluster::skips::Skips;
 use crate::control::controller::{Controller, Resolved};
-use crate::control::election::Mutants;
 use crate::frame::controls::Who;
+use crate::frame::entry_id::EntryId;
 use crate::frame::skip::{Resolution, Skipped};
-use crate::replica::maintenance::skip_files::StoredPause;
 use crate::runtime::admin::commands::{NOT_LEADER, invalid, refused};
 use crate::runtime::node::panic_guard::PanicGuard;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::types::{NodeId, Position};
+use crate::types::Position;
 
 #[derive(Debug)]
 pub(crate) struct SkipHandler {
@@ -25,24 +23,18 @@ pub(crate) struct SkipHandler {
 }
 
 impl SkipHandler {
-    /// Also returns the controller's part. `tail` is the end of the log at start.
-    pub(crate) fn new(
-        own: NodeId,
-        guard: Arc<PanicGuard>,
-        skipped: Skipped,
-        (pause, tail): (Option<StoredPause>, Position),
-        events: &mut EventSink,
-    ) -> io::Result<(Self, Skips)> {
-        let mut skips = Skips::new(own, skipped.clone(), Mutants::NONE);
-        if let Some(StoredPause { entry, since }) = pause {
-            let unapplied = guard.unapplied.record(entry)?;
-            let doubt = if unapplied { "" } else { "; this node may have applied it before" };
-            let text = format!("applying is paused before entry {entry}{doubt}");
-            let fields = json!({"id": entry.to_string(), "unapplied": unapplied});
-            events.emit(EventCode::APPLY_PAUSED, text, fields);
-            skips.pause_before((entry, unapplied), since, tail);
-        }
-        Ok((Self { guard, for_snapshots: Arc::new(Mutex::new(skipped)), failing: false }, skips))
+    pub(crate) fn new(guard: Arc<PanicGuard>, skipped: Skipped) -> Self {
+        Self { guard, for_snapshots: Arc::new(Mutex::new(skipped)), failing: false }
+    }
+
+    /// Records and reports a pause at start. Returns whether the node has certainly never applied `entry`.
+    pub(crate) fn start_paused(&self, entry: EntryId, events: &mut EventSink) -> io::Result<bool> {
+        let unapplied = self.guard.unapplied.record(entry)?;
+        let doubt = if unapplied { "" } else { "; this node may have applied it before" };
+        let text = format!("applying is paused before entry {entry}{doubt}");
+        let fields = json!({"id": entry.to_string(), "unapplied": unapplied});
+        events.emit(EventCode::APPLY_PAUSED, text, fields);
+        Ok(unapplied)
     }
 
     /// Returns whether the record is durable.

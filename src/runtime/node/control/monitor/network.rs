@@ -14,7 +14,7 @@ use crate::limits::NODES_MAX;
 use crate::link::{FollowerWords, SharedWords};
 use crate::runtime::admin::status::MemberTransport;
 use crate::runtime::config::{Settings, TransportKind};
-use crate::runtime::environment::LiveNetwork;
+use crate::runtime::erased::AnyNetwork;
 use crate::runtime::node::control::cluster::address_book::AddressBook;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
@@ -79,7 +79,7 @@ const fn transport_name(multicast: bool) -> &'static str {
 }
 
 impl NetworkMonitor {
-    pub(crate) fn new(settings: &Settings, network: &impl LiveNetwork) -> Self {
+    pub(crate) fn new(settings: &Settings, network: &dyn AnyNetwork) -> Self {
         Self {
             options: network.path_options(),
             sockets: network.descriptors().filter_map(|fd| fd.try_clone_to_owned().ok()).collect(),

@@ -1,0 +1,174 @@
+//! Creates the state machines of a node's threads, and connects them.
+
+use std::sync::Arc;
+
+use crossbeam_channel::Sender;
+
+use super::CoreParts;
+use super::settings::{LevelMarkers, NodeSettings};
+use crate::control::changes::Changes;
+use crate::control::cluster::skips::Skips;
+use crate::control::controller::{Controller, ControllerSettings};
+use crate::control::forced_recovery::overwrite::Modes;
+use crate::frame::controls::GroupControl;
+use crate::frame::members::MemberList;
+use crate::journal::recovery::Recovered;
+use crate::journal::segment::allocator::Keeper;
+use crate::journal::state::node_state::NodeStateStore;
+use crate::journal::sync::Syncer;
+use crate::journal::{Disk, HotTier};
+use crate::link::{ControlLink, CoreWakers, ListInForce, Outlet, Shared};
+use crate::replica::alone::agreed;
+use crate::replica::apply::output::OutputTap;
+use crate::replica::clients::identities::IdentityLink;
+use crate::replica::maintenance::skip_files::StoredPause;
+use crate::replica::members::in_force;
+use crate::replica::{Core, Start};
+use crate::service::Service;
+use crate::session::{Checkpoint, State};
+use crate::stream::transport::network::Network;
+use crate::types::{Applied, Commit, Nanos};
+
+/// A node's storage after recovery.
+pub(crate) struct RecoveredLog<D: Disk, H: HotTier> {
+    pub(crate) disk: D,
+    pub(crate) hot: H,
+    pub(crate) store: Arc<NodeStateStore<D::File>>,
+    pub(crate) recovered: Recovered<H::Memory, H::View>,
+    pub(crate) markers: LevelMarkers,
+}
+
+/// A node's state after the replay.
+pub(crate) struct ReplayedState<S> {
+    pub(crate) state: State<S>,
+    pub(crate) applied: Applied,
+    /// The pause, and whether the node has certainly never applied its entry.
+    pub(crate) pause: Option<(StoredPause, bool)>,
+}
+
+/// What connects the core to the threads that its host creates.
+pub(crate) struct Connections {
+    pub(crate) shared: Shared,
+    pub(crate) wakers: CoreWakers,
+    /// Receives the service's events.
+    pub(crate) outlet: Option<Outlet>,
+    /// Receives the messages that the service publishes.
+    pub(crate) output: Option<OutputTap>,
+    /// Receives the replay hashes.
+    pub(crate) recorder: Option<Sender<Checkpoint>>,
+    pub(crate) identities: Option<IdentityLink>,
+}
+
+/// The state machines of the core, sync, segment allocator and control threads.
+pub(crate) struct Parts<D: Disk, H: HotTier, N, S> {
+    pub(crate) core: Core<N, H::Memory, S>,
+    pub(crate) syncer: Syncer<D, H::View>,
+    pub(crate) allocator: Keeper<D, H>,
+    pub(crate) control: ControlStart,
+}
+
+/// The controller before its start. Its modes and addresses depend on the logged member list.
+pub(crate) struct ControlStart {
+    /// The newest member list in the log, or an empty one.
+    pub(crate) logged: MemberList,
+    pub(crate) settings: ControllerSettings,
+    link: ControlLink,
+    shared: Shared,
+}
+
+impl ControlStart {
+    pub(crate) fn start(self, now: Nanos, modes: Modes) -> (Controller, ControlLink) {
+        let settings = ControllerSettings { modes, ..self.settings };
+        (Controller::new(now, settings, self.shared), self.link)
+    }
+}
+
+impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
+    pub(crate) fn new(
+        settings: &NodeSettings,
+        log: RecoveredLog<D, H>,
+        mut replayed: ReplayedState<S>,
+        network: N,
+        connections: Connections,
+    ) -> Self {
+        let RecoveredLog { disk, hot, store, mut recovered, markers } = log;
+        let Connections { shared, wakers, outlet, output, recorder, identities } = connections;
+        let (log, views) = settings.hot_log(&mut recovered);
+        let mut controller = controller_settings(settings, &recovered, &mut replayed, &markers);
+        let ReplayedState { state, applied, .. } = replayed;
+        #[cfg(any(test, feature = "sim"))]
+        controller.members.plant(settings.mutants);
+        if agreed(&log, &state, applied.0, settings.node).is_some() {
+            controller.members.grant();
+        }
+        let logged = in_force(&log, &state, applied.0).list;
+
+        let start = Start {
+            fence: recovered.state.leadership,
+            // A snapshot holds only committed entries, even if no sync marker says so yet.
+            commit: recovered.known_commit.max(Commit(applied.0)),
+            applied,
+            durable: recovered.durable,
+            unsure_to: recovered.state.unsure_to,
+            cut_epoch: recovered.sync.epoch,
+            tail: recovered.tail,
+        };
+        let core_settings = settings.core(recovered.identity());
+        let CoreParts { mut core, control: link, sync, allocator, shared } =
+            CoreParts::connect(core_settings, network, log, state, shared, wakers, start);
+        core.pause_before(controller.skips.pause());
+        core.set_outlet(outlet);
+        if let Some(output) = output {
+            core.set_output(output);
+        }
+        if let Some(recorder) = recorder {
+            core.set_recorder(recorder);
+        }
+        if let Some(identities) = identities {
+            core.link_identities(identities);
+        }
+
+        let tail_base = recovered.tail.position.segment_base(settings.segment_bytes);
+        let lowest = views.first().map_or(tail_base, |(base, _)| *base);
+        let next = views.last().map_or(tail_base, |(base, _)| base.plus(settings.segment_bytes));
+        let (words, syncer) = (|| Arc::clone(&shared), settings.syncer());
+        let syncer = Syncer::new(disk.clone(), store, sync, words(), syncer, recovered.sync, views);
+        let mut allocator =
+            Keeper::new(disk, hot, allocator, words(), settings.allocator(), lowest, next);
+        allocator.mutants = settings.mutants;
+        let control = ControlStart { logged, settings: controller, link, shared };
+        Self { core, syncer, allocator, control }
+    }
+}
+
+fn controller_settings<M, V, S: Service>(
+    settings: &NodeSettings,
+    recovered: &Recovered<M, V>,
+    replayed: &mut ReplayedState<S>,
+    markers: &LevelMarkers,
+) -> ControllerSettings {
+    let state = &mut replayed.state;
+    let mut election = settings.election(&recovered.state, recovered.stateless);
+    for control in GroupControl::ALL {
+        if let Some(set) = state.control(control) {
+            election.take(control, set.value);
+        }
+    }
+    let mut skips = Skips::new(settings.node, state.skipped_mut().clone(), settings.mutants);
+    if let Some((StoredPause { entry, since }, unapplied)) = replayed.pause {
+        skips.pause_before((entry, unapplied), since, recovered.tail.position);
+    }
+    ControllerSettings {
+        election,
+        heartbeat_ns: settings.heartbeat_ns,
+        members: Changes::new(settings.node, settings.list, ListInForce::default()),
+        primary_second_ns: settings.primary_second_ns,
+        constants: settings.constants(state.service().name()),
+        levels: settings.levels(markers, state),
+        service_versions: state.service().versions().into(),
+        service_version: state.service_version(),
+        skips,
+        modes: Modes::default(),
+        disk: settings.disk,
+    }
+}

@@ -1,0 +1,133 @@
+//! An environment and its networks, of any type.
+
+use core::any::Any;
+use core::net::SocketAddr;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+use super::{AnyDisk, AnyHotTier};
+use crate::io::disk::files::HostDisk;
+use crate::link::{Shared, Wake};
+use crate::runtime::config::{FoundingMember, Settings};
+use crate::runtime::environment::error::NodeError;
+use crate::runtime::environment::{
+    ControlNetwork, Environment, LaneNet, LiveNetwork, Storage, Transport,
+};
+use crate::stream::auth::authenticator::Guard;
+use crate::stream::transport::network::{Network, PathOptions};
+use crate::types::GroupId;
+
+type Descriptors<'a> = Box<dyn Iterator<Item = BorrowedFd<'a>> + 'a>;
+type Opened<T> = Result<T, NodeError>;
+
+/// The methods of [`Transport`] and [`Storage`] that a node calls.
+pub(crate) trait AnyEnvironment {
+    fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>>;
+    fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl>;
+    fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn LaneNet>>>;
+    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember>;
+    fn disk(&self, folder: &HostDisk) -> Opened<AnyDisk>;
+    fn hot_tier(&self, folder: &HostDisk, settings: &Settings)
+    -> Opened<(AnyHotTier, Vec<String>)>;
+    fn words(&self, hot: &AnyHotTier) -> io::Result<Shared>;
+}
+
+impl<E: Environment> AnyEnvironment for E {
+    fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>> {
+        Ok(Box::new(Transport::network(self, settings, wake)?))
+    }
+    fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl> {
+        Ok(AnyControl(Box::new(Transport::control(self, settings, wake)?)))
+    }
+    fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn LaneNet>>> {
+        Transport::catch_up(self, settings)
+    }
+    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember> {
+        Transport::addresses(self, last)
+    }
+    fn disk(&self, folder: &HostDisk) -> Opened<AnyDisk> {
+        Storage::disk(self, folder).map(AnyDisk::new)
+    }
+    fn hot_tier(
+        &self,
+        folder: &HostDisk,
+        settings: &Settings,
+    ) -> Opened<(AnyHotTier, Vec<String>)> {
+        let (hot, warnings) = Storage::hot_tier(self, folder, settings)?;
+        Ok((AnyHotTier::new(hot), warnings))
+    }
+    fn words(&self, hot: &AnyHotTier) -> io::Result<Shared> {
+        Storage::words(self, hot.downcast_ref())
+    }
+}
+
+/// The methods of [`LiveNetwork`] that a node calls before its core starts.
+pub(crate) trait AnyNetwork: Any {
+    fn descriptors(&self) -> Descriptors<'_>;
+    fn path_options(&self) -> Option<PathOptions>;
+    fn is_multicast(&self) -> bool;
+    fn can_encrypt(&self) -> bool;
+    fn warnings(&self) -> Vec<String>;
+    fn set_guard(&mut self, guard: Guard) -> bool;
+    fn serve_shared_memory(&mut self, group: GroupId, wake: Arc<dyn Wake>) -> io::Result<()>;
+}
+
+impl<N: LiveNetwork> AnyNetwork for N {
+    fn descriptors(&self) -> Descriptors<'_> {
+        Box::new(LiveNetwork::descriptors(self))
+    }
+    fn path_options(&self) -> Option<PathOptions> {
+        Network::path_options(self)
+    }
+    fn is_multicast(&self) -> bool {
+        LiveNetwork::is_multicast(self)
+    }
+    fn can_encrypt(&self) -> bool {
+        LiveNetwork::can_encrypt(self)
+    }
+    fn warnings(&self) -> Vec<String> {
+        LiveNetwork::warnings(self)
+    }
+    fn set_guard(&mut self, guard: Guard) -> bool {
+        LiveNetwork::set_guard(self, guard)
+    }
+    fn serve_shared_memory(&mut self, group: GroupId, wake: Arc<dyn Wake>) -> io::Result<()> {
+        LiveNetwork::serve_shared_memory(self, group, wake)
+    }
+}
+
+trait ControlObject: Send {
+    fn send(&mut self, to: SocketAddr, datagram: &[u8]);
+    fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
+    fn descriptors(&self) -> Descriptors<'_>;
+    fn has_tcp_catch_up(&self) -> bool;
+}
+
+impl<C: ControlNetwork> ControlObject for C {
+    fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
+        ControlNetwork::send(self, to, datagram);
+    }
+    fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        ControlNetwork::receive(self, buffer)
+    }
+    fn descriptors(&self) -> Descriptors<'_> {
+        Box::new(ControlNetwork::descriptors(self))
+    }
+    fn has_tcp_catch_up(&self) -> bool {
+        ControlNetwork::has_tcp_catch_up(self)
+    }
+}
+
+pub(crate) struct AnyControl(Box<dyn ControlObject>);
+
+impl ControlNetwork for AnyControl {
+    forward! { &self:
+        fn descriptors() -> impl Iterator<Item = BorrowedFd<'_>>;
+        fn has_tcp_catch_up() -> bool;
+    }
+    forward! { &mut self:
+        fn send(to: SocketAddr, datagram: &[u8]);
+        fn receive(buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
+    }
+}

@@ -1,0 +1,99 @@
+//! The only part of a node that is compiled in each program: the core, for the program's service,
+//! network and segment memory, and the segment allocator that supplies that memory.
+
+use super::query_shield;
+use super::threads::{CoreThread, SegmentAllocatorThread};
+use crate::io::clock::HostClock;
+use crate::journal::SegmentMemory;
+use crate::journal::recovery::Recovered;
+use crate::journal::sync::Syncer;
+use crate::node::parts::{Connections, ControlStart, Parts, RecoveredLog, ReplayedState};
+use crate::node::settings::NodeSettings;
+use crate::runtime::config::Settings;
+use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf};
+use crate::runtime::erased::{AnyDisk, AnyHotTier, AnyNetwork, AnyService, AnyView, downcast};
+use crate::service::Service;
+
+/// A program's service, and the code that builds a core for it.
+#[derive(Clone)]
+pub(crate) struct Application {
+    /// In its initial state.
+    pub(crate) service: AnyService,
+    pub(super) assemble: Assemble,
+}
+
+impl Application {
+    /// The node must be started in an environment of type `E`.
+    pub(crate) fn new<E: Environment, S: Service + Clone + 'static>(service: S) -> Self {
+        Self { service: AnyService::new(service), assemble: assemble::<E::Network, MemoryOf<E>, S> }
+    }
+}
+
+pub(super) type Assemble = fn(&Settings, &NodeSettings, Inputs) -> Assembled;
+
+/// The arguments of [`Parts::new`], with their types erased.
+pub(super) struct Inputs {
+    pub(super) log: RecoveredLog<AnyDisk, AnyHotTier>,
+    pub(super) replayed: ReplayedState<AnyService>,
+    pub(super) network: Box<dyn AnyNetwork>,
+    pub(super) connections: Connections,
+}
+
+/// Owns the core, and runs it until the node ends.
+pub(super) type RunCore = Box<dyn FnMut(&mut CoreThread) + Send>;
+/// Runs the segment allocator until the node ends.
+pub(super) type RunAllocator = Box<dyn FnOnce(SegmentAllocatorThread) + Send>;
+
+/// [`Parts`], with their types erased.
+pub(super) struct Assembled {
+    pub(super) core: RunCore,
+    pub(super) syncer: Syncer<AnyDisk, AnyView>,
+    pub(super) allocator: RunAllocator,
+    pub(super) control: ControlStart,
+}
+
+fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
+    settings: &Settings,
+    node: &NodeSettings,
+    inputs: Inputs,
+) -> Assembled {
+    let Inputs { log, replayed, network, connections } = inputs;
+    let ReplayedState { state, applied, pause } = replayed;
+    let state = state.map_service(AnyService::downcast::<S>);
+    let replayed = ReplayedState { state, applied, pause };
+    let Parts { mut core, syncer, allocator, control } =
+        Parts::new(node, with_memory::<M>(log), replayed, downcast::<N>(network), connections);
+    core.set_pack_runs(settings.node.pack_runs);
+    core.set_query_runner(query_shield::run);
+    core.keep_stages(settings.node.stages_every, || HostClock.now());
+    Assembled {
+        core: Box::new(move |thread: &mut CoreThread| thread.run(&mut core)),
+        syncer,
+        allocator: Box::new(move |thread: SegmentAllocatorThread| thread.run(allocator)),
+        control,
+    }
+}
+
+fn with_memory<M: SegmentMemory + 'static>(
+    log: RecoveredLog<AnyDisk, AnyHotTier>,
+) -> RecoveredLog<AnyDisk, AnyHotTier<M>> {
+    let RecoveredLog { disk, hot, store, recovered: erased, markers } = log;
+    let segments = erased.segments.into_iter();
+    let segments = segments.map(|(base, memory, view)| (base, memory.downcast(), view)).collect();
+    let Recovered {
+        tail, last, terms, known_commit, durable, sync, state, stateless, report, ..
+    } = erased;
+    let recovered = Recovered {
+        tail,
+        last,
+        terms,
+        known_commit,
+        durable,
+        segments,
+        sync,
+        state,
+        stateless,
+        report,
+    };
+    RecoveredLog { disk, hot: hot.with_memory(), store, recovered, markers }
+}
