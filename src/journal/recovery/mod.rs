@@ -52,7 +52,8 @@ mod scan;
 mod seal_tests;
 mod seals;
 mod settle;
-#[cfg(any(test, feature = "io"))]
+#[cfg(any(test, feature = "io", feature = "sim"))]
+#[cfg_attr(not(any(test, feature = "io")), allow(dead_code, unreachable_pub))]
 mod sole_voter;
 #[cfg(test)]
 mod sole_voter_tests;
