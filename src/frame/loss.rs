@@ -7,6 +7,7 @@ use zerocopy::FromBytes;
 
 use super::payload::{CommandPrefix, SessionClose};
 use super::{FrameHeader, Kind};
+use crate::text::counted;
 use crate::types::{Position, Sequence, SessionId};
 
 /// Sessions named in a line of text; the others are counted.
@@ -74,12 +75,12 @@ impl Loss {
     }
 
     fn write_totals(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} entries", self.entries)?;
+        write!(f, "{}", counted(self.entries, "entry"))?;
         if let Some((first, last)) = self.sequences {
             write!(f, " ({first} to {last})")?;
         }
-        write!(f, ", {} bytes, {} commands of ", self.bytes, self.commands())?;
-        write!(f, "{} sessions", self.sessions.len())?;
+        write!(f, ", {} bytes, {} of ", self.bytes, counted(self.commands(), "command"))?;
+        write!(f, "{}", counted(self.sessions.len(), "session"))?;
         let named: Vec<_> =
             self.sessions.keys().take(SESSIONS_NAMED).map(ToString::to_string).collect();
         if !named.is_empty() {

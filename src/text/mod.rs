@@ -6,6 +6,7 @@ mod encoding;
 pub mod escape;
 #[cfg(feature = "io")]
 mod lines;
+mod plural;
 #[cfg(feature = "io")]
 pub(crate) mod spelling;
 #[cfg(feature = "io")]
@@ -15,3 +16,4 @@ pub(crate) mod table;
 pub use encoding::{editor_artifact, read_to_string, read_to_string_lossy};
 #[cfg(feature = "io")]
 pub use lines::{Lines, ReadError};
+pub use plural::counted;

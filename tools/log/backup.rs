@@ -11,6 +11,7 @@ use quorate::io::disk::files::LOCK_NAME;
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{Checked, MANIFEST_NAME, check};
 use quorate::journal::state::description::Description;
+use quorate::text::counted;
 use quorate::text::escape;
 
 /// Whether this is a backup: it has a manifest, or has lost it. A restored data directory has a
@@ -56,14 +57,14 @@ pub(crate) fn verify(path: &Path, json: bool) -> Exit {
             let manifest = &checked.manifest;
             writeln!(
                 out,
-                "backup of group {:016x}: {verdict}: {} files, {} bytes, positions {} to {}, up to entry {}; {} problems",
+                "backup of group {:016x}: {verdict}: {}, {} bytes, positions {} to {}, up to entry {}; {}",
                 manifest.group.0,
-                manifest.files.len(),
+                counted(manifest.files.len(), "file"),
                 manifest.bytes(),
                 manifest.first,
                 manifest.end.position,
                 manifest.end.sequence,
-                problems
+                counted(problems, "problem")
             )?;
         }
         Ok(code)

@@ -22,6 +22,7 @@ use quorate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES,
 };
 use quorate::runtime::terminal::complain;
+use quorate::text::counted;
 use quorate::text::{Lines, escape};
 use quorate::types::{
     Chain, Commit, CutEpoch, Generation, GroupId, Position, Sequence, Term, Timestamp,
@@ -75,7 +76,11 @@ pub(crate) fn run(args: &Args) -> Exit {
         if args.json {
             writeln!(out, "{summary}")?;
         } else {
-            writeln!(out, "{entries} entries, up to position {position}, checksum {chain}")?;
+            writeln!(
+                out,
+                "{}, up to position {position}, checksum {chain}",
+                counted(entries, "entry")
+            )?;
         }
         Ok(EXIT_DONE)
     })

@@ -11,6 +11,7 @@ use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, Tier};
 use quorate::journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
 use quorate::journal::snapshot::SnapshotReader;
+use quorate::text::counted;
 use quorate::types::{Commit, NodeId, Position, Timestamp};
 
 use crate::args::Source;
@@ -117,7 +118,7 @@ fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result
     }
     if !args.source.json {
         table(out, &rows, &["DELETE", "REASON"])?;
-        writeln!(out, "{leaving} segments ({bytes} bytes) would be deleted")?;
+        writeln!(out, "{} ({bytes} bytes) would be deleted", counted(leaving, "segment"))?;
     }
     Ok(EXIT_DONE)
 }

@@ -15,6 +15,7 @@ use quorate::io::log_reader::Target;
 use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::limits::SEGMENT_HEADER_BYTES;
 use quorate::runtime::terminal::complain;
+use quorate::text::counted;
 use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
 
@@ -85,9 +86,9 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
     } else {
         writeln!(
             out,
-            "{}: {} entries, sequences {} to {}, positions {} to {}",
+            "{}: {}, sequences {} to {}, positions {} to {}",
             escape::path(&args.file),
-            entries,
+            counted(entries, "entry"),
             from.sequence.next(),
             to.sequence,
             from.position,

@@ -11,6 +11,7 @@ use quorate::io::log_reader::LogReader;
 use quorate::journal::snapshot::{
     SnapshotError, SnapshotReader, Stamp, snapshot_name, snapshots, verify,
 };
+use quorate::text::counted;
 use quorate::text::escape;
 use quorate::types::Position;
 
@@ -100,7 +101,7 @@ pub(crate) fn verify_all(
     reader: &LogReader,
 ) -> io::Result<u8> {
     let all = read_all(source.path(), reader, true)?;
-    let (number, mut problems) = (all.len(), 0);
+    let (number, mut problems) = (all.len(), 0_u64);
     for (name, stamp) in all {
         let Err(error) = stamp else { continue };
         problems += 1;
@@ -120,7 +121,7 @@ pub(crate) fn verify_all(
         });
         writeln!(out, "{summary}")?;
     } else {
-        writeln!(out, "snapshots: {verdict}: {number} read, {problems} problems")?;
+        writeln!(out, "snapshots: {verdict}: {number} read, {}", counted(problems, "problem"))?;
     }
     Ok(if problems == 0 { EXIT_DONE } else { EXIT_FAILURE })
 }

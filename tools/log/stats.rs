@@ -12,6 +12,7 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::Found;
 use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
+use quorate::text::counted;
 use quorate::types::Timestamp;
 
 use crate::args::Source;
@@ -207,7 +208,7 @@ impl Stats {
             self.sessions.len()
         )?;
         for (session, commands) in self.busiest() {
-            writeln!(out, "          session {session}: {commands} commands")?;
+            writeln!(out, "          session {session}: {}", counted(commands, "command"))?;
         }
         if !self.sizes.is_empty() {
             let at = |quantile| self.sizes.value_at_quantile(quantile);

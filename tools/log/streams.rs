@@ -9,6 +9,7 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::output::StreamName;
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::output::inspect::{Damage, Inspection, StreamSummary, inspect};
+use quorate::text::counted;
 use quorate::text::escape;
 
 use crate::args::Source;
@@ -147,8 +148,11 @@ fn verify(out: &mut dyn Write, json: bool, found: &Inspection) -> io::Result<u8>
     } else {
         writeln!(
             out,
-            "streams: {verdict}: {messages} messages of {streams} streams in {segments} segments, \
-             {problems} problems"
+            "streams: {verdict}: {} of {} in {}, {}",
+            counted(messages, "message"),
+            counted(streams, "stream"),
+            counted(segments, "segment"),
+            counted(problems, "problem")
         )?;
     }
     Ok(code)

@@ -13,6 +13,7 @@ use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
 use quorate::journal::segment::header::HeaderError;
 use quorate::journal::segment::sync_marker::Seal;
 use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use quorate::text::counted;
 use quorate::types::Position;
 
 use crate::args::Source;
@@ -187,7 +188,8 @@ fn verify(
     }
     writeln!(
         out,
-        "{name}: {verdict}: {entries} entries, positions {} to {}, sequences {} to {}; {}",
+        "{name}: {verdict}: {}, positions {} to {}, sequences {} to {}; {}",
+        counted(entries, "entry"),
         first.position,
         end.at.position,
         first.sequence.next(),
@@ -196,7 +198,7 @@ fn verify(
             Why::Limit => "stopped at the commit position".to_owned(),
             Why::Undecodable => "stopped at undecodable data".to_owned(),
             Why::Cut => "stopped at a truncation".to_owned(),
-            Why::Nothing | Why::Enough => format!("{} problems", problems.len()),
+            Why::Nothing | Why::Enough => counted(problems.len(), "problem"),
         }
     )?;
     Ok(code)

@@ -9,6 +9,7 @@ use quorate::io::disk::ownership::Owner;
 use quorate::runtime::config::{Layers, Origin, Settings};
 use quorate::runtime::node::readdress;
 use quorate::runtime::terminal::with_stdout;
+use quorate::text::counted;
 
 use super::member_file::{self, MemberFileError};
 use crate::cli::failure::{Failure, Outcome};
@@ -66,8 +67,9 @@ fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, 
     let (found, expected) = (nodes.len(), settings.members.len());
     if found != expected {
         return Err(format!(
-            "{}: {found} members, but the configuration has {expected}",
-            list.display()
+            "{}: {}, but the configuration has {expected}",
+            list.display(),
+            counted(found, "member")
         ));
     }
     let old: Layers = config.layers().map_err(|errors| errors.to_string())?;

@@ -11,6 +11,7 @@ use quorate::runtime::ask_value;
 use quorate::runtime::counters::{Trouble, show};
 use quorate::runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
 use quorate::runtime::terminal::with_stdout;
+use quorate::text::counted;
 use quorate::text::escape;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -238,7 +239,8 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
         line(out, "subscribers", &format!("{} ({} not reading)", all.connected, all.stalled))?;
     }
     if let Some(history) = &status.output_history {
-        let detail = format!(" ({} messages missing, {} lost)", history.missing, history.lost);
+        let detail =
+            format!(" ({} missing, {} lost)", counted(history.missing, "message"), history.lost);
         let detail = if history.missing > 0 { detail.as_str() } else { "" };
         line(out, "output_history", &format!("{}{detail}", history.state))?;
     }

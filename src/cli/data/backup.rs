@@ -24,6 +24,7 @@ use quorate::runtime::status::Status;
 use quorate::runtime::terminal::complain;
 use quorate::service::Echo;
 use quorate::session::State;
+use quorate::text::counted;
 use quorate::types::{Position, Timestamp};
 
 use crate::cli::admin::Admin;
@@ -187,10 +188,11 @@ fn report(args: &Args, taken: &Taken) -> u8 {
         }));
     }
     print_line(format_args!(
-        "{}: {segments} segments from position {}, {snapshots} snapshots, {} bytes; the log up to \
-         entry {} at position {}",
+        "{}: {} from position {}, {}, {} bytes; the log up to entry {} at position {}",
         args.to.display(),
+        counted(segments, "segment"),
         manifest.first,
+        counted(snapshots, "snapshot"),
         manifest.bytes(),
         end.sequence,
         end.position

@@ -9,6 +9,7 @@ use crate::control::event::code::EventCode;
 use crate::frame::controls::{GroupControl, InForce};
 use crate::frame::loss::Loss;
 use crate::link::CoreEvent;
+use crate::text::counted;
 use crate::types::{Generation, Leadership, NodeId, Position, Sequence, Tail};
 
 /// A consensus, catch-up or disk event with typed fields.
@@ -415,8 +416,9 @@ impl fmt::Display for Text<'_> {
             }
             Event::Discarded { from, to, entries } => write!(
                 f,
-                "truncated {entries} entries from {from} to {to} that conflict with the leader's \
-                 log; saved in quarantine/"
+                "truncated {} from {from} to {to} in conflict with the leader's log; saved in \
+                 quarantine/",
+                counted(*entries, "entry")
             ),
             Event::Updated { control, before, now } => {
                 let (before, value) = (control.text(*before), control.text(now.value));

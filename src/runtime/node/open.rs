@@ -38,6 +38,7 @@ use crate::runtime::telemetry::event_sink::{
     EVENTS_ASIDE_NAME, EVENTS_NAME, EventCode, EventSink, NodeEvent, Outputs, Severity,
 };
 use crate::types::{CutEpoch, Generation, Incarnation, Position};
+use crate::text::counted;
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [
@@ -359,7 +360,8 @@ fn announce(events: &mut EventSink, opened: &Opened, network: &dyn AnyNetwork) {
         events.emit(
             EventCode::TAIL_DISCARDED,
             format!(
-                "truncated a torn write: {entries} entries from {from} to {to}; saved in {file}"
+                "truncated a torn write: {} from {from} to {to}; saved in {file}",
+                counted(entries, "entry")
             ),
             json!({"from": from, "to": to, "entries": entries, "file": file}),
         );

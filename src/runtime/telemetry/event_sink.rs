@@ -21,6 +21,7 @@ use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use crate::runtime::terminal::stderr_writer;
+use crate::text::counted;
 use crate::text::escape;
 use crate::types::{NodeId, Position, Sequence};
 
@@ -221,7 +222,10 @@ impl EventSink {
             ("node_events", self.queue.as_ref().and_then(EventQueue::take_dropped)),
         ] {
             let Some(dropped) = dropped else { continue };
-            let text = format!("dropped {dropped} events because {output} was blocked or failing");
+            let text = format!(
+                "dropped {} because {output} was blocked or failing",
+                counted(dropped, "event")
+            );
             let fields = json!({"output": output, "dropped": dropped});
             self.emit(EventCode::EVENTS_DROPPED, text, fields);
         }

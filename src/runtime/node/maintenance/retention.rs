@@ -19,6 +19,7 @@ use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
 use crate::runtime::config::Settings;
 use crate::runtime::node::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::text::counted;
 use crate::types::{Nanos, NodeId};
 
 /// Events that wait for control, at most.
@@ -129,7 +130,7 @@ impl RetentionHandler {
             match event {
                 RetentionEvent::Left { segments, first } => events.emit(
                     EventCode::SEGMENTS_PURGED,
-                    format!("purged {segments} segments; the log begins at {first}"),
+                    format!("purged {}; the log begins at {first}", counted(segments, "segment")),
                     json!({"segments": segments, "first": first.0}),
                 ),
                 RetentionEvent::NotArchived { base, error } => events.emit(

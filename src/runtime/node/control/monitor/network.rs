@@ -19,6 +19,7 @@ use crate::runtime::node::control::cluster::address_book::AddressBook;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use crate::stream::transport::network::PathOptions;
+use crate::text::counted;
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// How long a member must lack multicast, or the whole log, before that is reported.
@@ -223,8 +224,10 @@ impl NetworkMonitor {
         if failing && errno != 0 && self.send_report.is_none_or(waited) {
             self.send_report = Some((errno, now));
             let error = io::Error::from_raw_os_error(errno as i32);
-            let text =
-                format!("cannot send on the data socket: {error}; {failures} datagrams so far");
+            let text = format!(
+                "cannot send on the data socket: {error}; {} so far",
+                counted(failures, "datagram")
+            );
             events.emit(
                 EventCode::SEND_FAILED,
                 text,
