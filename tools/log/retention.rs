@@ -11,11 +11,12 @@ use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, Tier};
 use quorate::journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
 use quorate::journal::snapshot::SnapshotReader;
+use quorate::runtime::config::{self, KEYS};
 use quorate::text::counted;
 use quorate::types::{Commit, NodeId, Position, Timestamp};
 
 use crate::args::Source;
-use crate::failure::{Exit, Failure};
+use crate::failure::Exit;
 use crate::list::starts;
 use crate::parse::{duration, size, time};
 use crate::render::table;
@@ -24,7 +25,7 @@ use crate::snapshots::positions;
 /// Preview which segments a retention policy would delete
 ///
 /// Deletes nothing. A node applies the same rules, and also keeps segments that other members still need: give their
-/// positions with --member. Only snapshots with a valid header count.
+/// positions with --member. Only snapshots with a valid header count. A limit that you leave out has a node's default.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -33,15 +34,15 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Maximum size of the log, such as 64MiB or 10GiB
+    /// Maximum size of the log, such as 64MiB or 10GiB; 0 disables [default: as `retention.size_bytes`]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     size: Option<u64>,
-    /// Maximum age of a segment, such as 12h or 7d
+    /// Maximum age of a segment, such as 12h or 7d [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     age: Option<SignedDuration>,
-    /// Maximum size of the log kept for a lagging member
-    #[arg(long, value_name = "BYTES", value_parser = size, default_value = "64GiB")]
-    member_size: u64,
+    /// Maximum size of the log kept for a lagging member [default: as `retention.member_bytes`]
+    #[arg(long, value_name = "BYTES", value_parser = size)]
+    member_size: Option<u64>,
     /// A member's id and the end of its log on disk; can be repeated
     #[arg(long, value_name = "NODE=POSITION", value_parser = member)]
     member: Vec<(NodeId, Option<Position>)>,
@@ -58,10 +59,28 @@ fn member(text: &str) -> Result<(NodeId, Option<Position>), String> {
     Ok((NodeId(node), Some(Position(position))))
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
-    if args.size.is_none() && args.age.is_none() {
-        return Err(Failure::usage("give a limit: --size, --age or both"));
+impl Args {
+    fn limits(&self) -> RetentionLimits {
+        let age_ns = |age: SignedDuration| u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+        RetentionLimits {
+            size_bytes: self.size.unwrap_or_else(|| node_default("retention.size_bytes")),
+            age_ns: self.age.map_or(0, age_ns),
+            member_bytes: self
+                .member_size
+                .unwrap_or_else(|| node_default("retention.member_bytes")),
+        }
     }
+}
+
+/// The value that a node uses for a numeric key that is not set.
+fn node_default(name: &str) -> u64 {
+    match KEYS.iter().find(|key| key.name == name).map(|key| &key.default) {
+        Some(config::Default::Number(number)) => *number,
+        _ => unreachable!("{name} has a numeric default"),
+    }
+}
+
+pub(crate) fn run(args: &Args) -> Exit {
     args.source.read(|out, reader| retention(out, args, reader))
 }
 
@@ -73,10 +92,8 @@ fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result
     let kept: Vec<_> = kept.into_iter().filter(good).collect();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let now = Timestamp(now.map_or(0, |now| now.as_nanos() as u64));
-    let age_ns = args.age.map_or(0, |age| u64::try_from(age.as_nanos()).unwrap_or(u64::MAX));
-    let (size_bytes, member_bytes) = (args.size.unwrap_or(0), args.member_size);
     let retention = Retention {
-        limits: RetentionLimits { size_bytes, age_ns, member_bytes },
+        limits: args.limits(),
         segment_bytes: reader.segment_bytes(),
         now: args.at.unwrap_or(now),
         end,
@@ -135,4 +152,21 @@ fn segments(reader: &LogReader) -> Vec<(Position, u64, Option<SegmentHeld>)> {
         (segment.base, segment.bytes, held)
     });
     all.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_that_are_left_out_have_the_defaults_of_a_node() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            args: Args,
+        }
+        let Line { args } = clap::Parser::parse_from(["retention", "log", "--age", "1s"]);
+        let RetentionLimits { size_bytes, age_ns, member_bytes } = args.limits();
+        assert_eq!((size_bytes, age_ns, member_bytes), (4 << 30, 1_000_000_000, 16 << 30));
+    }
 }

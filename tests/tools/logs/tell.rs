@@ -316,7 +316,7 @@ fn retention_previews_deletions_with_reasons() {
     let text = out(&log(&["retention", &path, "--size", "1"]));
     let bytes = 3 * (crate::log_files::SEGMENT + 4096);
     assert!(text.ends_with(&format!("3 segments ({bytes} bytes) would be deleted\n")), "{text}");
-    assert_eq!(code(&log(&["retention", &path])), 2, "no limit");
+    assert_eq!(leaves(&[]), (0, "within the limits".to_owned()));
 }
 
 /// One disk for all: a process that another test is just starting holds the lock a moment longer than this one.
