@@ -56,10 +56,10 @@ pub(crate) fn run(args: &Args) -> Exit {
         let mut code = EXIT_DONE;
         let segments = OnceCell::new();
         for path in paths {
-            let loss = match count(path, args.promised.unwrap_or(0), true) {
-                Ok((loss, found)) => {
-                    code = code.max(found);
-                    loss
+            let (loss, is_complete) = match count(path, args.promised.unwrap_or(0), true) {
+                Ok((loss, problem_code)) => {
+                    code = code.max(problem_code.unwrap_or(EXIT_DONE));
+                    (loss, problem_code.is_none())
                 }
                 Err(failure) => {
                     code = code.max(failure.report());
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args) -> Exit {
                 }
             };
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let promised = if args.promised.is_some() || loss.entries == 0 {
+            let promised = if args.promised.is_some() || (loss.entries == 0 && is_complete) {
                 Some(loss.promised_entries)
             } else if is_moved_segment(path) {
                 let segments = segments.get_or_init(|| moved_segments(&quarantined));
@@ -75,7 +75,7 @@ pub(crate) fn run(args: &Args) -> Exit {
             } else {
                 promised_in_cut(&reports, &name, &loss)
             };
-            print(out, args.source.json, path, loss, promised)?;
+            print(out, args.source.json, path, (loss, is_complete), promised)?;
         }
         Ok(code)
     })
@@ -103,12 +103,12 @@ fn moved_segments(quarantined: &[SegmentFile]) -> Vec<Loss> {
     losses
 }
 
-/// Counts the entries of a file, and prints its problems if `verbose`. Also returns the exit code for those problems.
-fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), Failure> {
+/// Counts the entries of a file, and prints its problems if `verbose`. If it has any, also returns their exit code.
+fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, Option<u8>), Failure> {
     let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
     reader.keep_runs_packed();
     let mut loss = Loss::default();
-    let mut code = EXIT_DONE;
+    let mut code = None;
     let walked = walk(&mut reader, |step| {
         match step {
             Step::Frame(_, found, _) => {
@@ -119,7 +119,7 @@ fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), Failur
                 if verbose {
                     complain(&format_args!("not counted: {problem}"));
                 }
-                code = if problem.to.is_some() { EXIT_FINDINGS } else { code };
+                code = code.max(Some(if problem.to.is_some() { EXIT_FINDINGS } else { EXIT_DONE }));
             }
         }
         Ok(ControlFlow::Continue(()))
@@ -132,19 +132,26 @@ fn print(
     out: &mut dyn Write,
     json: bool,
     path: &Path,
-    loss: Loss,
+    (loss, is_complete): (Loss, bool),
     promised: Option<u64>,
 ) -> io::Result<()> {
     let (file, path) = (path.display(), escape::path(path));
+    let note = if is_complete { "" } else { "; the count is incomplete" };
     if json {
         let mut object = loss_json(&loss);
         object["promised_entries"] = json!(promised);
         object["file"] = json!(file.to_string());
+        if !is_complete {
+            object["incomplete"] = json!(true);
+        }
         json_line(out, &object)
     } else if let Some(promised_entries) = promised {
-        writeln!(out, "{path}: {}", Loss { promised_entries, ..loss })
+        writeln!(out, "{path}: {}{note}", Loss { promised_entries, ..loss })
     } else {
         let totals = loss.totals();
-        writeln!(out, "{path}: {totals}; unknown how many were acknowledged (no Q-1122 event)")
+        writeln!(
+            out,
+            "{path}: {totals}; unknown how many were acknowledged (no Q-1122 event){note}"
+        )
     }
 }

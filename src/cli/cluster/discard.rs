@@ -28,6 +28,9 @@ pub(super) fn run<S: Service>(
             let mut object = loss_json(&found.loss);
             object["behind"] = found.at.sequence.0.into();
             object["all"] = found.all.into();
+            if found.uncounted().is_some() {
+                object["incomplete"] = true.into();
+            }
             object["done"] = done.into();
             writeln!(out, "{object}")?;
         } else if done {
@@ -51,7 +54,8 @@ fn show(out: &mut dyn Write, settings: &Settings, found: &Surplus) -> io::Result
             "kept      the log of node {node} up to entry {entry}, which the group also has"
         )?;
     }
-    writeln!(out, "discarded {}\n", found.loss)?;
+    let uncounted = found.uncounted().map(|why| format!("; {why}")).unwrap_or_default();
+    writeln!(out, "discarded {}{uncounted}\n", found.loss)?;
     writeln!(
         out,
         "Discarded entries are moved to quarantine/. The node cannot vote until a leader has readmitted it."

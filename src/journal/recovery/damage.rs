@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::scan::{Found, Reader, Scan};
 use super::{RecoverySettings, Stop};
+use crate::frame::run::LENGTH_BYTES;
 use crate::frame::{FRAME_VERSION, FrameError, FrameHeader, Kind, Predecessor};
 use crate::journal::recovery::table::Finding;
 use crate::journal::segment::file::file_offset;
@@ -102,8 +103,10 @@ pub(super) fn ranges<D: Disk, M, V>(
     ranges
 }
 
-/// Counts the recognisable entries on disk between the tail and `end`. A frame counts if the next
-/// frame chains from its checksum, or if it reaches `end`.
+/// Counts the entries that a truncation from the tail to `end` removes. Sequence numbers have no
+/// gaps, so the highest one that a seal or a recognisable frame shows also counts the entries that
+/// cannot be read. A frame is recognisable if the next frame chains from its checksum, or if it
+/// reaches `end`.
 pub(super) fn count_entries<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
@@ -111,19 +114,23 @@ pub(super) fn count_entries<D: Disk, M, V>(
     end: Position,
 ) -> u64 {
     let mut search = Search::new(disk, settings, &scan.files);
-    let mut entries = 0;
-    let mut at = scan.tail.position;
+    let tail = scan.tail;
+    let entries_to = |last: Predecessor| last.sequence.0.saturating_sub(tail.sequence.0);
+    // A torn header can hold any number, but each entry takes at least a length in a run.
+    let fits = |after: &Predecessor| {
+        entries_to(*after) <= after.position.since(tail.position) / LENGTH_BYTES as u64
+    };
+    let mut entries = entries_to(scan.marks.claimed);
+    let mut at = tail.position;
     while at < end {
         let segment_end = at.segment_base(settings.segment_bytes).plus(settings.segment_bytes);
-        let step = match search.candidate(scan.tail, at, segment_end) {
-            Some(after) if after.position >= end || search.continues(after) => after.position,
-            _ => {
-                at = at.plus(FRAME_ALIGNMENT as u64);
-                continue;
+        at = match search.candidate(tail, at, segment_end).filter(fits) {
+            Some(after) if after.position >= end || search.continues(after) => {
+                entries = entries.max(entries_to(after));
+                after.position
             }
+            _ => at.plus(FRAME_ALIGNMENT as u64),
         };
-        entries += 1;
-        at = step;
     }
     entries
 }

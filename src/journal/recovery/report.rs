@@ -58,7 +58,7 @@ pub struct CutReport {
     pub from: Position,
     /// The end of the truncated bytes.
     pub to: Position,
-    /// The number of recognisable whole frames in the suffix.
+    /// The entries up to the last one that a seal or a recognisable frame shows, readable or not.
     pub entries: u64,
     /// The quarantine file that holds the suffix.
     pub kept_at: String,

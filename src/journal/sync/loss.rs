@@ -1,14 +1,49 @@
 //! Counts the entries that were removed from a log. Truncated entries are counted afterwards, from
 //! their file in `quarantine/`. Entries that a snapshot replaces are counted from the segment files.
 
+use core::fmt;
 use std::io::{self, ErrorKind};
 
+use crate::frame::Predecessor;
+use crate::journal::segment::reader::proof::resume_in;
 use crate::frame::loss::Loss;
 use crate::journal::segment::header::SegmentHeader;
-use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker};
+use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker, LogBytes};
 use crate::journal::storage::{Disk, DurableFile, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::text::counted;
 use crate::types::Position;
+
+/// Why a [`Loss`] counts fewer entries than were lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+pub(crate) enum Uncounted {
+    /// This many of the removed bytes are torn, corrupt or missing.
+    Unreadable(u64),
+    /// Retention had deleted this many entries of a log that is discarded whole.
+    Purged(u64),
+}
+
+#[cfg_attr(not(feature = "io"), allow(dead_code))]
+impl Uncounted {
+    /// `None` if `loss` accounts for every byte of `from..to`.
+    pub(crate) fn between(from: Position, to: Position, loss: &Loss) -> Option<Self> {
+        let bytes = to.0.saturating_sub(from.0).saturating_sub(loss.bytes);
+        (bytes > 0).then_some(Self::Unreadable(bytes))
+    }
+}
+
+impl fmt::Display for Uncounted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the count is incomplete: ")?;
+        match *self {
+            Self::Unreadable(bytes) => write!(f, "{} cannot be read", counted(bytes, "byte")),
+            Self::Purged(entries) => {
+                write!(f, "retention had already deleted {}", counted(entries, "earlier entry"))
+            }
+        }
+    }
+}
 
 /// Returns the name of the file in `quarantine/` that holds `from..to`, if that file is complete.
 ///
@@ -54,7 +89,7 @@ pub fn count_log<D: Disk>(
     Ok(loss)
 }
 
-/// Adds a file's complete entries in `from..to` to `loss`.
+/// Adds a file's complete entries in `from..to` to `loss`, including those after damage.
 fn add<D: Disk>(
     disk: &D,
     name: &str,
@@ -77,9 +112,57 @@ fn add<D: Disk>(
             Ok(None) => return Ok(()),
             Err(trouble) => match trouble.cause {
                 Cause::Host(error) => return Err(error),
-                // A torn frame is not an entry.
-                _ => return Ok(()),
+                _ => match resume(walker.source(), header.segment_bytes, walker.before(), to) {
+                    Some(next) => walker.restart(next),
+                    None => return Ok(()),
+                },
             },
         }
+    }
+}
+
+/// The first place between `before` and `to` from which frames can be read again.
+fn resume(
+    source: &impl LogBytes,
+    segment_bytes: u64,
+    before: Predecessor,
+    to: Position,
+) -> Option<Predecessor> {
+    let mut from = before.position;
+    while from < to {
+        let end = from.segment_base(segment_bytes).plus(segment_bytes);
+        let read = |at, bytes: &mut [u8]| source.read(at, bytes);
+        let found = resume_in(read, segment_bytes, before, from..end);
+        if found.is_some() {
+            return found.filter(|next| next.position < to);
+        }
+        from = end;
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::rig::{Rig, SEGMENT};
+
+    #[test]
+    fn count_continues_after_damage_and_knows_that_it_is_incomplete() {
+        let mut rig = Rig::started();
+        for _ in 0..50 {
+            rig.append(&[1; 96]);
+        }
+        rig.sync_all();
+        let (from, tail) = (Position(0), rig.tail());
+        let whole = count_log(&rig.disk, SEGMENT, from, tail.position).unwrap();
+        assert_eq!(whole.entries, tail.sequence.0);
+        assert_eq!(Uncounted::between(from, tail.position, &whole), None);
+
+        rig.disk
+            .rot(&segment_name(from), SEGMENT_HEADER_BYTES as u64, |bytes| bytes[..512].fill(0));
+        let rest = count_log(&rig.disk, SEGMENT, from, tail.position).unwrap();
+        assert!((40..whole.entries).contains(&rest.entries), "{rest}");
+        let expected = Uncounted::Unreadable(whole.bytes - rest.bytes);
+        assert_eq!(Uncounted::between(from, tail.position, &rest), Some(expected));
     }
 }

@@ -37,8 +37,8 @@ use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
     EVENTS_ASIDE_NAME, EVENTS_NAME, EventCode, EventSink, NodeEvent, Outputs, Severity,
 };
-use crate::types::{CutEpoch, Generation, Incarnation, Position};
 use crate::text::counted;
+use crate::types::{CutEpoch, Generation, Incarnation, Position};
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [

@@ -17,6 +17,7 @@ use crate::control::event::Event;
 pub use crate::control::event_code::{EventCode, EventInfo, Severity};
 use crate::control::repair::RepairEvent;
 use crate::io::disk::host_files;
+use crate::journal::sync::loss::Uncounted;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
@@ -162,7 +163,19 @@ impl EventSink {
         if let Some(leader) = leader {
             fields["leader"] = leader.0.into();
         }
-        let (code, text) = (event.event_code(), event.text().to_string());
+        self.publish_event(event, event.text().to_string(), fields);
+    }
+
+    /// As [`EventSink::event`], for a count of lost entries that may be incomplete.
+    pub(crate) fn loss(&mut self, event: &Event, uncounted: Option<Uncounted>) {
+        let Some(uncounted) = uncounted else { return self.event(event) };
+        let mut fields = control_fields(event);
+        fields["incomplete"] = true.into();
+        self.publish_event(event, format!("{}; {uncounted}", event.text()), fields);
+    }
+
+    fn publish_event(&mut self, event: &Event, text: String, fields: Value) {
+        let code = event.event_code();
         if let Event::PossiblyCommitted { .. } = event {
             self.emit_as(Severity::Error, code, text, fields);
         } else {

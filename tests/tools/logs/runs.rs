@@ -5,11 +5,12 @@ use std::fs;
 use quorate::frame::{FrameError, Predecessor, span};
 use quorate::io::log_reader::{LogReader, ReadOptions, Target};
 use quorate::journal::segment::reader::{Cause, Trouble};
+use quorate::journal::segment_name;
 use quorate::types::Sequence;
 use zerocopy::IntoBytes;
 
 use crate::log_files::program::{code, err, json, log, out, sequences, shell};
-use crate::log_files::{Folder, Log};
+use crate::log_files::{Folder, Log, offset, write_state};
 
 /// Commands 1 to 6,000 in two segments, in runs of 100. Command N is entry N + 2.
 fn packed_log() -> Log {
@@ -245,4 +246,18 @@ fn stats_count_the_stored_bytes_of_the_selected_commands() {
     for jobs in ["1", "2"] {
         assert_eq!(counted(&["--jobs", jobs]), [6002, packed_log().tail.position.0]);
     }
+}
+
+#[test]
+fn truncation_counts_each_command_of_a_run_and_those_that_cannot_be_read() {
+    let (folder, made) = (Folder::new(), packed_log());
+    let kept = made.before[made.before.len() - 10];
+    made.write_sealed(&folder.0, kept, kept, kept.position);
+    write_state(&folder.0);
+    let last = segment_name(made.starts[1].position);
+    folder.change(&last, |file| file[offset(kept.position)..][..3000].fill(0));
+    let (lines, _) = json(&["repair", &folder.file(""), "--apply"]);
+    assert_eq!(lines[0]["cut_entries"], 1000, "{lines:?}");
+    let (lines, _) = json(&["loss", &folder.file("")]);
+    assert!(lines[0]["incomplete"] == true && lines[0]["entries"] == 700, "{lines:?}");
 }

@@ -1,8 +1,10 @@
 //! Finds a frame boundary in the middle of a log, where the predecessor is unknown.
 //!
 //! It looks, at each 32-byte offset, for a plausible header whose checksum the next frame continues.
-//! That is a heuristic for tools, because a command's payload may itself contain frames. Nodes and
-//! recovery never use it, and `quorate-log verify` uses it only to continue after corruption.
+//! That is a heuristic for tools, because a command's payload may itself contain frames. It never
+//! decides what a log holds: it only lets a check or a count continue after corruption.
+
+use core::ops::Range;
 
 use zerocopy::FromBytes;
 
@@ -16,6 +18,9 @@ use crate::types::Position;
 pub const NARROW_BYTES: u64 = 256 * 1024;
 /// The sizes of the windows searched for a frame boundary. The second is for large frames.
 const PROBES_BYTES: [usize; 2] = [16 * 1024, 2 * FRAME_BYTES_MAX + 2 * FRAME_HEADER_BYTES];
+/// The bytes that [`resume_in`] searches at a time. Each piece overlaps the next by two of the largest frames.
+const PIECE_BYTES: usize = 8 * 1024 * 1024;
+const OVERLAP_BYTES: usize = 2 * FRAME_BYTES_MAX;
 
 /// Checks for a plausible header at `offset` of `bytes` (log position `at`) whose checksum the next
 /// frame continues. Returns that header and the next frame's predecessor. `before` is any known
@@ -45,6 +50,34 @@ pub fn chained_pair(
     let next = bytes.get(offset + header.frame_span() as usize..)?;
     let word = u32::from_le_bytes(*next.first_chunk()?);
     check_frame(start, segment_bytes, word, next).is_ok().then_some((header, start))
+}
+
+/// Finds the first place in `range`, within one segment, from which frames can be read again.
+/// `before` is the last predecessor that is known. A read error ends the search.
+#[must_use]
+pub fn resume_in(
+    read: impl Fn(Position, &mut [u8]) -> std::io::Result<usize>,
+    segment_bytes: u64,
+    before: Predecessor,
+    Range { start: mut at, end }: Range<Position>,
+) -> Option<Predecessor> {
+    let most = end.0.saturating_sub(at.0).min((PIECE_BYTES + OVERLAP_BYTES) as u64);
+    let mut bytes = vec![0; most as usize];
+    while at < end {
+        let wanted = (end.since(at) as usize).min(bytes.len());
+        let length = read(at, &mut bytes[..wanted]).ok()?;
+        if length < FRAME_HEADER_BYTES {
+            return None;
+        }
+        for offset in (0..length.min(PIECE_BYTES)).step_by(FRAME_ALIGNMENT) {
+            let (place, piece) = (at.plus(offset as u64), &bytes[..length]);
+            if let Some((_, next)) = chained_pair(segment_bytes, before, place, piece, offset) {
+                return Some(next);
+            }
+        }
+        at = at.plus(PIECE_BYTES as u64);
+    }
+    None
 }
 
 /// Bisects `start..end`, within one segment, for a late starting point before which every entry is

@@ -9,6 +9,7 @@ use crate::control::event::Event;
 use crate::journal::Disk;
 use crate::journal::recovery::RecoveryReport;
 use crate::journal::sync::loss;
+use crate::journal::sync::loss::Uncounted;
 use crate::link::{CoreEvent, CoreToControl};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, Position};
@@ -30,7 +31,7 @@ struct Cut {
 /// What there is to say of it.
 #[derive(Debug)]
 enum Report {
-    Counted(Event),
+    Counted(Event, Option<Uncounted>),
     Failed(Cut, io::Error),
 }
 
@@ -67,7 +68,7 @@ impl<D: Disk> TruncationCounter<D> {
         let report = match self.count(cut) {
             Ok(None) if now < until => return,
             Ok(None) => Report::Failed(cut, io::ErrorKind::NotFound.into()),
-            Ok(Some(event)) => Report::Counted(event),
+            Ok(Some((event, uncounted))) => Report::Counted(event, uncounted),
             Err(error) => Report::Failed(cut, error),
         };
         // Control takes them every 50 ms.
@@ -75,15 +76,16 @@ impl<D: Disk> TruncationCounter<D> {
         self.waiting = None;
     }
 
-    fn count(&self, cut: Cut) -> io::Result<Option<Event>> {
+    fn count(&self, cut: Cut) -> io::Result<Option<(Event, Option<Uncounted>)>> {
         let Some(file) = loss::kept_file(&self.disk, cut.from, cut.to)? else { return Ok(None) };
         let loss = loss::count(&self.disk, &file, cut.to, cut.promised)?;
-        // The count ends at the first unreadable frame, so 0 does not prove that none was acknowledged.
+        // Unreadable frames are not counted, so 0 does not prove that none was acknowledged.
         if loss.promised_entries == 0 && cut.from.plus(loss.bytes) < cut.promised {
             let text = format!("{file} is damaged. Some entries may have been acknowledged");
             return Err(io::Error::other(text));
         }
-        Ok(Some(Event::Lost { loss, file }))
+        let uncounted = Uncounted::between(cut.from, cut.to, &loss);
+        Ok(Some((Event::Lost { loss, file }, uncounted)))
     }
 }
 
@@ -112,7 +114,7 @@ impl TruncationReporter {
     pub(crate) fn report(&self, events: &mut EventSink) {
         for report in self.reports.try_iter() {
             match report {
-                Report::Counted(event) => events.event(&event),
+                Report::Counted(event, uncounted) => events.loss(&event, uncounted),
                 Report::Failed(Cut { from, to, .. }, error) => {
                     report_failure(from, to, &error, events);
                 }
@@ -158,7 +160,8 @@ mod tests {
         let mut file = disk.create(&format!("quarantine/0-{:016x}-{:016x}", from.0, to.0))?;
         file.write_at(&[&header.encode()[..], &[0xEE; 64]].concat(), 0)?;
         let (counter, _) = losses(disk);
-        assert!(counter.count(Cut { from, to, promised: from })?.is_some());
+        let counted = counter.count(Cut { from, to, promised: from })?;
+        assert!(matches!(counted, Some((_, Some(Uncounted::Unreadable(64))))));
         let error = counter.count(Cut { from, to, promised: to }).expect_err("it cannot count");
         assert!(error.to_string().ends_with("may have been acknowledged"), "{error}");
         Ok(())

@@ -17,6 +17,7 @@ use crate::journal::segment::files::{LogFiles, Standing};
 use crate::journal::segment::reader::FrameWalker;
 use crate::journal::state::divergence::Parting;
 use crate::journal::state::node_state::NodeState;
+use crate::journal::sync::loss::Uncounted;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Host;
 use crate::runtime::node::open::{Handles, Opened, boot, recovery};
@@ -40,6 +41,14 @@ pub struct Surplus {
     promised_bytes: u64,
     /// End of the log.
     tail: Predecessor,
+}
+
+impl Surplus {
+    /// What `loss` leaves out of a whole log whose start retention has deleted.
+    pub(crate) fn uncounted(&self) -> Option<Uncounted> {
+        let purged = self.at.sequence.0;
+        (self.all && purged > 0).then_some(Uncounted::Purged(purged))
+    }
 }
 
 /// Finds what a stopped node would discard, and checks that the group has a leader. `service` must
@@ -190,6 +199,6 @@ fn report(surplus: &Surplus, by: &str, kept_at: Option<&str>, events: &mut Event
         events.event(&Event::PossiblyCommitted { bytes: surplus.promised_bytes });
     }
     let file = kept_at.unwrap_or("quarantine/").to_owned();
-    events.event(&Event::Lost { loss: surplus.loss.clone(), file });
+    events.loss(&Event::Lost { loss: surplus.loss.clone(), file }, surplus.uncounted());
     events.flush();
 }

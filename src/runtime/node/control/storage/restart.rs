@@ -8,6 +8,7 @@ use super::disk::ControlDisk;
 use crate::control::event::Event;
 use crate::control::output::Restart;
 use crate::journal::state::divergence::Parting;
+use crate::journal::sync::loss::Uncounted;
 use crate::link::{CoreEvent, CoreToControl, SharedWords};
 use crate::runtime::node::control::ended::Ended;
 use crate::runtime::node::maintenance::truncation_report::report_failure;
@@ -85,8 +86,12 @@ fn install(
     );
     let commit = Position(words.commit.load(Ordering::Acquire));
     match disk.count_entries(commit, end) {
-        Ok(loss) if loss.entries == 0 => {}
-        Ok(loss) => events.event(&Event::Replaced { loss }),
+        Ok(loss) => {
+            let uncounted = Uncounted::between(commit, end, &loss);
+            if loss.entries > 0 || uncounted.is_some() {
+                events.loss(&Event::Replaced { loss }, uncounted);
+            }
+        }
         Err(error) => report_failure(commit, end, &error, events),
     }
 }
