@@ -7,6 +7,7 @@ use serde_json::json;
 use crate::failure::{Exit, Failure, with_output};
 use crate::render::json_line;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::io::disk::backup_folder::is_unfinished;
 use quorate::io::disk::files::LOCK_NAME;
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{Checked, MANIFEST_NAME, check};
@@ -14,11 +15,13 @@ use quorate::journal::state::description::Description;
 use quorate::text::counted;
 use quorate::text::escape;
 
-/// Whether this is a backup: it has a manifest, or has lost it. A restored data directory has a
-/// backup's description too, but also a lock file.
+/// Whether this is a backup: it has a manifest, has lost it, or never got it. A restored data
+/// directory has a backup's description too, but also a lock file.
 pub(crate) fn is_one(path: &Path) -> bool {
     let is_described = matches!(Description::of_backup(&BesideDisk::new(path)), Ok(Some(_)));
-    path.join(MANIFEST_NAME).exists() || is_described && !path.join(LOCK_NAME).exists()
+    path.join(MANIFEST_NAME).exists()
+        || is_unfinished(path)
+        || is_described && !path.join(LOCK_NAME).exists()
 }
 
 /// Reads all of it, and names what is wrong.

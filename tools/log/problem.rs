@@ -75,15 +75,20 @@ impl What {
     }
 }
 
-/// Judges the place where a walk stopped. `resumes`: something behind it chains again.
-pub(crate) fn judge(trouble: &Trouble, seal: Option<Seal>, resumes: bool) -> What {
+/// What the trouble is at a place that was synced.
+pub(crate) fn lost(trouble: &Trouble) -> What {
     let absent = match &trouble.cause {
         Cause::Frame(FrameError::Unpublished) => true,
         // Not even a header: the file ends, or is not there.
         Cause::Frame(FrameError::Short { needed }) => *needed <= 32,
         _ => false,
     };
-    let promised = if absent { What::Missing } else { What::Damaged };
+    if absent { What::Missing } else { What::Damaged }
+}
+
+/// Judges the place where a walk stopped. `resumes`: something behind it chains again.
+pub(crate) fn judge(trouble: &Trouble, seal: Option<Seal>, resumes: bool) -> What {
+    let promised = lost(trouble);
     match seal {
         Some(seal) if trouble.position < seal.certain.position => promised,
         Some(seal) if trouble.position < seal.claimed.position => What::Doubtful,

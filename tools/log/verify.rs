@@ -4,21 +4,27 @@ use core::ops::{Bound, ControlFlow};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::path::Path;
 
 use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
+use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
+use quorate::journal::backup::RESTORE_MARK;
 use quorate::journal::segment::header::HeaderError;
 use quorate::journal::segment::sync_marker::Seal;
+use quorate::journal::segment_name;
+use quorate::journal::state::node_state::NODE_STATE_NAME;
+use quorate::journal::state::recorded_end::newest_snapshot;
 use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::text::counted;
 use quorate::types::Position;
 
 use crate::args::Source;
 use crate::backup;
-use crate::failure::{Exit, with_output};
+use crate::failure::{Exit, Failure, with_output};
 use crate::parallel::{Jobs, Pieces, each};
 use crate::problem::{Problem, What, contradiction};
 use crate::render;
@@ -27,8 +33,9 @@ use crate::walk::{End, Step, Why};
 
 /// Check a log or backup for corruption
 ///
-/// Checks every entry, segment header and seal (sync marker) of a log, or every file of a backup. Exits with 1 for a torn
-/// tail or stray bytes, and with 3 for corrupt or missing data.
+/// Checks every entry, segment header and seal (sync marker) of a log, and compares its length with the node state and
+/// the snapshots. Checks every file of a backup. Exits with 1 for a torn tail or stray bytes, and with 3 for corrupt or
+/// missing data, or an unfinished backup or restore.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -47,6 +54,10 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Exit {
     if backup::is_one(args.source.path()) {
         return backup::verify(args.source.path(), args.source.json);
+    }
+    if args.source.path().join(RESTORE_MARK).exists() {
+        let why = "a restore into this directory has not finished; run `quorate restore` again";
+        return Err(Failure::failed(why).at(args.source.path()));
     }
     let reader = args.source.open()?;
     // Above the commit position a running node is still writing; a dead one is looked at to the end.
@@ -155,6 +166,7 @@ fn verify(
     problems.extend(marks.contradicted(end.at));
     problems.extend(bad_headers(reader, end));
     problems.extend(lost_seals(reader));
+    problems.extend(lost_start(args.source.path(), reader, first.position));
     problems.sort_by_key(|problem| problem.from);
     // What has left, or was cut, is no part of the log any more.
     let wrong = problems.iter().filter(|problem| !matches!(problem.what, What::Left | What::Cut));
@@ -313,6 +325,23 @@ fn bad_headers(reader: &mut LogReader, end: End) -> Vec<Problem> {
     .collect()
 }
 
+/// The start of a node's log, if it is gone and no snapshot replaces it. An archive or a copy of some
+/// segments has no node state, and may begin anywhere.
+fn lost_start(path: &Path, reader: &LogReader, first: Position) -> Option<Problem> {
+    let is_covered = || newest_snapshot(&BesideDisk::new(path), reader.group()) >= Some(first);
+    // A first file whose header is damaged is reported as such.
+    let is_first = reader.segments().first().is_some_and(|segment| segment.base >= first);
+    let is_node = path.join(NODE_STATE_NAME).exists();
+    (first > Position(0) && is_first && is_node && !is_covered()).then(|| Problem {
+        file: segment_name(Position(0)),
+        offset: 0,
+        from: Position(0),
+        to: Some(first),
+        what: What::Missing,
+        rule: "the start of the log is gone, and no valid snapshot covers it".to_owned(),
+    })
+}
+
 /// Files in which both seals are corrupt. A crash tears at most one.
 fn lost_seals(reader: &LogReader) -> impl Iterator<Item = Problem> {
     let unsealed = reader.segments().iter().filter(|segment| {
@@ -341,7 +370,6 @@ const _: () = assert!(EXIT_DONE < EXIT_FINDINGS && EXIT_FINDINGS < EXIT_FAILURE)
 mod tests {
     use super::*;
     use crate::log_files::{Folder, Log};
-    use quorate::journal::segment_name;
 
     #[test]
     fn what_leaves_while_the_log_is_read_is_named_once_and_is_no_damage() {

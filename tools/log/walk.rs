@@ -8,12 +8,13 @@ use quorate::io::log_reader::LogReader;
 use quorate::io::process::background::Pace;
 use quorate::journal::segment::reader::{Cause, Found, HeldFrames, Trouble};
 use quorate::journal::segment_name;
+use quorate::journal::state::recorded_end::RecordedEnd;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::types::Position;
 use zerocopy::FromBytes;
 
 use crate::args::stand_back_if;
-use crate::problem::{Problem, What, judge};
+use crate::problem::{Problem, What, judge, lost};
 use crate::resume::resume;
 
 /// What a walk meets.
@@ -220,7 +221,16 @@ fn simply_ends(reader: &LogReader, trouble: &Trouble) -> bool {
     let at = trouble.position;
     let promised = reader.seal().is_some_and(|seal| at < seal.claimed.position);
     let goes_on = reader.segments().iter().any(|s| s.header.is_ok() && s.base > at);
-    trouble.may_be_end() && !promised && !goes_on && !reader.has_data_from(at)
+    trouble.may_be_end()
+        && !promised
+        && !goes_on
+        && !reader.has_data_from(at)
+        && recorded_beyond(reader, at).is_none()
+}
+
+/// The record that the log was once on disk beyond `position`, if there is one.
+fn recorded_beyond(reader: &LogReader, position: Position) -> Option<RecordedEnd> {
+    reader.recorded_end().filter(|end| end.position > position)
 }
 
 fn describe(reader: &LogReader, trouble: &Trouble, resumed: Option<Predecessor>) -> Problem {
@@ -249,6 +259,10 @@ fn describe(reader: &LogReader, trouble: &Trouble, resumed: Option<Predecessor>)
         reader.segments().len() > 1 || from < seal.claimed.position || resumed.is_none()
     });
     let what = judge(trouble, seal, resumed.is_some());
+    let (what, rule) = match recorded_beyond(reader, from).filter(|_| what < What::Missing) {
+        Some(recorded) => (lost(trouble), format!("{rule}; {recorded}")),
+        None => (what, rule),
+    };
     Problem { file, offset, from, to: resumed.map(|resumed| resumed.position), what, rule }
 }
 

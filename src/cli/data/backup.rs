@@ -79,6 +79,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     background::enter();
     let settings = args.config.settings()?;
     let extent = committed(&settings)?;
+    super::log_end::check(&settings.node.data_dir, extent.limit)?;
     let folder = BackupFolder::begin(&args.to).map_err(|error| match error {
         BackupFolderError::NotEmpty { .. } => Failure::usage(error),
         _ => Failure::failed(error),

@@ -7,6 +7,7 @@ mod dead_commands;
 pub(crate) mod events;
 pub(crate) mod input;
 mod local_node;
+mod log_end;
 mod output;
 pub(crate) mod query;
 mod remote;

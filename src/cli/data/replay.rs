@@ -64,6 +64,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let disk = BesideDisk::new(directory);
     check_service(&disk, &settings, codec.name()).map_err(Failure::failed)?;
     let end = end_position(directory, args.to)?;
+    if args.to.is_none() {
+        super::log_end::check(directory, end)?;
+    }
 
     let mut state = State::new(program.service(group), state_limits(&settings));
     let log = ReplayLog { disk: &disk, group: group.id, segment_bytes: group.segment_bytes };

@@ -13,9 +13,23 @@ use crate::journal::backup::MANIFEST_NAME;
 use crate::journal::output::copy::is_output_file;
 use crate::journal::parse_segment_name;
 use crate::journal::snapshot::parse_snapshot_name;
+use crate::journal::state::node_state::NODE_STATE_NAME;
 
 /// What the directory's name ends with before it is whole.
 const PARTIAL_SUFFIX: &str = ".partial";
+/// The empty file that marks an unfinished backup, also after it has been copied or renamed.
+const UNFINISHED_NAME: &str = "backup.unfinished";
+
+/// Whether `path` holds a backup that is being written or was interrupted.
+#[must_use]
+pub fn is_unfinished(path: &Path) -> bool {
+    // Release 0.1.2 and earlier wrote no marker.
+    let has_suffix = |path: PathBuf| path.to_string_lossy().ends_with(PARTIAL_SUFFIX);
+    let is_unmarked = path.canonicalize().is_ok_and(has_suffix)
+        && path.join(LOCK_NAME).exists()
+        && !path.join(NODE_STATE_NAME).exists();
+    is_unmarked || path.join(UNFINISHED_NAME).exists()
+}
 
 /// The directory, while it is written.
 #[derive(Debug)]
@@ -78,9 +92,16 @@ impl BackupFolder {
             DiskError::Host { path, error } => BackupFolderError::Host { path, error },
         })?;
         let left = disk.list().map_err(host(&partial))?;
-        let left: Vec<_> = left.iter().filter(|name| *name != LOCK_NAME).collect();
+        let stays = |name: &str| name == LOCK_NAME || name == UNFINISHED_NAME;
+        let left: Vec<_> = left.iter().filter(|name| !stays(name)).collect();
         if let Some(other) = left.iter().find(|name| !is_of_a_backup(name)) {
             return Err(BackupFolderError::NotEmpty { path: partial.join(other) });
+        }
+        let marker = partial.join(UNFINISHED_NAME);
+        if !marker.exists() {
+            disk.create(UNFINISHED_NAME)
+                .and_then(|_| disk.sync_directory())
+                .map_err(host(&marker))?;
         }
         for name in left {
             disk.remove(name).map_err(host(&partial.join(name)))?;
@@ -100,6 +121,7 @@ impl BackupFolder {
     /// The host's: it is under the other name still.
     pub fn finish(self) -> Result<(), BackupFolderError> {
         let Self { path, partial, disk } = self;
+        disk.remove(UNFINISHED_NAME).map_err(host(&partial.join(UNFINISHED_NAME)))?;
         fs::rename(&partial, &path).map_err(host(&partial))?;
         // Not before it has its name: whoever finds the other name without a lock clears it.
         let lock = path.join(LOCK_NAME);
@@ -163,7 +185,9 @@ mod tests {
         folder.disk().create("snapshots/0000000000000040.qsnap").unwrap();
         drop(folder);
         let folder = BackupFolder::begin(&path).unwrap();
-        assert_eq!(folder.disk().list().unwrap(), [LOCK_NAME]);
+        let mut names = folder.disk().list().unwrap();
+        names.sort();
+        assert_eq!(names, [UNFINISHED_NAME, LOCK_NAME]);
         folder.disk().create("letters").unwrap();
         drop(folder);
         let refused = BackupFolder::begin(&path).unwrap_err();

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use self::files::{Files, Place};
 use self::runs::Runs;
 use super::disk::files::read_full;
+use super::disk::read_only::BesideDisk;
 use super::memory::hot_tier::{list_segments, told_tier};
 use super::memory::shared_page::SharedReader;
 use super::process::background::{self, Pace};
@@ -24,10 +25,9 @@ use crate::journal::segment::reader::{
     Cause, Found, FrameWalker, HeldFrames, LogBytes, Trouble, segment_of_sequence,
 };
 use crate::journal::segment::sync_marker::Seal;
-use crate::journal::segment_name;
-use crate::journal::state::node_state::{
-    NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state,
-};
+use crate::journal::state::node_state::NODE_STATE_NAME;
+use crate::journal::state::recorded_end::{RecordedEnd, newest_state};
+use crate::journal::{Disk, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
 
@@ -159,6 +159,8 @@ pub struct LogReader {
     shared: Option<SharedReader>,
     /// Commit position that an orderly stop left in the node state.
     marked: Option<Commit>,
+    /// The directory has no node state, so its segments may come from several nodes and backups.
+    is_assembled: bool,
     /// What was read below this was committed by then, and is in the log for good.
     settled: Position,
     /// See [`LogReader::end_here`].
@@ -213,6 +215,7 @@ impl LogReader {
             tier,
             shared: None,
             marked: None,
+            is_assembled: false,
             settled: Position(0),
             end: Position(u64::MAX),
             walker: FrameWalker::new(files, first.segment_bytes, first.before),
@@ -257,7 +260,26 @@ impl LogReader {
     /// The newest seal, which records how far the log was synced.
     #[must_use]
     pub fn seal(&self) -> Option<Seal> {
-        self.segments.iter().filter_map(|segment| segment.seal).max_by_key(Seal::order)
+        if self.is_assembled {
+            // Each node and each backup numbers its own seals, so only their positions compare.
+            self.seals().max_by_key(|seal| (seal.claimed.position, seal.order()))
+        } else {
+            self.seals().max_by_key(Seal::order)
+        }
+    }
+
+    fn seals(&self) -> impl Iterator<Item = Seal> {
+        self.segments.iter().filter_map(|segment| segment.seal)
+    }
+
+    /// How far the log must reach according to the node state and the snapshots, which outlast the
+    /// loss of the newest segments. Each call reads those files. `None` for a single file.
+    #[must_use]
+    pub fn recorded_end(&self) -> Option<RecordedEnd> {
+        match self.walker.source().place {
+            Place::Directories(_) => RecordedEnd::read(&BesideDisk::new(&self.path), self.group),
+            Place::File(..) => None,
+        }
     }
 
     /// The commit position that the node publishes, or else the last one recorded in the files.
@@ -275,6 +297,9 @@ impl LogReader {
 
     /// The commit position that the files record: the newest seal, or the mark of an orderly stop.
     fn recorded(&self) -> Option<Commit> {
+        if self.is_assembled {
+            return self.seals().map(|seal| seal.known_commit).max();
+        }
         self.seal().map(|seal| seal.known_commit).max(self.marked)
     }
 
@@ -333,7 +358,11 @@ impl LogReader {
 
     /// What a power loss has left for certain: the newest batch may lack parts of what its seal claims.
     fn certain(&self) -> Position {
-        let sealed = self.seal().map(|seal| seal.certain.position);
+        let sealed = if self.is_assembled {
+            self.seals().map(|seal| seal.certain.position).max()
+        } else {
+            self.seal().map(|seal| seal.certain.position)
+        };
         sealed.max(self.marked.map(Commit::position)).unwrap_or(Position(0))
     }
 
@@ -592,6 +621,7 @@ impl LogReader {
         background::give_way();
         if matches!(self.walker.source().place, Place::Directories(_)) {
             self.marked = clean_mark(&self.path, self.group);
+            self.is_assembled = !self.path.join(NODE_STATE_NAME).exists();
         }
         let Some(tier) = &self.tier else {
             self.shared = None;
@@ -628,10 +658,7 @@ fn read_page(path: &Path, base: Option<Position>) -> io::Result<Page> {
 
 /// The commit position in the clean mark of the node state, if it is whole and of this group.
 fn clean_mark(data: &Path, group: GroupId) -> Option<Commit> {
-    let bytes = fs::read(data.join(NODE_STATE_NAME)).ok()?;
-    let copies =
-        bytes.chunks(NODE_STATE_COPY_BYTES).filter_map(|copy| decode_node_state(copy).ok());
-    let (state, _) = copies.max_by_key(|&(_, number)| number)?;
+    let state = newest_state(&BesideDisk::new(data).open(NODE_STATE_NAME).ok()?)?;
     state.clean_mark.filter(|_| state.group == group).map(|mark| mark.commit)
 }
 

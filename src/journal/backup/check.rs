@@ -63,6 +63,11 @@ pub fn check<D: Disk>(disk: &D, pace: &mut Pace<'_>) -> Result<Checked, Manifest
         flaws.extend(compare(disk, file, pace));
     }
     let mut ends: BTreeMap<_, _> = manifest.snapshots().map(|at| (at, None)).collect();
+    if manifest.first > Position(0) && ends.is_empty() {
+        let what =
+            format!("the log begins at {}, and no snapshot covers its start", manifest.first);
+        flaws.push(Flaw::new(MANIFEST_NAME, what));
+    }
     flaws.extend(log(disk, &manifest, &mut ends));
     for (position, end) in ends {
         flaws.extend(snapshot(disk, manifest.group, position, end, pace));

@@ -5,9 +5,9 @@ use core::fmt;
 use std::io::{self, ErrorKind};
 
 use crate::frame::Predecessor;
-use crate::journal::segment::reader::proof::resume_in;
 use crate::frame::loss::Loss;
 use crate::journal::segment::header::SegmentHeader;
+use crate::journal::segment::reader::proof::resume_in;
 use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker, LogBytes};
 use crate::journal::storage::{Disk, DurableFile, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;

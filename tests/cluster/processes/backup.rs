@@ -509,6 +509,8 @@ fn a_backup_that_is_killed_leaves_nothing_that_looks_like_one() {
         process.kill().unwrap();
         process.wait().unwrap();
         assert!(!to.exists());
+        let verified = verify(&partial(&to));
+        assert_eq!(verified.status.code(), Some(3), "{verified:?}");
         let mut fresh = Group::found(1, "echo", SMALL);
         let refused = restore(&fresh, 0, &partial(&to), &[]);
         assert_eq!(refused.status.code(), Some(2), "{}", err(&refused));
@@ -603,4 +605,23 @@ fn backup_of_a_node_without_a_quorum_warns() {
     crate::services::forced::wait_without_quorum(&mut group);
     let taken = group.run(0, "backup", &["--to", group.path().join("backup").to_str().unwrap()]);
     assert!(taken.status.success() && err(&taken).contains("has no quorum"), "{taken:?}");
+}
+
+#[test]
+fn log_that_lost_its_newest_segment_is_not_good_and_is_not_backed_up() {
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let mut caller = group.client("load");
+    grow(&mut group, &mut caller, 3);
+    group.settle();
+    group.stop_all();
+    let data = group.data(0).to_owned();
+    crate::hot_tiers::remove_below(&data);
+    assert_good(&data);
+    fs::remove_file(data.join(format!("{:016x}.qlog", last(&data)))).unwrap();
+    let to = group.path().join("backup");
+    let taken = group.run(0, "backup", &["--to", to.to_str().unwrap()]);
+    for output in [verify(&data), taken, group.run(0, "replay", &[])] {
+        let text = out(&output) + &err(&output);
+        assert!(output.status.code() == Some(3) && text.contains("node.state shows"), "{output:?}");
+    }
 }

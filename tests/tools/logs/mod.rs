@@ -12,3 +12,4 @@ mod play;
 mod runs;
 mod tell;
 mod verbs;
+mod whole;

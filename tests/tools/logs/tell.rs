@@ -320,7 +320,7 @@ fn retention_previews_deletions_with_reasons() {
 }
 
 /// One disk for all: a process that another test is just starting holds the lock a moment longer than this one.
-fn snapshot(disk: &HostDisk, before: quorate::frame::Predecessor) {
+pub(super) fn snapshot(disk: &HostDisk, before: quorate::frame::Predecessor) {
     let stamp = Stamp {
         group: GROUP,
         generation: GENERATION,

@@ -1,0 +1,42 @@
+//! Checks that `backup` and `replay` do not stop short of the end of a log without saying so.
+
+use std::path::Path;
+
+use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
+use quorate::runtime::terminal::complain;
+use quorate::text::counted;
+use quorate::types::Position;
+
+use crate::cli::failure::Failure;
+
+/// Fails if the log in `directory` is shorter than its other files record. Warns about entries
+/// after `limit`, the end of the committed log on disk, unless a running node is still writing them.
+pub(super) fn check(directory: &Path, limit: Position) -> Result<(), Failure> {
+    let options = ReadOptions { uncommitted: true, tiers: Tiers::Durable };
+    let mut reader = LogReader::open(directory, options).map_err(Failure::failed)?;
+    if reader.is_live() {
+        return Ok(());
+    }
+    // Errors end the log here. Whether that is too early is decided below.
+    let _ = reader.go_near(limit);
+    let committed = reader.before();
+    while let Ok(Some(_)) = reader.next_frame() {}
+    let end = reader.before();
+    if let Some(recorded) = reader.recorded_end().filter(|it| it.position > end.position) {
+        let why = format!(
+            "the log is readable only up to position {}, but {recorded}; use another node's log, \
+             or see `quorate-log verify`",
+            end.position
+        );
+        return Err(Failure::file(directory, why));
+    }
+    let later = end.sequence.0 - committed.sequence.0;
+    if later > 0 && end.position > limit {
+        complain(&format_args!(
+            "warning: leaving out {} after entry {}, which the files do not record as committed",
+            counted(later, "entry"),
+            committed.sequence
+        ));
+    }
+    Ok(())
+}
