@@ -39,6 +39,9 @@ pub(crate) fn check<S: Service>(
     };
     let configured = description(settings, service.name());
     recorded.check_settings(&configured).map_err(|error| error.to_string())?;
+    if let Some(differences) = recorded.other_sizes(&configured) {
+        complain(&format_args!("warning: {differences}"));
+    }
     let build = VersionRange::from(service.versions());
     match recorded.get("service_version").and_then(|version| version.parse().ok()) {
         Some(version @ 1..) if is_own && !build.contains(version) => {

@@ -90,7 +90,11 @@ pub(crate) fn take_with<S: Disk, T: Disk>(
     limit: &mut dyn FnMut() -> Option<Position>,
     pace: &mut Pace<'_>,
 ) -> Result<Taken, BackupError> {
-    let recorded = Description::read(from).map_err(failed("reading", "the recorded settings"))?;
+    let mut recorded =
+        Description::read(from).map_err(failed("reading", "the recorded settings"))?;
+    if let Some((recorded, configured)) = recorded.as_mut().zip(context.description) {
+        recorded.complete_sizes(configured);
+    }
     let description = recorded.as_ref().or(context.description);
     let (mut taking, mut snapshots_max) = (*taking, SNAPSHOTS);
     for _ in 0..ATTEMPTS_MAX {

@@ -15,6 +15,8 @@ const OF_NODE: &str = "snapshots/.replay-settings";
 pub(in crate::journal) const OF_BACKUP: &str = "snapshots/.backup-description";
 /// The key for the number of output messages that a backup lacks.
 pub(in crate::journal) const MISSING_MESSAGES: &str = "missing_messages";
+/// Settings that do not change a result, but that a new cluster needs in order to hold the log.
+const SIZE_KEYS: [&str; 2] = ["group.window_bytes", "group.command_bytes_max"];
 
 /// Named values: `service`, configuration keys, and in a backup `service_version`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -92,20 +94,40 @@ impl Description {
         self.0.push((key.to_owned(), value.to_string().replace('\n', " ")));
     }
 
-    /// Compares the configuration keys that both descriptions have.
+    /// Compares the configuration keys that affect replay, where both descriptions have them.
     ///
     /// # Errors
     /// Names every difference.
     pub fn check_settings(&self, configured: &Self) -> Result<(), OtherSettings> {
+        let affects_replay = |key: &str| key.starts_with("group.") && !SIZE_KEYS.contains(&key);
+        self.differences(configured, affects_replay).map_or(Ok(()), |text| Err(OtherSettings(text)))
+    }
+
+    /// Names the differences in the replication window and in the largest command, if there are any.
+    #[must_use]
+    pub fn other_sizes(&self, configured: &Self) -> Option<String> {
+        self.differences(configured, |key| SIZE_KEYS.contains(&key))
+    }
+
+    /// Adds the sizes that release 0.1.2 did not record.
+    pub(in crate::journal) fn complete_sizes(&mut self, configured: &Self) {
+        for key in SIZE_KEYS {
+            if let Some(value) = configured.get(key).filter(|_| self.get(key).is_none()) {
+                self.set(key, value);
+            }
+        }
+    }
+
+    fn differences(&self, configured: &Self, compares: impl Fn(&str) -> bool) -> Option<String> {
         let differences: Vec<_> = configured
             .values()
-            .filter(|(key, _)| key.starts_with("group."))
+            .filter(|(key, _)| compares(key))
             .filter_map(|(key, own)| {
                 let recorded = escape::text(self.get(key).filter(|value| *value != own)?);
                 Some(format!("{key} is {recorded} in the backup, but {own} here"))
             })
             .collect();
-        if differences.is_empty() { Ok(()) } else { Err(OtherSettings(differences.join("; "))) }
+        (!differences.is_empty()).then(|| differences.join("; "))
     }
 
     pub(in crate::journal) fn encode(&self) -> String {

@@ -41,11 +41,13 @@ pub fn state_limits(settings: &Settings) -> StateLimits {
     }
 }
 
-/// The service and every setting that can change the result of a logged command.
+/// The service, every setting that can change the result of a logged command, and the log's sizes.
 pub(crate) fn description(settings: &Settings, service: &str) -> Description {
     let (group, mut description) = (&settings.group, Description::default());
     description.set("service", service);
     description.set(Constant::SegmentBytes.key(), group.segment_bytes);
+    description.set(Constant::WindowBytes.key(), group.window_bytes);
+    description.set(Constant::CommandBytes.key(), group.command_bytes_max);
     description.set(Constant::Sessions.key(), group.sessions_max);
     description.set(Constant::InFlight.key(), group.session_in_flight_max);
     description.set(Constant::ReplyBytes.key(), group.reply_bytes_total);

@@ -625,3 +625,24 @@ fn log_that_lost_its_newest_segment_is_not_good_and_is_not_backed_up() {
         assert!(output.status.code() == Some(3) && text.contains("node.state shows"), "{output:?}");
     }
 }
+
+#[test]
+fn backup_records_every_setting_that_init_needs() {
+    let mut old = Group::start(1, "echo", &[SMALL, CALM].concat());
+    old.client("load").call(b"command");
+    old.settle();
+    old.stop_all();
+    let to = old.path().join("backup");
+    backup(&old, 0, &to);
+    let verified = assert_good(&to);
+    let recorded = verified["description"].as_object().unwrap().iter();
+    let recorded = recorded.filter(|(key, _)| key.starts_with("group."));
+    let set: Vec<_> = recorded.map(|(key, it)| format!("{key}={}", it.as_str().unwrap())).collect();
+    let set: Vec<_> = set.iter().map(String::as_str).collect();
+    let same = restore(&Group::found(1, "echo", &set), 0, &to, &["--as-new-group"]);
+    assert!(same.status.success() && err(&same).is_empty(), "{same:?}");
+
+    let other = Group::found(1, "echo", &[&set[..], &["group.command_bytes_max=2048"]].concat());
+    let warned = restore(&other, 0, &to, &["--as-new-group"]);
+    assert!(warned.status.success() && err(&warned).contains("but 2048 here"), "{warned:?}");
+}
