@@ -98,7 +98,20 @@ impl RemoteFlags {
         Ok(with_stdout(|out| {
             let (mut left, mut connected) = (extent.count.unwrap_or(u64::MAX), false);
             let mut wait = Duration::ZERO;
-            while left > 0 && !(extent.no_follow && subscriber.is_caught_up()) {
+            let mut was_empty = None;
+            while left > 0 {
+                let is_done = extent.no_follow && subscriber.is_caught_up();
+                if was_empty.is_none() {
+                    was_empty = subscriber.was_empty();
+                    if was_empty == Some(true) {
+                        complain(&format_args!(
+                            "warning: the stream {stream} has no messages yet; check its name"
+                        ));
+                    }
+                }
+                if is_done {
+                    break;
+                }
                 match subscriber.recv(wait) {
                     Ok(Some(message)) => {
                         left -= u64::from(print(out, message)?);

@@ -201,6 +201,12 @@ impl Subscriber {
         self.upcoming(&feed).zip(last).is_some_and(|((next, _), last)| next > last)
     }
 
+    /// Whether the stream had no message at the first login to a current node, once that is known.
+    #[cfg(feature = "cli")]
+    pub(crate) fn was_empty(&self) -> Option<bool> {
+        self.feed.lock().connection.follower.last_at_login().map(|last| last == 0)
+    }
+
     /// The number and generation of the next message to be returned.
     fn upcoming(&self, feed: &Feed) -> Option<(u64, Generation)> {
         let follower = &feed.connection.follower;

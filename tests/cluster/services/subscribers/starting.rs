@@ -7,8 +7,8 @@ use quorate::service::Sequencer;
 use quorate::subscribe::{Start, Subscriber};
 use quorate::types::NodeId;
 
-use super::{Feed, expect};
-use crate::group::{PATIENCE, numbered};
+use super::{Feed, expect, publish};
+use crate::group::{PATIENCE, err, numbered};
 
 #[test]
 fn start_is_fixed_at_creation_in_the_blocking_and_async_forms() {
@@ -30,4 +30,15 @@ fn start_is_fixed_at_creation_in_the_blocking_and_async_forms() {
 
     expect(&mut moved, 1..=3, 16);
     assert_eq!(runtime.block_on(awaited.recv()).unwrap().number, 1);
+}
+
+#[test]
+fn subscribe_warns_about_a_stream_without_messages() {
+    let feed = Feed::start(1, &[]);
+    publish(&mut feed.group.client("one"), 1..=1, 16);
+    for (stream, warns) in [("comands", true), ("commands", false)] {
+        let output = feed.run(0, &format!("subscribe --stream {stream} --no-follow"));
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(err(&output).contains("has no messages yet"), warns, "{output:?}");
+    }
 }
