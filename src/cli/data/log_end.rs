@@ -15,7 +15,13 @@ pub(super) fn check(directory: &Path, limit: Position) -> Result<(), Failure> {
     let options = ReadOptions { uncommitted: true, tiers: Tiers::Durable };
     let mut reader = LogReader::open(directory, options).map_err(Failure::failed)?;
     if reader.is_live() {
-        return Ok(());
+        // The node's own count is the record, because the other files change while they are read.
+        let newest = reader.segments().iter().rfind(|segment| segment.header.is_ok());
+        if newest.is_some_and(|segment| segment.base.plus(reader.segment_bytes()) >= limit) {
+            return Ok(());
+        }
+        let why = format!("the node has synced up to position {limit}, but that segment is gone");
+        return Err(Failure::file(directory, why));
     }
     // Errors end the log here. Whether that is too early is decided below.
     let _ = reader.go_near(limit);
