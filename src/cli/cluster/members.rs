@@ -71,7 +71,7 @@ enum Change {
         /// Node name [default: `node-` and the id]
         #[arg(long)]
         name: Option<String>,
-        /// Its site [default: the active site]
+        /// Its site [default: that of a removed member that has no replacement yet, or else the active site]
         #[arg(long, value_name = "NAME", value_parser = super::site::site_name)]
         site: Option<String>,
         /// Allow reusing the id or name of a removed node

@@ -12,6 +12,8 @@ use crate::frame::members::{ListedMember, MemberList, Solo};
 use crate::types::NodeId;
 
 const UNKNOWN: &str = "there is no such site; `quorate site list` shows the sites";
+const OTHER_CASE: &str =
+    "the name differs from another site's only in letter case; `quorate site list` shows the sites";
 
 /// A change of the site record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,6 +23,9 @@ pub(crate) enum SiteEdit {
     Activate(SiteName),
     /// Moves an observer, or a member that is being added.
     Assign(NodeId, SiteName),
+    /// Adds a member for which the operator named no site. It takes the place of a removed member
+    /// if there is one, and otherwise joins the active site.
+    Join(NodeId),
     Rename(SiteName, SiteName),
     /// The site's members must discard the entries of earlier generations that the leader lacks.
     Rejoin(SiteName),
@@ -30,9 +35,9 @@ pub(crate) enum SiteEdit {
 
 /// The edit that an operator's request implies.
 pub(in crate::control) fn implied(list: &MemberList, wish: &Wish) -> Option<SiteEdit> {
-    let sites = list.sites()?;
+    list.sites()?;
     Some(match *wish {
-        Wish::Add { .. } => SiteEdit::Assign(wish.node(), sites.active()),
+        Wish::Add { .. } => SiteEdit::Join(wish.node()),
         Wish::Promote { node, .. } => SiteEdit::Eligible(node, true),
         Wish::Demote(node) => SiteEdit::Eligible(node, false),
         _ => SiteEdit::Keep,
@@ -59,7 +64,7 @@ pub(in crate::control) fn apply(
 ) -> Result<MemberList, &'static str> {
     let sites = before.sites().unwrap_or_else(|| one_site(before));
     let sites = match edit {
-        SiteEdit::Keep if matches!(wish, Wish::Remove(_)) => sites.without(wish.node()),
+        SiteEdit::Keep if matches!(wish, Wish::Remove(_)) => sites.vacated(wish.node()),
         SiteEdit::Activate(site) => sites.activated(site).ok_or(UNKNOWN)?,
         SiteEdit::Assign(node, _) if after.members().all(|member| member.node() != node) => {
             return Err("this node is not a member");
@@ -69,11 +74,24 @@ pub(in crate::control) fn apply(
                 "a voter cannot change its site; demote it first, or use `quorate site rename`",
             );
         }
-        SiteEdit::Assign(node, site) => sites
-            .with_member(node, site, site != sites.active())
-            .ok_or("a group has at most 4 sites")?,
+        SiteEdit::Assign(node, site) => assign(sites, node, site, wish)?,
+        SiteEdit::Join(node) => {
+            let mut vacant = sites.vacant();
+            let site = vacant.next().unwrap_or(sites.active());
+            if vacant.next().is_some() {
+                return Err(
+                    "members of several sites have been removed; name the new one's site with --site",
+                );
+            }
+            assign(sites, node, site, wish)?
+        }
         SiteEdit::Rename(site, _) | SiteEdit::Rejoin(site) if !sites.has(site) => {
             return Err(UNKNOWN);
+        }
+        SiteEdit::Rename(from, to)
+            if sites.names().any(|name| name != from && name.differs_in_case_from(&to)) =>
+        {
+            return Err(OTHER_CASE);
         }
         SiteEdit::Rename(from, to) => sites.renamed(from, to).ok_or("a site has this name")?,
         SiteEdit::Eligible(node, true) if sites.is_eligible(node) && sites.is_standby(node) => {
@@ -99,6 +117,16 @@ pub(in crate::control) fn apply(
         ListedMember { priority, solo, ..*member }
     });
     list.sites().map(|_| list).ok_or("with sites, at most 15 members can have DNS names")
+}
+
+fn assign(sites: Sites, node: NodeId, site: SiteName, wish: &Wish) -> Result<Sites, &'static str> {
+    let mut known = sites.names().chain(sites.vacant());
+    if !sites.has(site) && known.any(|name| name.differs_in_case_from(&site)) {
+        return Err(OTHER_CASE);
+    }
+    let sites = sites.with_member(node, site, site != sites.active());
+    let sites = sites.ok_or("a group has at most 4 sites")?;
+    Ok(if matches!(wish, Wish::Add { .. }) { sites.filled(site) } else { sites })
 }
 
 /// The sites of a group that has none yet.

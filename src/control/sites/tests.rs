@@ -281,3 +281,31 @@ fn forced_generation_activates_the_site_of_the_survivor() {
     assert_eq!(rig.run(&ALL, 50), "+3 +4");
     assert!(rig.list.members().map(|member| member.priority).eq([1, 1, 1, 1, 2, 1]));
 }
+
+#[test]
+fn new_member_takes_the_place_of_a_removed_one() {
+    let change = |list: &MemberList, wish, edit| changed(list, NodeId(0), wish, edit, &ALL);
+    let remove = |list: &MemberList, node| change(list, Wish::Remove(NodeId(node)), None).unwrap();
+    let add = |node| Wish::Add { member: member(node), again: false };
+    let site = |list: &MemberList, node| list.sites().unwrap().of(NodeId(node)).unwrap();
+
+    let list = change(&remove(&two_sites(), 5), add(6), None).unwrap();
+    assert!(site(&list, 6) == name("b") && list.sites().unwrap().is_eligible(NodeId(6)));
+    let list = change(&list, add(7), None).unwrap();
+    assert_eq!(site(&list, 7), name("a"), "no place is vacant");
+
+    let list = remove(&remove(&list, 7), 6);
+    assert!(matches!(change(&list, add(8), None), Err(Fate::Refused(WishRefusal::Site(_)))));
+    let list = change(&list, add(8), Some(SiteEdit::Assign(NodeId(8), name("a")))).unwrap();
+    let list = change(&remove(&remove(&list, 3), 4), add(9), None).unwrap();
+    assert_eq!(site(&list, 9), name("b"), "the site had no member left");
+}
+
+#[test]
+fn site_name_that_differs_only_in_case_is_refused() {
+    let edit = |edit| changed(&two_sites(), NodeId(0), Wish::Sites(NodeId(3)), Some(edit), &ALL);
+    for wrong in [SiteEdit::Assign(NodeId(3), name("B")), SiteEdit::Rename(name("a"), name("B"))] {
+        assert!(matches!(edit(wrong), Err(Fate::Refused(WishRefusal::Site(_)))), "{wrong:?}");
+    }
+    assert!(edit(SiteEdit::Rename(name("b"), name("B"))).is_ok());
+}

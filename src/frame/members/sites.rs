@@ -16,7 +16,10 @@ use crate::limits::{NODES_MAX, SITE_NAME_BYTES_MAX, SITES_MAX};
 use crate::types::NodeId;
 
 const KIND_SITES: u8 = 2;
+const VACANCY_BITS: usize = 4;
+const VACANCIES_MAX: u16 = (1 << VACANCY_BITS) - 1;
 const _: () = assert!(NODES_MAX <= u16::BITS as usize);
+const _: () = assert!(SITES_MAX * VACANCY_BITS <= u16::BITS as usize);
 
 /// The name of a site: ASCII, padded with zeros.
 #[derive(Clone, Copy, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -31,6 +34,11 @@ impl SiteName {
         let mut name = Self::new_zeroed();
         name.0.get_mut(..text.len())?.copy_from_slice(text.as_bytes());
         (!text.is_empty() && text.bytes().all(is_plain)).then_some(name)
+    }
+
+    /// Whether the names differ, but only in letter case.
+    pub(crate) fn differs_in_case_from(&self, other: &Self) -> bool {
+        self != other && self.0.eq_ignore_ascii_case(&other.0)
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -68,7 +76,9 @@ pub(crate) struct Sites {
     kind: u8,
     /// The index of the active site.
     active: u8,
-    reserved: [u8; 3],
+    reserved: u8,
+    /// Four bits for each site: its members that were removed and have not been replaced.
+    vacancies: U16,
     members: [U16; SITES_MAX],
     names: [SiteName; SITES_MAX],
 }
@@ -149,11 +159,49 @@ impl Sites {
         self.with_eligible(node, false)
     }
 
+    fn vacancies_at(&self, index: usize) -> u16 {
+        (self.vacancies.get() >> (index * VACANCY_BITS)) & VACANCIES_MAX
+    }
+
+    fn set_vacancies(&mut self, index: usize, count: u16) {
+        let shift = index * VACANCY_BITS;
+        let others = self.vacancies.get() & !(VACANCIES_MAX << shift);
+        self.vacancies.set(others | (count.min(VACANCIES_MAX) << shift));
+    }
+
+    /// The sites that have lost a member and have not got a new one since.
+    pub(crate) fn vacant(self) -> impl Iterator<Item = SiteName> {
+        let indices = (0..SITES_MAX).filter(move |index| self.vacancies_at(*index) > 0);
+        indices.map(move |index| self.names[index])
+    }
+
+    /// Removes `node`, and records that its site awaits a replacement.
+    pub(crate) fn vacated(mut self, node: NodeId) -> Self {
+        if let Some(index) = self.of(node).and_then(|site| self.index(site)) {
+            self.set_vacancies(index, self.vacancies_at(index) + 1);
+        }
+        self.without(node)
+    }
+
+    /// Records that `site` has got a new member.
+    pub(crate) fn filled(mut self, site: SiteName) -> Self {
+        if let Some(index) = self.index(site) {
+            self.set_vacancies(index, self.vacancies_at(index).saturating_sub(1));
+        }
+        self
+    }
+
     /// Moves `node` to `site`. `None` if that would be one site too many.
     pub(crate) fn with_member(self, node: NodeId, site: SiteName, eligible: bool) -> Option<Self> {
         let mut sites = self.without(node);
-        let index = sites.index(site).or_else(|| (0..SITES_MAX).find(|at| !sites.is_used(*at)))?;
-        sites.names[index] = site;
+        // A site without members keeps its place for a replacement, unless the place is needed.
+        let free = (0..SITES_MAX).filter(|at| !sites.is_used(*at));
+        let free = free.min_by_key(|at| (sites.names[*at] != site, sites.vacancies_at(*at)));
+        let index = sites.index(site).or(free)?;
+        if sites.names[index] != site {
+            sites.names[index] = site;
+            sites.set_vacancies(index, 0);
+        }
         sites.members[index] = U16::new(sites.members[index].get() | bit(node));
         Some(sites.with_eligible(node, eligible))
     }
