@@ -108,7 +108,10 @@ impl Table {
         if !named || fields.iter().any(|field| is_number(field)) {
             return Ok(None);
         }
-        let in_order = known.iter().enumerate().all(|(at, it)| it.is_none_or(|it| it == at));
+        // Optional columns may be left out, so their order does not count.
+        let in_place = |at: usize, column: usize| column == at || column.min(at) >= self.required;
+        let in_order =
+            known.iter().enumerate().all(|(at, it)| it.is_none_or(|it| in_place(at, it)));
         let mut places = Vec::new();
         for (column, names) in self.columns.iter().enumerate() {
             let mut found = (0..fields.len()).filter(|at| known[*at] == Some(column));
@@ -162,6 +165,12 @@ impl Table {
         let letters = name.chars().filter(|character| character.is_alphanumeric());
         let name = letters.collect::<String>().to_lowercase();
         self.columns.iter().position(|names| names.contains(&name.as_str()))
+    }
+
+    /// Takes the value of a column that only a header can name, and leaves its field empty.
+    pub(crate) fn take(&self, column: usize, fields: &mut [String]) -> Option<String> {
+        let at = self.header.as_ref()?.places[column]?;
+        fields.get_mut(at).map(core::mem::take).filter(|value| !value.is_empty())
     }
 
     /// Returns the fields in the expected order. Fields beyond the header's width follow them.

@@ -61,6 +61,7 @@ pub(super) fn check(settings: &Settings) -> Findings {
     file("node.data_dir", Some(&settings.node.data_dir), &directory);
     file("node.hot_dir", settings.node.hot_dir.as_deref(), &directory);
     file("retention.archive_dir", settings.retention.archive.as_deref(), &directory);
+    findings.warnings.extend(settings.site_warning());
     findings.errors.extend(delta_control::load(settings).err());
     findings
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate::error::EXIT_DONE;
+use quorate::frame::members::sites::SiteName;
 use quorate::io::random::random_u64;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::config::{
@@ -47,7 +48,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value = "0", conflicts_with = "members")]
     observers: u16,
     /// Read the nodes from a file with `host,port` or `host,port,observer` per line, preferred
-    /// leader first; each node also uses port + 1 [default: `failover.csv` in `DELTA_CONFIG`]
+    /// leader first; each node also uses port + 1. The header row `host,port,site` adds sites
+    /// [default: `failover.csv` in `DELTA_CONFIG`]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "base_port"])]
     members: Option<PathBuf>,
     /// Directory to write to; created if necessary
@@ -101,7 +103,14 @@ pub(crate) fn run(args: &Args) -> Outcome {
         members,
         settings,
     };
+    let first = founding.settings(&dir, 0)?;
+    if let Some(why) = first.sites_in_other_case() {
+        return Err(Failure::usage(format!("{why}. Nothing was written")));
+    }
     let (paths, voters) = write_all(args, &dir, &founding)?;
+    if let Some(warning) = first.site_warning() {
+        complain(&format_args!("warning: {warning}"));
+    }
     if voters == 2 {
         complain(
             &"warning: two voters cannot fail over unaided, because a quorum needs both. Add a \
@@ -158,7 +167,7 @@ fn observer(place: usize) -> (String, String) {
 /// The nodes of a group, the places of its observers, and a port for multicast.
 struct Listed {
     members: Vec<FoundingMember>,
-    /// Settings that replace the addresses of members with DNS names.
+    /// Settings for the members' sites, and for the addresses of members with DNS names.
     named: Vec<(String, String)>,
     observers: Vec<usize>,
     multicast_port: u16,
@@ -281,15 +290,17 @@ fn listed(path: &Path) -> Result<Listed, Failure> {
         MemberFileError::Unreadable(error) => Failure::file(path, error),
         MemberFileError::Invalid(errors) => errors.into(),
     })?;
+    member_file::check_sites(path, &nodes)?;
     let (mut members, mut named) = (Vec::new(), Vec::new());
     let stand_in = stand_in(&nodes);
     for (place, node) in nodes.iter().enumerate() {
         let mut data = node.data.address();
         if node.data.host().is_some() {
             data.set_ip(stand_in);
-            let setting = |(key, at): (&str, Endpoint)| (address_key(place, key), at.to_string());
+            let setting = |(key, at): (&str, Endpoint)| (member_key(place, key), at.to_string());
             named.extend(node.addresses().map(setting));
         }
+        named.extend(node.site.clone().map(|site| (member_key(place, "site"), site)));
         let mut control = data;
         control.set_port(data.port() + 1);
         members.push(FoundingMember { data, control });
@@ -300,7 +311,7 @@ fn listed(path: &Path) -> Result<Listed, Failure> {
     Ok(Listed { members, named, observers, multicast_port })
 }
 
-fn address_key(place: usize, field: &str) -> String {
+fn member_key(place: usize, field: &str) -> String {
     format!("members.{place}.{field}")
 }
 
@@ -376,7 +387,7 @@ fn same_file(one: &Path, other: &Path) -> bool {
 /// The member list. It holds only data addresses: each control port is the next port.
 fn list_text(founding: &Founding) -> String {
     let host = |(place, member): (usize, &FoundingMember)| {
-        let set = founding.settings.iter().rfind(|(key, _)| *key == address_key(place, "data"));
+        let set = founding.settings.iter().rfind(|(key, _)| *key == member_key(place, "data"));
         let named = set.and_then(|(_, text)| text.parse::<Endpoint>().ok());
         let host = named.and_then(|named| named.host().map(str::to_owned));
         (host.unwrap_or_else(|| member.data.ip().to_string()), member.data.port())
@@ -384,5 +395,19 @@ fn list_text(founding: &Founding) -> String {
     let hosts: Vec<_> = founding.members.iter().enumerate().map(host).collect();
     let lines = hosts.iter().enumerate();
     let observes = |place| founding.settings.contains(&observer(place));
-    write_members(lines.map(|(place, (host, port))| (host.as_str(), *port, observes(place))))
+    let site = |place| {
+        let set = founding.settings.iter().rfind(|(key, _)| *key == member_key(place, "site"));
+        set.map(|(_, site)| site.as_str())
+    };
+    if (0..hosts.len()).all(|place| site(place).is_none()) {
+        return write_members(
+            lines.map(|(place, (host, port))| (host.as_str(), *port, observes(place))),
+        );
+    }
+    let default = SiteName::default();
+    let rows = lines.map(|(place, (host, port))| {
+        let role = if observes(place) { "observer" } else { "voter" };
+        format!("{host},{port},{role},{}\n", site(place).unwrap_or(default.as_str()))
+    });
+    std::iter::once("host,port,role,site\n".to_owned()).chain(rows).collect()
 }

@@ -43,6 +43,9 @@ pub(crate) fn run(
         Ok(settings) => settings,
         Err(code) => return code,
     };
+    if let Some(warning) = settings.sites_in_other_case() {
+        complain(&format_args!("warning: {warning}"));
+    }
     let modes = match delta_control::load(&settings) {
         Ok(modes) => modes,
         Err(why) => {

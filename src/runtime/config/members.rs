@@ -1,5 +1,5 @@
 //! Member lists such as `failover.csv`: one `host,port` per node, in order of leader priority. An
-//! observer has a third field.
+//! observer has a third field. A header row may add a column of sites.
 
 use core::fmt::Write;
 use std::path::Path;
@@ -30,7 +30,9 @@ const COLUMNS: &[Column] = &[
     &["host", "hostname", "address", "addr", "ip", "ipaddress", "server"],
     &["port", "dataport"],
     &["role", "type", "kind", OBSERVER],
+    &["site", "sitename"],
 ];
+const SITE_COLUMN: usize = 3;
 
 /// What is wrong with a line of a member list.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -44,7 +46,9 @@ pub enum MemberLineError {
         count: usize,
     },
     /// The role is not known.
-    #[error("the role must be `{OBSERVER}`, `voter` or empty")]
+    #[error(
+        "the role must be `{OBSERVER}`, `voter` or empty; a column of sites needs the header row `host,port,site`"
+    )]
     Third,
     /// The host is empty or has an invalid character.
     #[error("expected an IP address or a DNS name as the host")]
@@ -97,18 +101,32 @@ pub fn read_members_with_notes(
     text: &str,
     mut note: impl FnMut(usize, String),
 ) -> Result<Vec<MemberLine>, ConfigErrors> {
+    let (members, sites) = read_members_and_sites(path, text, &mut note)?;
+    if let Some((member, _)) = members.iter().zip(&sites).find(|(_, site)| site.is_some()) {
+        note(member.line, "ignoring the column of sites".to_owned());
+    }
+    Ok(members)
+}
+
+/// As [`read_members_with_notes`], and also returns each member's site, as it is written.
+pub(crate) fn read_members_and_sites(
+    path: &Path,
+    text: &str,
+    mut note: impl FnMut(usize, String),
+) -> Result<(Vec<MemberLine>, Vec<Option<String>>), ConfigErrors> {
     let text = text.replace("\r\n", "\n");
     let lines = || (1..).zip(text.split(['\n', '\r']));
     let header = lines().take(TITLE_ROWS_MAX + 1).find(|(_, content)| is_header(content));
     let header_line = header.map_or(0, |(line, _)| line);
     let mut table = Table::new(COLUMNS, 2);
     let mut members: Vec<MemberLine> = Vec::new();
+    let mut sites = Vec::new();
     // Columns with unknown names that have had no effect so far: header line, index and name.
     let mut ignored: Vec<(usize, usize, String)> = Vec::new();
     for (line, content) in lines() {
         let wrong = |error| line_error(path, line, content.trim(), error);
         let syntax = |error| wrong(MemberLineError::Syntax(format!("{error}")));
-        let fields = table.split(&clean(content)).map_err(syntax)?;
+        let mut fields = table.split(&clean(content)).map_err(syntax)?;
         if fields.is_empty() {
             continue;
         }
@@ -118,6 +136,7 @@ pub fn read_members_with_notes(
             ignored.extend(columns.map(|(at, name)| (line, at, name)));
             continue;
         }
+        let site = table.take(SITE_COLUMN, &mut fields);
         let member = parse_member(line, &table.arrange(&fields));
         if line < header_line && member.is_ok() {
             let why = format!("a member above the header row in line {header_line}; move it down");
@@ -148,6 +167,7 @@ pub fn read_members_with_notes(
             return Err(wrong(MemberLineError::TooMany));
         }
         members.push(member);
+        sites.push(site);
     }
     for (line, _, name) in ignored {
         note(line, format!("ignoring the column {}", quoted(&name)));
@@ -155,7 +175,7 @@ pub fn read_members_with_notes(
     if members.is_empty() {
         Err(line_error(path, 0, "", MemberLineError::Empty))
     } else {
-        Ok(members)
+        Ok((members, sites))
     }
 }
 
@@ -309,6 +329,25 @@ mod tests {
         let note = |line, text| notes.push(format!("{line}: {text}"));
         read_members_with_notes(Path::new("list"), text, note).unwrap();
         assert_eq!(notes, ["1: skipping the title \"Members\"", "2: ignoring the column \"rack\""]);
+    }
+
+    #[test]
+    fn column_of_sites_is_read_in_any_place() {
+        for text in [
+            "host,port,site\na,1,london\nb,1,paris,",
+            "Rechner,port,Site name\na,1,london\nb,1,paris",
+            "Site;Role;Host;Port\nlondon;;a;1\n paris ;voter;b;1",
+            "host,port,role,site\na,1,,london\nb,1,,paris",
+        ] {
+            let (members, sites) =
+                read_members_and_sites(Path::new("list"), text, |_, _| {}).expect(text);
+            assert_eq!(sites, ["london", "paris"].map(|site| Some(site.to_owned())), "{text}");
+            assert!(
+                members.iter().map(|it| (&*it.host, it.port)).eq([("a", 1), ("b", 1)]),
+                "{text}"
+            );
+        }
+        assert!(read("a,1,london").unwrap_err().contains("needs the header row"));
     }
 
     #[test]

@@ -20,6 +20,34 @@ impl Values {
     pub(crate) fn sites(&self) -> Option<Sites> {
         read(&self.members).ok().flatten()
     }
+
+    /// Describes two site names that differ only in letter case. A node accepts them, because an
+    /// existing cluster may have them.
+    #[cfg(feature = "cli")]
+    pub(crate) fn sites_in_other_case(&self) -> Option<String> {
+        let sites = self.sites()?;
+        let twin =
+            |one: SiteName| Some((one, sites.names().find(|it| it.differs_in_case_from(&one))?));
+        let (one, other) = sites.names().find_map(twin)?;
+        Some(format!(
+            "the sites {one} and {other} differ only in letter case; give members.*.site one spelling"
+        ))
+    }
+
+    /// Describes sites that are valid, but probably mistyped.
+    #[cfg(feature = "cli")]
+    pub(crate) fn site_warning(&self) -> Option<String> {
+        self.sites_in_other_case().or_else(|| {
+            let sites = self.sites()?;
+            let (active, voters) = (sites.active(), |site| sites.electorate(site).count());
+            let larger = sites.names().find(|site| voters(active) == 1 && voters(*site) > 1)?;
+            Some(format!(
+                "a new cluster has only one voter, because the first member's site {active} is \
+                 active; site {larger} would have {}. Check members.*.site",
+                voters(larger)
+            ))
+        })
+    }
 }
 
 /// The configured sites, or the key that is wrong.

@@ -59,6 +59,7 @@ fn invalid_sites_are_refused_with_their_key() {
     for (set, key, why) in [
         ("0.site=a", "members.1.site", "every member needs one"),
         ("1.site=a/b", "members.1.site", "letters, digits"),
+        ("1.site=Default", "members.*.site", "only in letter case"),
         ("1.site=a 2.site=b 3.site=c 4.site=d", "members.4.site", "at most 4 sites"),
         ("0.priority=0 1.site=b 2.site=b 3.site=b 4.site=b", "members.0.site", "may lead"),
     ] {
@@ -71,6 +72,34 @@ fn invalid_sites_are_refused_with_their_key() {
             output.status.code() == Some(2) && text.contains(key) && text.contains(why),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn member_list_gives_the_sites_and_names_the_line_of_a_wrong_one() {
+    let init = |sites: [&str; 3]| {
+        let folder = Folder::new();
+        let rows = (1..).zip(sites).map(|(host, site)| format!("127.0.0.{host},7000,{site}"));
+        let list = folder.path().join("hosts.csv");
+        let text = format!("host,port,site\n{}\n", rows.collect::<Vec<_>>().join("\n"));
+        std::fs::write(&list, text).unwrap();
+        let mut init = quorate();
+        init.args(["init", "--no-keys", "--members"]).arg(list).arg("--dir").arg(folder.path());
+        let output = init.output().unwrap();
+        (folder, output)
+    };
+    let (folder, output) = init(["a", "b", "b"]);
+    assert!(output.status.success() && err(&output).contains("only one voter"), "{output:?}");
+    let settings = Layers::new().file(folder.path().join("node-2.toml")).check().unwrap();
+    assert!(settings.members.iter().map(|it| it.site.as_deref()).eq(["a", "b", "b"].map(Some)));
+    let written = std::fs::read_to_string(folder.path().join("failover.csv")).unwrap();
+    assert!(written.ends_with("127.0.0.3,7000,voter,b\n"), "{written}");
+
+    for (site, why) in [("A", "only in letter case"), ("", "is empty"), ("a b", "letters, digits")]
+    {
+        let (_folder, output) = init(["a", site, "b"]);
+        let is_named = err(&output).contains("hosts.csv:3") && err(&output).contains(why);
+        assert!(output.status.code() == Some(2) && is_named, "{output:?}");
     }
 }
 
