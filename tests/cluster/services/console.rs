@@ -1,6 +1,7 @@
 //! The web console of real groups: in headless Chromium, and its guards over plain HTTP.
 
 mod deployment;
+mod sites;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};

@@ -25,6 +25,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/history.js" => (SCRIPT, include_str!("web/history.js")),
         "/console/locations.js" => (SCRIPT, include_str!("web/locations.js")),
         "/console/main.js" => (SCRIPT, include_str!("web/main.js")),
+        "/console/site-actions.js" => (SCRIPT, include_str!("web/site-actions.js")),
         "/console/sites.js" => (SCRIPT, include_str!("web/sites.js")),
         "/console/streams.js" => (SCRIPT, include_str!("web/streams.js")),
         "/console/timeline.js" => (SCRIPT, include_str!("web/timeline.js")),

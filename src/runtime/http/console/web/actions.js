@@ -22,7 +22,7 @@ const RECOVERY_WAIT_S = 120;
  * @param {number} seconds
  * @returns {Promise<T>}
  */
-async function until(unfinished, check, seconds = WAIT_S) {
+export async function until(unfinished, check, seconds = WAIT_S) {
   for (const deadline = performance.now() + seconds * 1000; performance.now() < deadline;) {
     try {
       const result = await check();
@@ -47,13 +47,13 @@ function memberOf(state, target) {
 }
 
 /**
- * Changes the member list, and waits until the change is committed.
- * @param {Record<string, unknown>} change The argument of the admin command `member`.
+ * Sends a command that changes the member list to the leader, and waits until the change is committed.
+ * @param {string} line
+ * @param {(node: number) => Promise<boolean>} hasEffect Decides if the leader cannot say.
  * @returns {Promise<number>} The member's id.
  */
-async function changeMember(change) {
-  const argument = JSON.stringify({ ...change, wait_ms: (WAIT_S - 3) * 1000 });
-  const { number, node } = await command(`lead member ${argument}`);
+export async function commitChange(line, hasEffect) {
+  const { number, node } = await command(`lead ${line}`);
   await until("The change is not committed", async () => {
     const list = await command("lead members").catch((error) => {
       if (error instanceof Unauthorized) throw error;
@@ -63,7 +63,19 @@ async function changeMember(change) {
       if (list.change.state === "refused") throw new Error(list.change.why);
       return list.change.state === "done";
     }
-    // The leader has changed, or has removed the serving node, so that node's own list is the result.
+    // The leader has changed, or has removed the serving node, so that node's own view is the result.
+    return hasEffect(node);
+  });
+  return node;
+}
+
+/**
+ * @param {Record<string, unknown>} change The argument of the admin command `member`.
+ * @returns {Promise<number>} The member's id.
+ */
+function changeMember(change) {
+  const argument = JSON.stringify({ ...change, wait_ms: (WAIT_S - 3) * 1000 });
+  return commitChange(`member ${argument}`, async (node) => {
     /** @type {{node: number, role: string, priority: number, solo: boolean}[]} */
     const members = (await command("members")).members;
     const member = members.find((listed) => listed.node === node);
@@ -77,7 +89,6 @@ async function changeMember(change) {
     };
     return effects[String(change.do)];
   });
-  return node;
 }
 
 /**
@@ -115,6 +126,33 @@ function priorityField(current) {
 }
 
 /**
+ * Repeats an admin command until the node answers it with the plan of a forced recovery.
+ * @param {string} line
+ * @returns {Promise<any>}
+ */
+export function awaitPlan(line) {
+  return until("There is no plan", async () => {
+    const answer = await command(line);
+    return !answer.waits && answer;
+  });
+}
+
+/**
+ * Confirms the plan of a forced recovery, and waits for its result.
+ * @param {string} plan
+ * @returns {Promise<string>} The new generation.
+ */
+export async function runRecovery(plan) {
+  await command(`recover confirm ${plan}`);
+  const finished = async () => {
+    const result = await command("recover result");
+    if (result.state === "failed") throw new Error(result.why);
+    return result.state === "done" && result;
+  };
+  return (await until("The recovery has not finished", finished, RECOVERY_WAIT_S)).opened;
+}
+
+/**
  * The second step of a forced recovery.
  * @param {{plan: string, name: string, text: string}} plan
  * @returns {Dialog}
@@ -129,13 +167,7 @@ function confirmRecovery({ plan, name, text }) {
     dangerous: true,
     async run(values) {
       if (values.name !== name) throw new Error(`Type ${name} to confirm.`);
-      await command(`recover confirm ${plan}`);
-      const finished = async () => {
-        const result = await command("recover result");
-        if (result.state === "failed") throw new Error(result.why);
-        return result.state === "done" && result;
-      };
-      const { opened } = await until("The recovery has not finished", finished, RECOVERY_WAIT_S);
+      const opened = await runRecovery(plan);
       return `${name} continues in generation ${opened}. Promote the other nodes when they return.`;
     },
   };
@@ -236,16 +268,22 @@ export const ACTIONS = {
       confirm: "Show the plan",
       async run({ overwrite }) {
         const line = `recover plan ${JSON.stringify({ required: 1, overwrite: overwrite !== "" })}`;
-        const planned = async () => {
-          const answer = await command(line);
-          return !answer.waits && answer;
-        };
-        return confirmRecovery(await until("There is no plan", planned));
+        return confirmRecovery(await awaitPlan(line));
       },
     };
   },
 
-  add() {
+  add({ status: { sites } }) {
+    /** @type {Field} */
+    const siteField = {
+      name: "site",
+      label: "Site",
+      hint: "A member of a standby site votes whenever its site is active, and needs no promotion",
+      options: [
+        ["", "That of a removed member, or else the active site"],
+        ...sites.map(({ name }) => /** @type {[string, string]} */ ([name, name])),
+      ],
+    };
     const address = { pattern: ".+:[0-9]{1,5}", title: "HOST:PORT", placeholder: "HOST:PORT" };
     return {
       title: "Add a member",
@@ -260,13 +298,15 @@ export const ACTIONS = {
           attributes: address,
         },
         { name: "catch_up", label: "Catch-up address", hint: "Default: the control address", attributes: address },
+        ...(sites.length > 0 ? [siteField] : []),
       ],
       confirm: "Add member",
-      async run({ name, data, ...given }) {
+      async run({ name, data, site, ...given }) {
         const control = given.control || data.replace(/\d+$/, (port) => String(Number(port) + 1));
         const node = await changeMember({
           do: "add",
           name: name || undefined,
+          site: site || undefined,
           data,
           control,
           catch_up: given.catch_up || control,

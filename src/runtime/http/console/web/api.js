@@ -31,6 +31,8 @@
  * @property {string} name
  * @property {"active" | "activating" | "deactivating" | "standby"} state
  * @property {number[]} members
+ * @property {number[]} voters
+ * @property {number[]} current The members that vote while the site is active, and are up to date.
  * @property {number[]} reachable
  * @property {number[]} other_history
  * @property {boolean} ready

@@ -84,14 +84,20 @@ export function membersView({ members, status }) {
   const rows = members.map((member) => {
     const { node, name, voter, solo, lag_bytes: lag, problems } = member;
     const canLead = voter && member.reachable && member.priority > 0 && node !== status.leader;
+    const site = status.sites.find((listed) => listed.members.includes(node));
     const buttons = [
       canLead && actionButton("transfer", "Make leader", node),
       voter && voters === 2 && actionButton("solo", solo ? "Revoke solo" : "Allow solo", node),
-      voter ? actionButton("priority", "Priority", node) : actionButton("promote", "Promote", node),
+      voter && actionButton("priority", "Priority", node),
+      // A current member of a standby site already votes whenever that site is active.
+      !voter &&
+        !(site?.state === "standby" && site.current.includes(node)) &&
+        actionButton("promote", "Promote", node),
       actionButton("remove", "Remove", node),
     ];
     const cells = [
       [html("strong", {}, name), html("small", {}, [`id ${node}`, member.address].filter(Boolean).join(" · "))],
+      ...(status.sites.length > 0 ? [[site?.name ?? UNKNOWN]] : []),
       [roleBadge(member)],
       [voter ? priority(member.priority) : "no vote", solo && html("small", {}, "may run solo")],
       [lag === null ? UNKNOWN : bytes(lag)],
@@ -106,5 +112,6 @@ export function membersView({ members, status }) {
     ];
     return { id: `member-${node}`, cells };
   });
-  return table(["Member", "Role", "Priority", "Lag", "Transport", "Version", "Problems", ""], rows);
+  const siteColumn = status.sites.length > 0 ? ["Site"] : [];
+  return table(["Member", ...siteColumn, "Role", "Priority", "Lag", "Transport", "Version", "Problems", ""], rows);
 }

@@ -9,7 +9,8 @@ import { clock, duration, shortCount } from "./format.js";
 import { health, membersView, nameOf, summaryView } from "./group.js";
 import { History } from "./history.js";
 import { locationsView } from "./locations.js";
-import { sitesView } from "./sites.js";
+import { SITE_ACTIONS } from "./site-actions.js";
+import { sitesView, takeOverButton } from "./sites.js";
 import { streamsView, subscribersView } from "./streams.js";
 import { timelineView } from "./timeline.js";
 
@@ -103,7 +104,8 @@ function draw() {
     render(byId("banners"), banner(tone, `${status.name} is no longer a member. Open the console of another node.`));
   } else if (!outage) {
     const text = `${status.name} has no quorum, so it accepts no commands. Restart the missing voters if you can.`;
-    render(byId("banners"), !status.quorum && banner("error", text, actionButton("recover", "Allow solo")));
+    const remedy = takeOverButton(status) ?? actionButton("recover", "Allow solo");
+    render(byId("banners"), !status.quorum && banner("error", text, remedy));
   }
   document.title = `${condition} · ${status.group_name} · Quorate`;
   render(byId("identity"), badge(tone, condition), html("span", { class: "muted" }, `as seen by ${status.name}`));
@@ -114,7 +116,7 @@ function draw() {
   );
   render(byId("summary"), ...summaryView(shown));
   byId("sites-panel").hidden = shown.status.sites.length === 0;
-  render(byId("sites"), sitesView(shown.status.sites, (node) => nameOf(shown, node)));
+  render(byId("sites"), sitesView(status, (node) => nameOf(shown, node)));
   render(byId("members"), membersView(shown));
   render(byId("streams"), ...streamsView(shown));
   render(byId("subscribers"), ...subscribersView(shown));
@@ -176,7 +178,7 @@ async function act(name, target) {
   }
   if (name === "login") return askForLogin();
   if (!state?.operator && !(await askForLogin())) return null;
-  return state && ask(ACTIONS[name](state, target));
+  return state && ask((ACTIONS[name] ?? SITE_ACTIONS[name])(state, target));
 }
 
 /**
