@@ -378,3 +378,114 @@ tests:
             exp_annotations:
               summary: "A location of quorate has a new incident. Run quorate location incidents."
               runbook: "docs/how-to/respond-to-alerts.md#quoratelocationincident"
+  - name: GatewayDown
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate-fix",instance="a"}', values: 1x30 0x90}
+      - {series: 'quorate_fix_refused_total{job="quorate-fix",instance="a"}', values: 0x30 stale}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuorateNoQuorum}
+      - {eval_time: 19m, alertname: QuorateNoQuorum}
+      - {eval_time: 19m, alertname: QuorateNodeDown}
+      - {eval_time: 5m, alertname: QuorateGatewayDown}
+      - eval_time: 12m
+        alertname: QuorateGatewayDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate-fix, instance: a}
+            exp_annotations:
+              summary: "The FIX gateway a does not answer scrapes."
+              runbook: "docs/how-to/respond-to-alerts.md#quorategatewaydown"
+  - name: OutputLost
+    interval: 10s
+    input_series:
+      - {series: 'quorate_output_lost_messages{job="quorate",instance="a"}', values: 0x30 4x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateOutputLost}
+      - eval_time: 12m
+        alertname: QuorateOutputLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a lacks output messages that no member has."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateoutputlost"
+  - name: OutputMissing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_output_missing_messages{job="quorate",instance="a"}', values: 0x30 4x90}
+      - {series: 'quorate_output_lost_messages{job="quorate",instance="a"}', values: 0x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateOutputMissing}
+      - eval_time: 12m
+        alertname: QuorateOutputMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a has lacked output messages for 5 minutes."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateoutputmissing"
+  - name: OutputFailing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_events_total{code="Q-1320",job="quorate",instance="a"}', values: _x60 1x60}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateOutputFailing}
+      - eval_time: 12m
+        alertname: QuorateOutputFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "The output files of a are failing, corrupt or slow. Check its disk."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateoutputfailing"
+  - name: SubscribersStalled
+    interval: 10s
+    input_series:
+      - {series: 'quorate_subscribers_stalled{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSubscribersStalled}
+      - eval_time: 12m
+        alertname: QuorateSubscribersStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a has subscribers that do not read."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersstalled"
+  - name: SubscribersRefused
+    interval: 10s
+    input_series:
+      - {series: 'quorate_events_total{code="Q-1330",job="quorate",instance="a"}', values: 1x30 2+1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSubscribersRefused}
+      - eval_time: 12m
+        alertname: QuorateSubscribersRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a keeps refusing subscribers. See event Q-1330."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersrefused"
+  - name: MoldFailing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_events_total{code="Q-1331",job="quorate",instance="a"}', values: 1x60 2x60}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateMoldFailing}
+      - eval_time: 12m
+        alertname: QuorateMoldFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a cannot publish over MoldUDP64. See event Q-1331."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratemoldfailing"
+  - name: NoQuorum, in a job that also scrapes a FIX gateway
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x30 0x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x30 stale}
+      - {series: 'up{job="quorate",instance="fix"}', values: 1x120}
+      - {series: 'quorate_fix_refused_total{job="quorate",instance="fix"}', values: 0x120}
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: QuorateNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: "No node of quorate has a quorum. The cluster commits nothing."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"

@@ -4,15 +4,22 @@
 groups:
   - name: quorate
     rules:
+      # Jobs that scrape FIX gateways and no nodes. The rule reads its own result, so it lasts while the gateways are down.
+      - record: quorate:gateway_job
+        expr: >
+          (group by (job) (quorate_fix_refused_total) or group by (job) (last_over_time(quorate:gateway_job[1d])))
+          unless group by (job) (last_over_time(quorate_has_quorum[1d]))
       - alert: QuorateNoQuorum
-        expr: (sum by (job) (quorate_has_quorum) or 0 * sum by (job) (up{job=~"quorate.*"})) == 0
+        expr: >
+          (sum by (job) (quorate_has_quorum) or 0 * sum by (job) (up{job=~"quorate.*"})) == 0
+          unless on (job) quorate:gateway_job
         for: 5s
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} has a quorum. The cluster commits nothing."
           runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
       - alert: QuorateNodeDown
-        expr: up{job=~"quorate.*"} == 0
+        expr: up{job=~"quorate.*"} == 0 unless on (job) quorate:gateway_job
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -184,3 +191,54 @@ groups:
         annotations:
           summary: "A location of {{ $labels.job }} has a new incident. Run quorate location incidents."
           runbook: "docs/how-to/respond-to-alerts.md#quoratelocationincident"
+      - alert: QuorateGatewayDown
+        expr: up == 0 and on (job) quorate:gateway_job
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The FIX gateway {{ $labels.instance }} does not answer scrapes."
+          runbook: "docs/how-to/respond-to-alerts.md#quorategatewaydown"
+      - alert: QuorateOutputLost
+        expr: quorate_output_lost_messages > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks output messages that no member has."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateoutputlost"
+      - alert: QuorateOutputMissing
+        expr: quorate_output_missing_messages > quorate_output_lost_messages
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lacked output messages for 5 minutes."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateoutputmissing"
+      - alert: QuorateOutputFailing
+        expr: >
+          sum without (code) (increase(quorate_events_total{code=~"Q-132[0126]"}[5m]) > 0
+          or (quorate_events_total{code=~"Q-132[0126]"} unless quorate_events_total{code=~"Q-132[0126]"} offset 5m))
+        labels: {severity: warning}
+        annotations:
+          summary: "The output files of {{ $labels.instance }} are failing, corrupt or slow. Check its disk."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateoutputfailing"
+      - alert: QuorateSubscribersStalled
+        expr: quorate_subscribers_stalled > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has subscribers that do not read."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersstalled"
+      - alert: QuorateSubscribersRefused
+        expr: sum without (code) (increase(quorate_events_total{code="Q-1330"}[3m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing subscribers. See event Q-1330."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersrefused"
+      - alert: QuorateMoldFailing
+        expr: >
+          sum without (code) (increase(quorate_events_total{code=~"Q-1331"}[5m]) > 0
+          or (quorate_events_total{code=~"Q-1331"} unless quorate_events_total{code=~"Q-1331"} offset 5m))
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot publish over MoldUDP64. See event Q-1331."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratemoldfailing"

@@ -97,7 +97,10 @@ fn check_page(group: &Group, address: &str) {
 fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
-        prometheus.wait_for(name);
+        // Only a FIX gateway has these.
+        if !name.starts_with("quorate_fix_") {
+            prometheus.wait_for(name);
+        }
     }
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();
