@@ -129,7 +129,7 @@ fn resume(
     to: Position,
 ) -> Option<Predecessor> {
     let mut from = before.position;
-    while from < to {
+    while from < to && source.read(from, &mut [0]).is_ok_and(|read| read > 0) {
         let end = from.segment_base(segment_bytes).plus(segment_bytes);
         let read = |at, bytes: &mut [u8]| source.read(at, bytes);
         let found = resume_in(read, segment_bytes, before, from..end);

@@ -90,7 +90,7 @@ fn member_list_gives_the_sites_and_names_the_line_of_a_wrong_one() {
     };
     let (folder, output) = init(["a", "b", "b"]);
     assert!(output.status.success() && err(&output).contains("only one voter"), "{output:?}");
-    let settings = Layers::new().file(folder.path().join("node-2.toml")).check().unwrap();
+    let settings = Layers::new().file(&folder.path().join("node-2.toml")).check().unwrap();
     assert!(settings.members.iter().map(|it| it.site.as_deref()).eq(["a", "b", "b"].map(Some)));
     let written = std::fs::read_to_string(folder.path().join("failover.csv")).unwrap();
     assert!(written.ends_with("127.0.0.3,7000,voter,b\n"), "{written}");
