@@ -2,9 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::error::EXIT_USAGE;
 use quorate::runtime::config::{ConfigErrors, Layers, Settings, default_file};
-use quorate::runtime::terminal::complain;
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args)]
@@ -24,12 +22,9 @@ pub(crate) struct SetFlags {
 }
 
 impl ConfigFlags {
-    /// Loads the settings. On failure, prints the errors and returns the exit code.
-    pub(crate) fn settings(&self) -> Result<Settings, u8> {
-        self.load(None).map_err(|errors| {
-            complain(&errors);
-            EXIT_USAGE
-        })
+    /// Loads the settings.
+    pub(crate) fn settings(&self) -> Result<Settings, ConfigErrors> {
+        self.load(None)
     }
     /// Reads and validates the file, the environment and the flags. `file` replaces `--config`.
     pub(crate) fn load(&self, file: Option<&Path>) -> Result<Settings, ConfigErrors> {

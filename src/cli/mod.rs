@@ -6,7 +6,7 @@ pub(crate) mod custom;
 mod data;
 mod demo;
 mod edge;
-mod failure;
+pub mod failure;
 mod flags;
 mod program;
 mod security;
@@ -28,7 +28,7 @@ use self::cluster::{
 use self::data::codec::Codec;
 use self::data::{backup, events, query, replay, restore, schema, send, snapshot, subscribe, tail};
 use self::edge::{agent, client, guard, location, supervisor};
-use self::failure::{Exit, Failure};
+use self::failure::Failure;
 use self::program::Program;
 use self::security::{cert, identity, key, operator};
 
@@ -142,54 +142,53 @@ fn run(
     handler: Option<NewHandler>,
     own_service: &dyn Fn() -> Option<Codec>,
 ) -> ExitCode {
-    let code = match help::parse::<Cli>(GROUPS).command {
-        Command::Init(args) => init::run(&args).exit_code(),
+    let outcome = match help::parse::<Cli>(GROUPS).command {
+        Command::Init(args) => init::run(&args),
         Command::Demo(_) if program::is_custom() => {
             Err(Failure::usage("`demo` needs the built-in services; run `quorate demo`"))
-                .exit_code()
         }
-        Command::Demo(args) => demo::run(&args).exit_code(),
+        Command::Demo(args) => demo::run(&args),
         Command::Node(args) => node::run(&args, program, handler),
-        Command::Send(args) => send::run(&args, program).exit_code(),
-        Command::Query(args) => query::run(args, program).exit_code(),
-        Command::Subscribe(args) => subscribe::run(&args, program).exit_code(),
-        Command::Tail(args) => tail::run(&args, program).exit_code(),
-        Command::Replay(args) => replay::run(&args, program).exit_code(),
-        Command::Schema(args) => schema::run(&args, own_service()).exit_code(),
-        Command::Snapshot(args) => snapshot::run(&args).exit_code(),
-        Command::Backup(args) => backup::run(&args, program).exit_code(),
-        Command::Restore(args) => restore::run(&args, program).exit_code(),
-        Command::Recover(args) => recover::run(&args, program).exit_code(),
-        Command::Status(args) => status::run(&args).exit_code(),
-        Command::Health(args) => health::run(&args).exit_code(),
-        Command::Doctor(args) => doctor::run(&args).exit_code(),
-        Command::Events(args) => events::run(&args).exit_code(),
-        Command::Skip(args) => skip::run(&args).exit_code(),
-        Command::Stop(args) => stop::run(&args).exit_code(),
-        Command::Transfer(args) => transfer::run_transfer(&args).exit_code(),
-        Command::StepDown(args) => transfer::run_step_down(&args).exit_code(),
-        Command::Set(args) => set::run(&args).exit_code(),
-        Command::Members(args) => members::run(&args).exit_code(),
-        Command::Member(args) => members::run_change(&args).exit_code(),
-        Command::Site(args) => site::run(&args).exit_code(),
-        Command::Readdress(args) => readdress::run(&args).exit_code(),
-        Command::Upgrade(args) => upgrade::run(&args).exit_code(),
-        Command::Location(args) => location::run(&args).exit_code(),
-        Command::Edge(args) => agent::run(&args).exit_code(),
-        Command::Client(args) => client::run(&args).exit_code(),
-        Command::Guard(args) => guard::run(&args).exit_code(),
-        Command::Crew(args) => supervisor::run(args).exit_code(),
-        Command::Key(args) => key::run(&args).exit_code(),
-        Command::Identity(args) => identity::run(&args).exit_code(),
-        Command::Operator(args) => operator::run(&args).exit_code(),
-        Command::Cert(args) => cert::run(&args).exit_code(),
-        Command::Config(args) => config::run(&args).exit_code(),
-        Command::Completions(args) => args.run::<Cli>(),
-        Command::Man(args) => args.run::<Cli>(GROUPS),
+        Command::Send(args) => send::run(&args, program),
+        Command::Query(args) => query::run(args, program),
+        Command::Subscribe(args) => subscribe::run(&args, program),
+        Command::Tail(args) => tail::run(&args, program),
+        Command::Replay(args) => replay::run(&args, program),
+        Command::Schema(args) => schema::run(&args, own_service()),
+        Command::Snapshot(args) => snapshot::run(&args),
+        Command::Backup(args) => backup::run(&args, program),
+        Command::Restore(args) => restore::run(&args, program),
+        Command::Recover(args) => recover::run(&args, program),
+        Command::Status(args) => status::run(&args),
+        Command::Health(args) => health::run(&args),
+        Command::Doctor(args) => doctor::run(&args),
+        Command::Events(args) => events::run(&args),
+        Command::Skip(args) => skip::run(&args),
+        Command::Stop(args) => stop::run(&args),
+        Command::Transfer(args) => transfer::run_transfer(&args),
+        Command::StepDown(args) => transfer::run_step_down(&args),
+        Command::Set(args) => set::run(&args),
+        Command::Members(args) => members::run(&args),
+        Command::Member(args) => members::run_change(&args),
+        Command::Site(args) => site::run(&args),
+        Command::Readdress(args) => readdress::run(&args),
+        Command::Upgrade(args) => upgrade::run(&args),
+        Command::Location(args) => location::run(&args),
+        Command::Edge(args) => agent::run(&args),
+        Command::Client(args) => client::run(&args),
+        Command::Guard(args) => guard::run(&args),
+        Command::Crew(args) => supervisor::run(args),
+        Command::Key(args) => key::run(&args),
+        Command::Identity(args) => identity::run(&args),
+        Command::Operator(args) => operator::run(&args),
+        Command::Cert(args) => cert::run(&args),
+        Command::Config(args) => config::run(&args),
+        Command::Completions(args) => Ok(args.run::<Cli>()),
+        Command::Man(args) => Ok(args.run::<Cli>(GROUPS)),
         #[cfg(feature = "sim")]
-        Command::Simulate(args) => simulate::run_campaign(&args).exit_code(),
+        Command::Simulate(args) => Ok(simulate::run_campaign(&args)),
     };
-    ExitCode::from(code)
+    ExitCode::from(outcome.unwrap_or_else(Failure::report))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::frame::{Kind, Predecessor, span};
 use quorate::journal::hot::{ClaimError, HeaderPage, HotLog, HotSettings};
 use quorate::journal::{HotTier, SegmentMemory};
@@ -16,7 +17,6 @@ use quorate::types::{Generation, GroupId, Position, Term, Timestamp};
 
 use crate::bare::Bare;
 use crate::distribution::Distribution;
-use crate::failure::Failure;
 use crate::output::When;
 
 /// Frames that are timed together.
@@ -61,7 +61,7 @@ pub(crate) fn measure<T: HotTier>(
     for round in 0..rounds {
         for one in &mut all {
             if stop.load(Ordering::Relaxed) {
-                return if round == 0 { Err(Failure::Interrupted) } else { Ok(all) };
+                return if round == 0 { Err(Failure::interrupted()) } else { Ok(all) };
             }
             let (begin, clock) = (SystemTime::now(), Instant::now());
             // Alternate the order, so that neither always inherits the other's cache state.
@@ -217,7 +217,9 @@ mod tests {
     fn an_interrupted_run_ends_at_once() {
         let mut tier = HeapHotTier::new(SEGMENT_BYTES_DEFAULT, 1);
         let stop = AtomicBool::new(true);
-        assert!(matches!(measure(&mut tier, &[64], 1, &stop), Err(Failure::Interrupted)));
+        assert!(
+            measure(&mut tier, &[64], 1, &stop).is_err_and(|failure| failure.is_interruption())
+        );
     }
 
     #[test]

@@ -16,13 +16,13 @@ mod node;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 
+use quorate::cli::failure::Failure;
 use quorate::frame::span;
 use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 
 use self::client::Client;
 pub(crate) use self::node::run_node;
 use crate::children::{ChildArgs, Running};
-use crate::failure::Failure;
 use crate::group::GroupSettings;
 use crate::rounds::Plan;
 use crate::scratch::Scratch;
@@ -152,7 +152,7 @@ pub(crate) fn measure(
 }
 
 fn failed(what: impl Into<String>) -> Failure {
-    Failure::Child { verb: "the batched baseline", what: what.into() }
+    Failure::during("the batched baseline", what.into())
 }
 
 /// The little-endian `u64` with this index.

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::pin_thread;
 use quorate::limits::{
     COMMAND_BYTES_MAX, PIPELINE_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX,
@@ -22,7 +23,6 @@ use crate::costs::{Costs, Spent, gigahertz};
 use crate::crowd::{Crowd, SATURATING, Workload, deep};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::hosts::Hosts;
@@ -122,14 +122,14 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     let settings = GroupSettings { hosts, ..group.settings(turns.nodes, &cpus)? };
     turns.output.prepare()?;
     if args.namespaces && args.hosts.is_none() {
-        let failed = |what| Failure::Child { verb: "creating network namespaces", what };
+        let failed = |what| Failure::during("creating network namespaces", what);
         let hosts = namespaces::create(turns.nodes).map_err(failed)?;
         hosts.enforce_mtu().map_err(failed)?;
         return namespaces::rerun(&hosts, stop);
     }
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     for round in 1..=plan.rounds {
         for case in cases.iter_mut().take_while(|_| !stop.load(Ordering::Relaxed)) {
@@ -303,7 +303,7 @@ impl Case {
         let status = ask_value(&nodes[0].node.admin_socket, "status");
         if status.map_err(Failure::host("reading the status"))?["keys"]["encryption"] != "on" {
             let what = "the group does not encrypt".to_owned();
-            return Err(Failure::Child { verb: "the encrypted round", what });
+            return Err(Failure::during("the encrypted round", what));
         }
         Ok(Some(times.count() as f64 / when.lasted.as_secs_f64()))
     }

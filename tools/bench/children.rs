@@ -11,10 +11,10 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::pin_thread;
 use quorate::io::process::die_with_parent;
 
-use crate::failure::Failure;
 use crate::waiting::Waiting;
 
 /// How long a child may take to print its address.
@@ -57,7 +57,7 @@ impl Running {
         args: &ChildArgs,
         more: &[OsString],
     ) -> Result<Self, Failure> {
-        let failed = |what: String| Failure::Child { verb, what };
+        let failed = |what: String| Failure::during(verb, what);
         let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
         let mut command = Command::new(program);
         command.arg(verb).args(more);
@@ -94,8 +94,7 @@ impl Running {
     /// Sends the child its peers' addresses, which starts its work.
     pub(crate) fn send_peers(&mut self, addresses: &[SocketAddr]) -> Result<(), Failure> {
         let words: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        writeln!(self.input, "{}", words.join(" "))
-            .map_err(|error| Failure::Child { verb: "child", what: error.to_string() })
+        writeln!(self.input, "{}", words.join(" ")).map_err(|error| Failure::during("child", error))
     }
 }
 
@@ -109,7 +108,7 @@ impl Drop for Running {
 
 /// The child's side of the handshake: prints `address`, and returns the peer addresses from the parent.
 pub(crate) fn introduce(args: &ChildArgs, address: SocketAddr) -> Result<Vec<SocketAddr>, Failure> {
-    let failed = |what: String| Failure::Child { verb: "child", what };
+    let failed = |what: String| Failure::during("child", what);
     die_with_parent(args.parent).map_err(|error| failed(error.to_string()))?;
     if let Some(cpu) = args.cpu {
         pin_thread(cpu).map_err(|refused| failed(refused.to_string()))?;

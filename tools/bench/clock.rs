@@ -4,13 +4,13 @@ use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::clock::HostClock;
 use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, Unit};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::report::{Validity, heading, row};
 use crate::settings::{cpu_list, seconds};
 use crate::shared_memory::exchange;
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &ClockArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     let (cpus, time) = (cpu_list(args.cpus.as_deref())?, seconds(args.seconds)?);
     let environment = Environment::read();
     let (first, others) = cpus.split_first().expect("a process that runs has a CPU");
-    pin_thread(*first).map_err(Failure::Refused)?;
+    pin_thread(*first).map_err(Failure::failed)?;
     let costs = [
         ("monotonic", cost(|| _ = black_box(HostClock.now()))),
         ("wall", cost(|| _ = black_box(SystemTime::now()))),

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use quorate::cli::failure::Failure;
 use quorate::client::{Answer, Client, ClientSettings, ClientState, Outcome, Refusal, Request};
 use quorate::environment::LiveNetwork;
 use quorate::io::clock::HostClock;
@@ -11,7 +12,6 @@ use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::{Layers, Settings};
 use quorate::types::Nanos;
 
-use crate::failure::Failure;
 use crate::foreign_traffic::ForeignTraffic;
 use crate::group::{Group, GroupSettings};
 use crate::load::UNANSWERED_MAX;
@@ -226,5 +226,5 @@ pub(crate) fn connect(
 }
 
 pub(crate) fn failed(what: String) -> Failure {
-    Failure::Child { verb: "client", what }
+    Failure::during("client", what)
 }

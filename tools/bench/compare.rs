@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate::cli::failure::Failure;
 use quorate::stream::prng::Prng;
 use serde_json::{Map, Value, json};
 
 use crate::bootstrap::Interval;
 use crate::distribution::median;
-use crate::failure::Failure;
 use crate::report::Validity;
 use crate::run_file::{LONGEST, RUN_FILE, Rounds, Run};
 
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<bool, Failure> {
     if rows.is_empty() {
         let text =
             format!("the runs share no measurement with at least {PAIRS_MIN} rounds on each side");
-        return Err(Failure::Usage(text));
+        return Err(Failure::usage(text));
     }
     let in_turn = before.overlaps(&after);
     println!("quorate-bench compare: {} and {}", args.before.display(), args.after.display());
@@ -177,7 +177,7 @@ fn run_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     if files.is_empty() {
         let text =
             format!("{}: no {RUN_FILE} in this directory or its subdirectories", dir.display());
-        return Err(Failure::Usage(text));
+        return Err(Failure::usage(text));
     }
     Ok(files)
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use quorate::cli::failure::Failure;
 use quorate::client::{Answer, Outcome, Refusal};
 use quorate::frame::levels::LEVEL_4;
 use quorate::io::clock::HostClock;
@@ -21,7 +22,6 @@ use self::gateway::SharedChannel;
 use self::sockets::Sockets;
 use crate::commit::failed;
 use crate::distribution::Distribution;
-use crate::failure::Failure;
 
 /// Sessions that saturate a cluster when each has a deep pipeline.
 pub(crate) const SATURATING: usize = 4;
@@ -137,7 +137,7 @@ fn keep_waiting(
     why: impl FnOnce() -> String,
 ) -> Result<(), Failure> {
     if stop.load(Ordering::Relaxed) {
-        return Err(Failure::Interrupted);
+        return Err(Failure::interrupted());
     }
     if HostClock.now() < until { Ok(()) } else { Err(failed(why())) }
 }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate::cli::failure::Failure;
 use quorate::client::ClientConfig;
 use quorate::limits::PIPELINE_MAX;
 use quorate::runtime::config::units;
@@ -20,7 +21,6 @@ use self::generator::Generator;
 use self::measured::Measured;
 use self::tally::Pace;
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::output::Output;
 use crate::report::{Validity, heading};
 use crate::settings::{RATE_MAX, distinct, seconds, within};
@@ -134,7 +134,7 @@ impl DriveArgs {
         // Histograms end at a minute.
         within("--timeout", self.timeout, 1, 60)?;
         let config = ClientConfig::load(&self.client);
-        let mut config = config.map_err(|error| Failure::Usage(error.to_string()))?;
+        let mut config = config.map_err(Failure::usage)?;
         "quorate-bench".clone_into(&mut config.name);
         config.timeout = Duration::from_secs(self.timeout);
         config.shared_memory = self.shared_memory;

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use quorate::runtime::ConnectOptions;
@@ -17,7 +18,6 @@ use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::faults::{FaultInjector, InjectedFault, Kind, settings_of};
 use crate::group::{Group, GroupSettings, program_beside};
 use crate::hiccups::Hiccups;
@@ -138,7 +138,7 @@ fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool
     args.check()?;
     if args.transport == "multicast" {
         let what = "network faults need --transport unicast";
-        return Err(Failure::Usage(what.to_owned()));
+        return Err(Failure::usage(what));
     }
     let why = match namespaces::create(args.nodes) {
         Ok(hosts) => return namespaces::rerun(&hosts, stop).map(Some),
@@ -228,7 +228,7 @@ fn measure(
         let sent = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         match (sent, made) {
             // Ctrl-C also reaches the nodes, so any error after it is only a consequence.
-            _ if stop.load(Ordering::Relaxed) && troubles.is_empty() => Err(Failure::Interrupted),
+            _ if stop.load(Ordering::Relaxed) && troubles.is_empty() => Err(Failure::interrupted()),
             (sent, _) if stop.load(Ordering::Relaxed) => {
                 Ok(Measured { troubles, counts: sent.unwrap_or_default() })
             }

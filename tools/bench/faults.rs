@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::clock::HostClock;
 use quorate::runtime::ask;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
 use crate::group::Group;
 use crate::hosts::Hosts;
 use crate::output::{When, since_epoch};
@@ -76,8 +76,7 @@ impl Kind {
 /// The settings of each node of a group.
 pub(crate) fn settings_of(group: &Group, nodes: usize) -> Result<Vec<Settings>, Failure> {
     let settings = |number| group.layers_of(number).check();
-    let failed =
-        |errors: &dyn ToString| Failure::Child { verb: "quorate init", what: errors.to_string() };
+    let failed = |errors: &dyn ToString| Failure::during("quorate init", errors.to_string());
     (0..nodes).map(|number| settings(number).map_err(|errors| failed(&errors))).collect()
 }
 
@@ -211,7 +210,7 @@ impl<'a> FaultInjector<'a> {
             };
             let what = format!("node {leader} did not transfer leadership: {why}");
             if Instant::now() > deadline {
-                return Err(Failure::Child { verb: "quorate transfer", what });
+                return Err(Failure::during("quorate transfer", what));
             }
             eprintln!("{what}; retrying");
             self.mark("given up");
@@ -221,7 +220,7 @@ impl<'a> FaultInjector<'a> {
     }
 
     fn take_snapshot(&mut self, leader: usize) -> Result<(), Failure> {
-        let refused = |why: String| Failure::Child { verb: "quorate snapshot", what: why };
+        let refused = |why: String| Failure::during("quorate snapshot", why);
         let answer = self.ask(leader, "snapshot");
         let number = answer.as_ref().and_then(|answer| answer["request"].as_u64());
         let number = number.ok_or_else(|| {
@@ -268,7 +267,7 @@ impl<'a> FaultInjector<'a> {
             self.let_pass(ASK_EVERY)?;
             if Instant::now() > deadline {
                 let what = "no reply although the cluster has recovered".to_owned();
-                return Err(Failure::Child { verb: "client", what });
+                return Err(Failure::during("client", what));
             }
         }
         Ok(())
@@ -279,11 +278,11 @@ impl<'a> FaultInjector<'a> {
         let until = Instant::now() + time;
         loop {
             if self.stop.load(Ordering::Relaxed) {
-                return Err(Failure::Interrupted);
+                return Err(Failure::interrupted());
             }
             if (self.client_ended)() {
                 let what = "stopped before the end of the run".to_owned();
-                return Err(Failure::Child { verb: "client", what });
+                return Err(Failure::during("client", what));
             }
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -326,7 +325,7 @@ impl<'a> FaultInjector<'a> {
                 };
                 let found: Vec<_> = statuses.iter().map(short).collect();
                 let what = format!("timed out waiting for {what}: {}", found.join(", "));
-                return Err(Failure::Child { verb: "quorate node", what });
+                return Err(Failure::during("quorate node", what));
             }
             self.let_pass(ASK_EVERY)?;
         }
@@ -334,7 +333,7 @@ impl<'a> FaultInjector<'a> {
 }
 
 fn network(what: String) -> Failure {
-    Failure::Child { verb: "ip", what }
+    Failure::during("ip", what)
 }
 
 /// The leader of the highest term among those that have a quorum.

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
+use quorate::cli::failure::Failure;
 use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame, crc, span};
 use quorate::io::clock::HostClock;
 use quorate::io::process::cpu::pin_thread;
@@ -14,7 +15,6 @@ use zerocopy::IntoBytes;
 
 use crate::distribution::median;
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::ping_pong::{PAYLOAD_MAX, TransportArgs, pause};
 use crate::report::Validity;
 use crate::rounds::Plan;
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     turns.output.prepare()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     println!("quorate-bench flood: one way, {}", way.to_text(turns));
     println!("{}", environment.to_text());
@@ -115,7 +115,7 @@ impl Flood {
     ) -> Result<Option<f64>, Failure> {
         thread::scope(|scope| {
             let far = scope.spawn(|| {
-                far_cpu.map(|cpu| pin_thread(*cpu)).transpose().map_err(Failure::Refused)?;
+                far_cpu.map(|cpu| pin_thread(*cpu)).transpose().map_err(Failure::failed)?;
                 self.judge(far)
             });
             let rate = self.send(near, plan, stop);
@@ -169,10 +169,7 @@ impl Flood {
                 for frame in batch.chunks_exact(self.span) {
                     let header =
                         check_frame(tail, LOG_MAX, self.length, frame).map_err(|error| {
-                            Failure::Child {
-                                verb: "flood",
-                                what: format!("at {}: {error}", tail.position),
-                            }
+                            Failure::during("flood", format!("at {}: {error}", tail.position))
                         })?;
                     tail = tail.after(&header);
                 }

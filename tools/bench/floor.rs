@@ -10,8 +10,9 @@
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
+use quorate::cli::failure::Failure;
+
 use crate::children::{ChildArgs, Running, introduce};
-use crate::failure::Failure;
 use crate::subject::{Sent, Subject};
 use crate::waiting::{Waiter, Waiting};
 
@@ -126,7 +127,7 @@ impl Subject for Floor {
         match result {
             Ok(_) => Ok(Sent::Yes),
             Err(error) if is_passing(&error) => Ok(Sent::Refused),
-            Err(error) => Err(Failure::Host { what: "sending a datagram", error }),
+            Err(error) => Err(Failure::during("sending a datagram", error)),
         }
     }
 
@@ -140,7 +141,7 @@ impl Subject for Floor {
                 Ok(1)
             }
             Err(error) if is_passing(&error) => Ok(0),
-            Err(error) => Err(Failure::Host { what: "receiving a datagram", error }),
+            Err(error) => Err(Failure::during("receiving a datagram", error)),
         }
     }
 
@@ -178,7 +179,7 @@ pub(crate) fn run_forward(args: &ChildArgs) -> Result<(), Failure> {
     let addresses = introduce(args, local_address(&socket)?)?;
     let Some((&client, followers)) = addresses.split_first() else {
         let what = "received no client address".to_owned();
-        return Err(Failure::Child { verb: FORWARD, what });
+        return Err(Failure::during(FORWARD, what));
     };
     let mut answers = Answers::new(followers.len());
     serve(args, &socket, |bytes, from| {
@@ -240,7 +241,7 @@ fn serve(
             Err(error) if is_passing(&error) => {
                 waiter.idle().map_err(Failure::host("polling"))?;
             }
-            Err(error) => return Err(Failure::Host { what: "receiving a datagram", error }),
+            Err(error) => return Err(Failure::during("receiving a datagram", error)),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use quorate::cli::failure::Failure;
 use quorate::control::constants::GroupConstants;
 use quorate::control::message::{Envelope, Message};
 use quorate::runtime::config::Settings;
@@ -15,8 +16,6 @@ use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{GroupId, Leadership, NodeId};
 use zerocopy::IntoBytes;
-
-use crate::failure::Failure;
 
 /// Body size of a fake data datagram.
 const BODY_BYTES: usize = 192;
@@ -32,8 +31,7 @@ pub(crate) struct ForeignTraffic {
 impl ForeignTraffic {
     /// Starts sending `per_second` datagrams per second, spread over all nodes.
     pub(crate) fn start(settings: &Settings, per_second: u64) -> Result<Self, Failure> {
-        let what =
-            |error: std::io::Error| Failure::Child { verb: "strangers", what: error.to_string() };
+        let what = |error: std::io::Error| Failure::during("strangers", error);
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(what)?;
         let sent = datagrams(settings);
         let over = Arc::<AtomicBool>::default();

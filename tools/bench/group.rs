@@ -6,13 +6,13 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use quorate::cli::failure::Failure;
 use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
 use quorate::io::memory::shared_page::SharedReader;
 use quorate::io::process::{die_with_parent, run_on};
 use quorate::link::EntryStages;
 use quorate::runtime::config::Layers;
 
-use crate::failure::Failure;
 use crate::floor::Cpus;
 use crate::hosts::Hosts;
 use crate::load::UNANSWERED_MAX;
@@ -185,7 +185,7 @@ impl Group {
         if status.success() {
             return Ok(());
         }
-        Err(Failure::Child { verb: "kill", what: format!("signal {signal}: {status}") })
+        Err(Failure::during("kill", format!("signal {signal}: {status}")))
     }
 
     /// Fails if a node has exited unexpectedly. The error includes the end of its output.
@@ -196,7 +196,7 @@ impl Group {
                 let talk = fs::read(&node.talk).unwrap_or_default();
                 let talk = String::from_utf8_lossy(&talk[talk.len().saturating_sub(TALK_BYTES)..]);
                 let what = format!("node {number} exited ({status}): {}", talk.trim());
-                return Err(Failure::Child { verb: "quorate node", what });
+                return Err(Failure::during("quorate node", what));
             }
         }
         Ok(())
@@ -254,25 +254,25 @@ pub(crate) fn program_beside() -> Result<PathBuf, Failure> {
         return Ok(program);
     }
     let text = format!("{} not found; build it or pass --program", program.display());
-    Err(Failure::Usage(text))
+    Err(Failure::usage(text))
 }
 
 /// The process of [`BECOME`]. Returns only on failure.
 pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
     let [program, arguments @ ..] = &args.command[..] else {
-        return Failure::Usage("no program to execute".to_owned());
+        return Failure::usage("no program to execute");
     };
     if let Err(error) = die_with_parent(args.parent) {
-        return Failure::Host { what: "setting the parent-death signal", error };
+        return Failure::during("setting the parent-death signal", error);
     }
     if !args.cpus.is_empty()
         && let Err(error) = run_on(&args.cpus)
     {
-        return Failure::Host { what: "setting the CPU affinity", error };
+        return Failure::during("setting the CPU affinity", error);
     }
     // The parent-death signal survives `exec`.
     let error = Command::new(program).args(arguments).exec();
-    Failure::Host { what: "executing the program", error }
+    Failure::during("executing the program", error)
 }
 
 fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
@@ -310,7 +310,7 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let what = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(Failure::Child { verb: "quorate init", what })
+    Err(Failure::during("quorate init", what))
 }
 
 fn setting(key: &str, value: impl AsRef<std::ffi::OsStr>) -> OsString {

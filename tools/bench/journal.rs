@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
+use quorate::cli::failure::Failure;
 use quorate::io::memory::hot_tier::{HostHotTier, HotTierError, HotTierSettings, MEMORY_DIRECTORY};
 use quorate::io::process::cpu::{allowed_cpus, pin_thread};
 use quorate::limits::SEGMENT_BYTES_DEFAULT;
@@ -11,7 +12,6 @@ use serde_json::{Map, Value, json};
 use crate::append::{BATCH, Measured, PAYLOAD_MAX, SEGMENTS, measure};
 use crate::distribution::{Distribution, PERCENTILES, Unit, ratio};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::output::{Output, Recorded, Round};
 use crate::report::{Validity, heading, ratio_row, ratios_json, row};
 use crate::scratch::Scratch;
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &JournalArgs, stop: &AtomicBool) -> Result<bool, Failure
 fn check(args: &JournalArgs) -> Result<(), Failure> {
     within("--rounds", args.rounds as u64, 1, 1_000)?;
     if args.payloads.is_empty() {
-        return Err(Failure::Usage("--payloads needs at least one size".to_owned()));
+        return Err(Failure::usage("--payloads needs at least one size"));
     }
     distinct("--payloads", &args.payloads)?;
     args.payloads
@@ -97,11 +97,11 @@ fn place(wanted: Option<usize>) -> Result<usize, Failure> {
         Some(cpu) if allowed.contains(&cpu) => cpu,
         Some(cpu) => {
             let text = format!("--cpu {cpu} is not among the allowed CPUs {allowed:?}");
-            return Err(Failure::Usage(text));
+            return Err(Failure::usage(text));
         }
         None => *allowed.last().expect("a process that runs has a CPU"),
     };
-    pin_thread(cpu).map_err(Failure::Refused)?;
+    pin_thread(cpu).map_err(Failure::failed)?;
     Ok(cpu)
 }
 
@@ -122,10 +122,8 @@ fn open_tier(dir: &Path) -> Result<HostHotTier, Failure> {
         segments_min: SEGMENTS as u64,
     };
     let opened = HostHotTier::open(&settings).map_err(|error| match error {
-        HotTierError::Host { error, .. } => {
-            Failure::Host { what: "opening the segment directory", error }
-        }
-        other => Failure::Usage(other.to_string()),
+        HotTierError::Host { error, .. } => Failure::during("opening the segment directory", error),
+        other => Failure::usage(other),
     })?;
     let (tier, warning) = opened;
     if let Some(warning) = warning {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
-use quorate::text::escape;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 /// This and `println!` shadow the standard macros, which panic on a closed pipe (`| head`). A run must
@@ -41,7 +41,6 @@ mod doctor;
 mod drive;
 mod environment;
 mod failover;
-mod failure;
 mod faults;
 mod flood;
 mod floor;
@@ -86,7 +85,6 @@ use compare::CompareArgs;
 use doctor::DoctorArgs;
 use drive::DriveArgs;
 use failover::FailoverArgs;
-use failure::Failure;
 use flood::FloodArgs;
 use jitter::JitterArgs;
 use journal::JournalArgs;
@@ -189,19 +187,11 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == "node") {
         return quorate::main(|| publish::service::Publisher);
     }
-    match run(&help::parse::<Arguments>(GROUPS).verb) {
-        Ok(code) => ExitCode::from(code),
-        Err(failure) => {
-            for line in failure.to_string().lines() {
-                eprintln!("quorate-bench: {}", escape::text(line));
-            }
-            ExitCode::from(failure.exit_code())
-        }
-    }
+    ExitCode::from(run(&help::parse::<Arguments>(GROUPS).verb).unwrap_or_else(Failure::report))
 }
 
 /// Runs a subcommand and returns the exit code.
-fn run(verb: &Verb) -> Result<u8, Failure> {
+fn run(verb: &Verb) -> Outcome {
     let is_valid = match verb {
         Verb::Completions(args) => return Ok(args.run::<Arguments>()),
         Verb::Man(args) => return Ok(args.run::<Arguments>(GROUPS)),

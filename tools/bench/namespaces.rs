@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::failure::Failure;
+use quorate::cli::failure::Failure;
+
 use crate::hosts::{Hosts, OwnedHosts};
 
 /// How often to check whether the child process has exited.
@@ -32,7 +33,7 @@ pub(crate) fn rerun(hosts: &Hosts, stop: &AtomicBool) -> Result<bool, Failure> {
             return match status.code() {
                 Some(0) => Ok(true),
                 Some(1) => Ok(false),
-                _ => Err(Failure::Child { verb: "the run", what: status.to_string() }),
+                _ => Err(Failure::during("the run", status)),
             };
         }
         if stop.load(Ordering::Relaxed) && !std::mem::replace(&mut signalled, true) {

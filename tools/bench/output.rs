@@ -11,8 +11,9 @@ use hdrhistogram::serialization::interval_log::{
 };
 use serde_json::{Map, Value, json};
 
+use quorate::cli::failure::Failure;
+
 use crate::distribution::{Distribution, PERCENTILES, Unit};
-use crate::failure::Failure;
 use crate::page::SHOWN;
 use crate::percentiles;
 use crate::run_file::{LONGEST, RUN_FILE, Rounds};
@@ -81,7 +82,7 @@ impl Output {
                 "--out {}: already contains a run; choose another directory",
                 dir.display()
             );
-            return Err(Failure::Usage(text));
+            return Err(Failure::usage(text));
         }
         Ok(())
     }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::failure::Failure;
+use quorate::cli::failure::Failure;
+
 use crate::percentiles::{self, Point};
 use crate::pictures::{SINCE_FIRST, heat_map, heat_text, marks, timelines, timelines_text};
 use crate::run_file::{LONGEST, RUN_FILE, Rounds, Run, Rung};
@@ -81,7 +82,7 @@ pub(crate) fn run(args: &ReportArgs) -> Result<bool, Failure> {
 impl Curve {
     fn read(dir: &Path, name: String, rounds: Rounds) -> Result<Self, Failure> {
         let file = dir.join(format!("{name}.hgrm"));
-        let wrong = |why: String| Failure::Usage(format!("{}: {why}", file.display()));
+        let wrong = |why: String| Failure::usage(format!("{}: {why}", file.display()));
         let text = fs::read_to_string(&file).map_err(|error| wrong(error.to_string()))?;
         let points = percentiles::parse(&text);
         let points =

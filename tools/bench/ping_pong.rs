@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use quorate::cli::failure::Failure;
 use quorate::io::clock::HostClock;
 use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
 use crate::distribution::Unit;
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::floor::{Cpus, Floor, NUMBER_BYTES};
 use crate::output::Recorded;
 use crate::report::{Validity, heading, row};
@@ -62,7 +62,7 @@ impl TransportArgs {
         if (0.0..=LOSS_MAX).contains(&self.loss) {
             return Ok(());
         }
-        Err(Failure::Usage(format!("--loss {} is not between 0 and {LOSS_MAX}", self.loss)))
+        Err(Failure::usage(format!("--loss {} is not between 0 and {LOSS_MAX}", self.loss)))
     }
 
     /// Opens two connected ends. `seed` determines which datagrams are dropped.
@@ -111,14 +111,14 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
     let cpus = args.turns.cpus()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     println!("quorate-bench stream: round trips, {}", args.way.to_text(&args.turns));
     println!("{}", environment.to_text());
     let mut cases = Vec::new();
     for (payload, rate) in args.grid() {
         match Case::measure(args, payload, rate, &cpus, stop) {
-            Err(Failure::Interrupted) => break,
+            Err(failure) if failure.is_interruption() => break,
             case => cases.push(case?),
         }
         let Some(case) = cases.last() else { break };
@@ -128,7 +128,7 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
         }
     }
     if cases.is_empty() {
-        return Err(Failure::Interrupted);
+        return Err(Failure::interrupted());
     }
     let mut validity = Validity::of_host(&environment, stop);
     for case in &cases {

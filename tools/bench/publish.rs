@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::client::ClientConfig;
 use quorate::io::process::cpu::pin_thread;
 use quorate::runtime::ask_value;
@@ -21,7 +22,6 @@ use crate::commit::failed;
 use crate::crowd::{Crowd, Workload};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round, When};
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &PublishArgs, stop: &AtomicBool) -> Result<bool, Failure
     turns.output.prepare()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     let mut rounds = Vec::new();
     for number in 1..=plan.rounds {
@@ -186,7 +186,7 @@ impl Cluster {
 /// Ends a wait that began at `begin` after [`PATIENCE`], or on a signal.
 fn check(begin: Instant, what: &str, stop: &AtomicBool) -> Result<(), Failure> {
     if stop.load(Ordering::Relaxed) {
-        return Err(Failure::Interrupted);
+        return Err(Failure::interrupted());
     }
     if begin.elapsed() > PATIENCE {
         return Err(failed(format!("timed out waiting for {what}")));

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::pin_thread;
 use quorate::limits::COMMAND_BYTES_MAX;
 use serde_json::{Map, Value, json};
@@ -9,7 +10,6 @@ use serde_json::{Map, Value, json};
 use crate::commit::Commit;
 use crate::distribution::{PERCENTILES, Unit};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::floor::Floor;
 use crate::report::{Validity, heading, ratio_row, ratios_json, row, series_json};
 use crate::rounds::{Series, ratios, run};
@@ -47,7 +47,7 @@ fn measure(
     let group_settings = group.map(|group| group.settings(turns.nodes, &cpus)).transpose()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     let shared_memory = shared_memory::round_trips(cpus.get(1).copied());
 

@@ -5,10 +5,10 @@ use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::clock::HostClock;
 
 use crate::distribution::{Distribution, PERCENTILES, Unit, ratio};
-use crate::failure::Failure;
 use crate::hiccups::Hiccups;
 use crate::load::{Load, Outcome};
 use crate::output::{Recorded, Round, When};
@@ -82,7 +82,7 @@ pub(crate) fn run(
         }
     }
     if all.iter().all(|series| series.response().count() == 0) && stop.load(Ordering::Relaxed) {
-        return Err(Failure::Interrupted);
+        return Err(Failure::interrupted());
     }
     Ok(all)
 }
@@ -233,6 +233,6 @@ mod tests {
 
         let warming = Plan { warm_up_ns: 1_000_000_000, ..plan };
         let nothing = run(&mut both, &warming, &[], &AtomicBool::new(true), |_, _, _| ());
-        assert!(matches!(nothing, Err(Failure::Interrupted)));
+        assert!(nothing.is_err_and(|failure| failure.is_interruption()));
     }
 }

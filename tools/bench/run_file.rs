@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::failure::Failure;
+use quorate::cli::failure::Failure;
 
 /// The file's name in the run's directory.
 pub(crate) const RUN_FILE: &str = "run.json";
@@ -93,7 +93,7 @@ pub(crate) struct FaultRecord {
 impl Run {
     /// Reads and validates the file.
     pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
-        let wrong = |why: String| Failure::Usage(format!("{}: {why}", file.display()));
+        let wrong = |why: String| Failure::usage(format!("{}: {why}", file.display()));
         let text = fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
         let run: Self = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
         let uneven = run.rounds.iter().find(|(_, rounds)| !rounds.is_even());

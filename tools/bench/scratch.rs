@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::failure::Failure;
+use quorate::cli::failure::Failure;
 
 /// The prefix of their names.
 const PREFIX: &str = "quorate-bench-";
@@ -35,7 +35,7 @@ impl Scratch {
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
-                    return Err(Failure::Host { what: "creating a temporary directory", error });
+                    return Err(Failure::during("creating a temporary directory", error));
                 }
             }
         }
@@ -94,10 +94,8 @@ mod tests {
     #[test]
     fn an_unusable_folder_is_an_error() {
         let failed = Scratch::new(Path::new("/proc/nowhere"));
-        assert!(matches!(
-            failed,
-            Err(Failure::Host { what: "creating a temporary directory", .. })
-        ));
+        let text = failed.err().expect("nothing can be created there").to_string();
+        assert!(text.starts_with("creating a temporary directory failed"), "{text}");
     }
 
     #[test]

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, NODES_MAX};
 use quorate::runtime::config::{Idle, RungName, TransportKind, units};
 use serde_json::{Map, Value, json};
 
-use crate::failure::Failure;
 use crate::floor::{Cpus, Floor, FloorSettings};
 use crate::group::{GroupSettings, program_beside};
 use crate::output::Output;
@@ -240,13 +240,13 @@ pub(crate) fn within(flag: &str, value: u64, min: u64, max: u64) -> Result<(), F
     if (min..=max).contains(&value) {
         return Ok(());
     }
-    Err(Failure::Usage(format!("{flag} {value} is not between {min} and {max}")))
+    Err(Failure::usage(format!("{flag} {value} is not between {min} and {max}")))
 }
 
 /// Rejects a list with duplicates, whose series would have the same name.
 pub(crate) fn distinct<T: PartialEq + Debug>(flag: &str, values: &[T]) -> Result<(), Failure> {
     let twice = values.iter().enumerate().find(|(place, value)| values[..*place].contains(value));
-    twice.map_or(Ok(()), |(_, value)| Err(Failure::Usage(format!("{flag} lists {value:?} twice"))))
+    twice.map_or(Ok(()), |(_, value)| Err(Failure::usage(format!("{flag} lists {value:?} twice"))))
 }
 
 /// Validates `--seconds` and converts it.
@@ -254,7 +254,7 @@ pub(crate) fn seconds(seconds: f64) -> Result<Duration, Failure> {
     if (0.05..=600.0).contains(&seconds) {
         return Ok(Duration::from_secs_f64(seconds));
     }
-    Err(Failure::Usage(format!("--seconds {seconds} is not between 0.05 and 600")))
+    Err(Failure::usage(format!("--seconds {seconds} is not between 0.05 and 600")))
 }
 
 /// The CPUs of a list such as `0,1`; without one, all that this process may use.
@@ -270,6 +270,6 @@ fn one_of(allowed: &[usize], word: &str) -> Result<usize, Failure> {
     let cpu = word.trim().parse().ok().filter(|cpu| allowed.contains(cpu));
     cpu.ok_or_else(|| {
         let text = format!("--cpus: {word:?} is not among the allowed CPUs {allowed:?}");
-        Failure::Usage(text)
+        Failure::usage(text)
     })
 }

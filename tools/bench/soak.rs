@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{COMMAND_BYTES_MAX, NODES_MAX, SEGMENT_BYTES_DEFAULT};
 use quorate::runtime::ConnectOptions;
@@ -14,7 +15,6 @@ use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, Unit};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::faults::{FaultInjector, InjectedFault, Kind, settings_of};
 use crate::group::{Group, GroupSettings};
 use crate::hiccups::Hiccups;
@@ -110,19 +110,19 @@ impl SoakArgs {
             if (0.1..=max).contains(&value) {
                 return Ok(());
             }
-            Err(Failure::Usage(format!("{flag} {value} is not between 0.1 and {max}")))
+            Err(Failure::usage(format!("{flag} {value} is not between 0.1 and {max}")))
         };
         // At most 30 days.
         if !(0.01..=43_200.0).contains(&self.minutes) {
             let text = format!("--minutes {} is not between 0.01 and 43200", self.minutes);
-            return Err(Failure::Usage(text));
+            return Err(Failure::usage(text));
         }
         seconds("--interval", self.interval, 3_600.0)?;
         seconds("--every", self.every, 86_400.0)?;
         distinct("--kinds", &self.kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>())?;
         if let Some(kind) = self.kinds.iter().find(|kind| kind.cuts()) {
             let text = format!("--kinds {}: only `failover` supports network faults", kind.name());
-            return Err(Failure::Usage(text));
+            return Err(Failure::usage(text));
         }
         within("--nodes", self.nodes as u64, 3, NODES_MAX as u64)?;
         within("--rate", self.rate, 1, 1_000_000)?;

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
+use quorate::cli::failure::Failure;
 use quorate::io::net::faults::FaultSettings;
 use quorate::io::net::multicast::MulticastSettings;
 use quorate::io::net::udp::{Transport, UdpNetwork, UdpSettings};
@@ -17,7 +18,6 @@ use quorate::types::{GroupId, Leadership, Nanos, NodeId, Position};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::distribution::Distribution;
-use crate::failure::Failure;
 
 /// Buffer size for each direction. It exceeds the bytes that can be in flight.
 pub(crate) const BUFFER_BYTES: usize = 4 * 1024 * 1024;
@@ -84,7 +84,7 @@ pub(crate) fn pair(multicast: bool, loss: f64, seed: u64) -> Result<[End; 2], Fa
     let members = vec![(NodeId(0), addresses[0]), (NodeId(1), addresses[1])];
     let group = SocketAddr::from((MULTICAST_GROUP, addresses[2].port()));
     let open = |node: u16| {
-        let failed = |what: String| Failure::Child { verb: "stream", what };
+        let failed = |what: String| Failure::during("stream", what);
         let mut settings = UdpSettings::node(NodeId(node), members.clone())
             .map_err(|error| failed(error.to_string()))?;
         if multicast {
@@ -93,7 +93,7 @@ pub(crate) fn pair(multicast: bool, loss: f64, seed: u64) -> Result<[End; 2], Fa
         settings.faults =
             (loss > 0.0).then(|| FaultSettings { loss, seed, ..FaultSettings::default() });
         let network = UdpNetwork::open(&settings).map_err(|error| failed(error.to_string()))?;
-        Ok(End::new(network, node, multicast))
+        Ok::<_, Failure>(End::new(network, node, multicast))
     };
     Ok([open(0)?, open(1)?])
 }

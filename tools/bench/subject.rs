@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use quorate::cli::failure::Failure;
 use quorate::types::Nanos;
 
-use crate::failure::Failure;
 use crate::load::{Load, Outcome};
 use crate::stages::Stages;
 

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::pin_thread;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::ask_value;
@@ -13,7 +14,6 @@ use serde_json::{Map, Value, json};
 use crate::crowd::{Crowd, Workload};
 use crate::distribution::{Distribution, Unit, median};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round, When};
@@ -83,10 +83,10 @@ pub(crate) fn run(args: &SustainArgs, stop: &AtomicBool) -> Result<bool, Failure
     turns.output.prepare()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     let (mut short, mut long) = (Vec::new(), Long::default());
-    let measured = (0..plan.rounds).try_for_each(|round| {
+    let measured: Result<(), Failure> = (0..plan.rounds).try_for_each(|round| {
         if round == plan.rounds / 2 {
             args.long_run(&settings, &plan, &mut long, stop)?;
         }
@@ -167,7 +167,7 @@ impl SustainArgs {
         let when = When { begin, lasted: clock.elapsed() };
         group.check()?;
         if stop.load(Ordering::Relaxed) {
-            Err(Failure::Interrupted)
+            Err(Failure::interrupted())
         } else {
             Ok(Stretch { when, times })
         }
@@ -193,7 +193,7 @@ impl SustainArgs {
             while clock.elapsed() < Duration::from_secs(1) {
                 times.merge(&crowd.send_for(SAMPLE_NS, stop)?);
                 if stop.load(Ordering::Relaxed) {
-                    return Err(Failure::Interrupted);
+                    return Err(Failure::interrupted());
                 }
                 long.uses.iter_mut().zip(group.uses()).for_each(|(all, now)| all.extend(now));
             }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::pin_thread;
 use quorate::limits::COMMAND_BYTES_MAX;
 use serde_json::{Map, Value, json};
@@ -9,7 +10,6 @@ use serde_json::{Map, Value, json};
 use crate::commit::Commit;
 use crate::distribution::{Distribution, PERCENTILES, Percentile, Unit};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::floor::Cpus;
 use crate::group::GroupSettings;
 use crate::output::Recorded;
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &SweepArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     let group = args.group.settings(args.turns.nodes, &cpus)?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
-        pin_thread(*first).map_err(Failure::Refused)?;
+        pin_thread(*first).map_err(Failure::failed)?;
     }
     println!("quorate-bench sweep: {}", args.turns.to_text("open loop", &cpus));
     println!("{}\n{}", args.group.to_text(), environment.to_text());
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &SweepArgs, stop: &AtomicBool) -> Result<bool, Failure> 
         ladders.push(ladder);
     }
     if ladders.is_empty() {
-        return Err(Failure::Interrupted);
+        return Err(Failure::interrupted());
     }
     let validity = Validity::of_host(&environment, stop);
     let reaches: Vec<_> = ladders.iter().flat_map(|ladder| Reach::of_all(ladder)).collect();
@@ -98,7 +98,7 @@ impl SweepArgs {
             let plan = self.turns.plan(*rate)?;
             let samples = plan.measure_ns as f64 / 1e9 * plan.rounds as f64 * *rate as f64;
             if samples < P99.samples_min as f64 {
-                return Err(Failure::Usage(format!(
+                return Err(Failure::usage(format!(
                     "--rates {rate}: only {samples:.0} samples, but p99 needs {}; increase \
                      --rounds or --seconds",
                     P99.samples_min
@@ -128,7 +128,7 @@ fn climb(
     for rate in rates {
         let plan = args.turns.plan(rate)?;
         let all = match measure(&mut subjects, &plan, cpus, stop, |_, _, _| ()) {
-            Err(Failure::Interrupted) => break,
+            Err(failure) if failure.is_interruption() => break,
             all => all?,
         };
         if stop.load(Ordering::Relaxed) {

@@ -4,6 +4,7 @@ use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::io::clock::HostClock;
 use quorate::limits::DATAGRAM_HEADER_BYTES;
 use quorate::stream::auth::authenticator::Guard;
@@ -15,7 +16,6 @@ use zerocopy::IntoBytes;
 
 use crate::distribution::{Distribution, Unit};
 use crate::environment::Environment;
-use crate::failure::Failure;
 use crate::output::{Output, Recorded, Round, When};
 use crate::report::{Validity, heading, row};
 use crate::settings::{distinct, within};

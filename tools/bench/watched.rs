@@ -5,14 +5,13 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use quorate::cli::failure::Failure;
 use quorate::client::{ClientState, Outcome, Refusal, Request};
 use quorate::runtime::{ConnectOptions, HostClient};
 use quorate::service::built_in::echo::Seen;
 use quorate::service::hash::Fingerprint;
 use quorate::types::{ClientSequence, Nanos};
 use serde_json::{Value, json};
-
-use crate::failure::Failure;
 
 /// How long the cluster may take to open the session, or to answer a query or the last commands.
 const PATIENCE_NS: u64 = 30 * Nanos::SECOND;
@@ -279,7 +278,7 @@ fn seen(before: Seen, command: &[u8]) -> Seen {
 }
 
 fn failed(what: String) -> Failure {
-    Failure::Child { verb: "client", what }
+    Failure::during("client", what)
 }
 
 #[cfg(test)]

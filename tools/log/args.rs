@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use crate::failure::{Exit, Failure, with_output};
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::io::log_reader::{LogReader, OpenError, ReadOptions, Target, Tiers};
 use quorate::io::memory::hot_tier::told_tier;
 use quorate::io::memory::shared_page::SharedReader;
@@ -55,7 +55,7 @@ impl Source {
     pub(crate) fn read(
         &self,
         body: impl FnOnce(&mut dyn Write, &mut LogReader) -> io::Result<u8>,
-    ) -> Exit {
+    ) -> Outcome {
         let mut reader = self.open()?;
         with_output(|out| body(out, &mut reader))
     }

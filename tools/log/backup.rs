@@ -4,7 +4,8 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::failure::{Exit, Failure, with_output};
+use quorate::cli::failure::{Failure, Outcome, with_output};
+
 use crate::render::json_line;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::io::disk::backup_folder::is_unfinished;
@@ -25,7 +26,7 @@ pub(crate) fn is_one(path: &Path) -> bool {
 }
 
 /// Reads all of it, and names what is wrong.
-pub(crate) fn verify(path: &Path, json: bool) -> Exit {
+pub(crate) fn verify(path: &Path, json: bool) -> Outcome {
     let checked = check(&BesideDisk::new(path), &mut |_| Ok(()))
         .map_err(|error| Failure::failed(error).at(path))?;
     // An unreadable description is among the flaws.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Predecessor;
 use quorate::frame::run::is_inner;
@@ -31,7 +32,6 @@ use quorate::types::{Commit, Incarnation, Position, Sequence};
 
 use crate::args::{EVERYTHING, refused};
 use crate::decode::Fields;
-use crate::failure::{Exit, Failure, with_output};
 use crate::get::wanted;
 use crate::info::node_state;
 use crate::render::print_record;
@@ -132,7 +132,7 @@ trait Work {
     ) -> Result<Self::Done, CutError>;
 }
 
-pub(crate) fn repair(args: &Repair) -> Exit {
+pub(crate) fn repair(args: &Repair) -> Outcome {
     let (report, state) = Dead::open(&args.target)?.work(&Repairing)?;
     let anything = cuts(&report) || !report.rewritten.is_empty();
     let code = if anything && !args.target.apply { EXIT_FINDINGS } else { EXIT_DONE };
@@ -161,7 +161,7 @@ pub(crate) fn repair(args: &Repair) -> Exit {
     say(&args.target, fields, provisional, code)
 }
 
-pub(crate) fn index(Index { action: IndexAction::Rebuild, target }: &Index) -> Exit {
+pub(crate) fn index(Index { action: IndexAction::Rebuild, target }: &Index) -> Outcome {
     let dead = Dead::open(target)?;
     let (foreseen, _) = dead.foresee(&Repairing)?;
     if cuts(&foreseen) {
@@ -181,7 +181,7 @@ fn cuts(report: &RecoveryReport) -> bool {
     report.cut.is_some() || !report.moved.is_empty() || report.finished_cut
 }
 
-pub(crate) fn truncate(args: &Truncate) -> Exit {
+pub(crate) fn truncate(args: &Truncate) -> Outcome {
     let mut dead = Dead::open(&args.target)?;
     let at = dead.place(args)?;
     let taken = dead.work(&Cutting(at))?;
@@ -196,7 +196,7 @@ pub(crate) fn truncate(args: &Truncate) -> Exit {
     say(&args.target, fields, true, EXIT_DONE)
 }
 
-fn say(target: &Target, mut fields: Fields, provisional: bool, code: u8) -> Exit {
+fn say(target: &Target, mut fields: Fields, provisional: bool, code: u8) -> Outcome {
     let next = if provisional { "provisional" } else { "ordinary" };
     fields.push(("next_start", json!(next)));
     let code = with_output(|out| print_record(out, target.json, fields).map(|()| code));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use zerocopy::FromBytes;
 
-use crate::failure::Failure;
+use quorate::cli::failure::Failure;
 use quorate::frame::run::is_inner;
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::disk::ownership::create_replacement;

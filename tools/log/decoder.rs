@@ -8,9 +8,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync
 use std::thread;
 use std::time::Instant;
 
+use quorate::cli::failure::Failure;
 use quorate::runtime::terminal::complain;
 
-use crate::failure::Failure;
 use crate::sbe::Schema;
 use crate::schema::Recorded;
 use crate::select::digits;

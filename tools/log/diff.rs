@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use quorate::cli::failure::Outcome;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
@@ -21,7 +22,6 @@ use quorate::types::Position;
 use crate::args::Source;
 use crate::decode::Commands;
 use crate::dump::Look;
-use crate::failure::Exit;
 use crate::list::starts;
 use crate::peer::Peer;
 use crate::problem::{Problem, What};
@@ -70,7 +70,7 @@ enum Verdict {
     Same(Predecessor),
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.look.read(&args.source, |out, show, first| {
         let path = args.source.path();
         let Some(other) = &args.other else {

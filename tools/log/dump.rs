@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_FAILURE;
 use quorate::io::log_reader::{IgnoredCommands, LogReader};
 use quorate::runtime::terminal::complain;
@@ -11,7 +12,6 @@ use quorate::service::ServiceKind;
 use crate::args::Source;
 use crate::decode::{Commands, fields};
 use crate::decoder::{Decoder, Program};
-use crate::failure::{Exit, Failure, with_output};
 use crate::ignored::marked;
 use crate::list::{Entry, Listing, Visit};
 use crate::problem::Problem;
@@ -73,7 +73,7 @@ impl Look {
         &self,
         source: &Source,
         body: impl FnOnce(&mut dyn Write, Commands<'_>, &mut LogReader) -> io::Result<u8>,
-    ) -> Exit {
+    ) -> Outcome {
         let mut reader = source.open()?;
         self.decode(source, source.json, |show| with_output(|out| body(out, show, &mut reader)))
     }
@@ -83,8 +83,8 @@ impl Look {
         &self,
         source: &Source,
         json: bool,
-        body: impl FnOnce(Commands<'_>) -> Exit,
-    ) -> Exit {
+        body: impl FnOnce(Commands<'_>) -> Outcome,
+    ) -> Outcome {
         let decoder = if let Some(file) = &self.sbe {
             let schema = Schema::read(file).map_err(Failure::usage)?;
             for warning in &schema.warnings {
@@ -125,7 +125,7 @@ impl Visit for Print<'_> {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.look.read(&args.source, |out, show, reader| dump(out, args, show, reader))
 }
 

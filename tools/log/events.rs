@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::thread;
 
 use jiff::Timestamp as Time;
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, ReadOptions};
@@ -21,7 +22,6 @@ use serde_json::Value;
 use crate::args::refused;
 use crate::decode::Commands;
 use crate::dump::say_end;
-use crate::failure::{Exit, Failure, with_output};
 use crate::parse::{kind, pattern, time};
 use crate::render::{self, paint, time_text};
 use crate::select::Selection;
@@ -79,7 +79,7 @@ fn code(text: &str) -> Result<u16, String> {
     number.map_err(|_| "expected an event code such as Q-1010".to_owned())
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let files = EventReader::open(&args.path).map_err(|error| {
         let failure = match error.kind() {
             ErrorKind::NotFound if args.path.is_dir() => Failure::finding(

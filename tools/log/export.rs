@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 
+use quorate::cli::failure::Outcome;
 use quorate::frame::run::is_inner;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::{IgnoredCommands, LogReader};
@@ -15,7 +16,6 @@ use quorate::types::{Generation, GroupId};
 use crate::args::Source;
 use crate::decode::{Commands, Fields, fields};
 use crate::dump::{Look, say_end};
-use crate::failure::Exit;
 use crate::ignored::marked;
 use crate::list::{Entry, Listing, Visit};
 use crate::pcap;
@@ -55,7 +55,7 @@ enum Format {
     Pcap,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.look.read(&args.source, |out, show, reader| export(out, args, show, reader))
 }
 

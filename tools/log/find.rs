@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, Target};
@@ -11,7 +12,6 @@ use quorate::journal::segment::reader::Trouble;
 use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
-use crate::failure::{Exit, Failure, with_output};
 use crate::get::{gone, wanted};
 use crate::parse::time;
 use crate::render::{head, print_record};
@@ -46,7 +46,7 @@ struct What {
     position: Option<u64>,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let target = match (args.what.time, args.what.sequence, args.what.position) {
         (Some(time), ..) => Target::Time(time),
         (_, Some(sequence), _) => Target::Sequence(Sequence(sequence)),

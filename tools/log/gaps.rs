@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
+use quorate::cli::failure::Outcome;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Kind;
 use quorate::frame::payload::SessionClose;
@@ -17,7 +18,6 @@ use zerocopy::FromBytes;
 
 use crate::args::Source;
 use crate::dump::say_end;
-use crate::failure::Exit;
 use crate::parse::duration;
 use crate::render::{self, time_text};
 use crate::select::{Selection, client_sequence_of, session_of};
@@ -57,7 +57,7 @@ struct Seen {
     numbers: BTreeMap<u64, u64>,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| gaps(out, args, reader))
 }
 

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::FrameError;
 use quorate::io::log_reader::{IgnoredCommands, LogReader, Target};
@@ -13,7 +14,6 @@ use quorate::types::{Position, Sequence};
 use crate::args::Source;
 use crate::decode::{Commands, fields};
 use crate::dump::Look;
-use crate::failure::{Exit, Failure, with_output};
 use crate::find::arrive;
 use crate::ignored::marked;
 use crate::parse::number;
@@ -48,7 +48,7 @@ pub(crate) fn wanted(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected a decimal number, or a hexadecimal number with 0x".to_owned())
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let target = match (args.sequence, args.position) {
         (Some(sequence), _) => Target::Sequence(Sequence(sequence)),
         (None, position) => Target::Position(Position(position.unwrap_or(0))),

@@ -10,6 +10,7 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Hir, HirKind};
 use serde_json::json;
 
+use quorate::cli::failure::Outcome;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::payload::batch_items;
 use quorate::frame::{Kind, Predecessor};
@@ -20,7 +21,6 @@ use quorate::types::Position;
 use crate::args::Source;
 use crate::decode::{Commands, fields_with};
 use crate::dump::{Look, say_end};
-use crate::failure::Exit;
 use crate::ignored::marked;
 use crate::list::{Entry, Listed, Listing, Visit};
 use crate::parallel::{Jobs, Pieces, each};
@@ -62,7 +62,7 @@ pub(crate) struct Args {
     jobs: Jobs,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.look.read(&args.source, |out, show, reader| grep(out, args, show, reader))
 }
 

@@ -5,13 +5,13 @@ use std::io::{self, Write};
 
 use serde_json::json;
 
+use quorate::cli::failure::Outcome;
 use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 
 use crate::args::Source;
 use crate::dump::say_end;
-use crate::failure::Exit;
 use crate::list::starts;
 use crate::render;
 use crate::walk::{Step, start_at, walk};
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     every: Option<u64>,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| hash(out, args, reader))
 }
 

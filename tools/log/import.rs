@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use zerocopy::{FromBytes, IntoBytes};
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::payload::{CommandPrefix, TermStart};
 use quorate::frame::run::entry_position;
@@ -29,7 +30,6 @@ use quorate::types::{
 };
 
 use crate::export::EXPORT_VERSION;
-use crate::failure::{Exit, Failure, with_output};
 use crate::parse;
 
 /// Longest line: an entry's payload in hexadecimal, the decoded payload, and the other fields.
@@ -54,7 +54,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let log = import(args)?;
     let (entries, end, commit) = (log.entries, log.tail, log.commit.0);
     let (position, chain) = (end.position.0, format!("{:08x}", end.chain.0));

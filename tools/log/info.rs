@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, Tier};
 use quorate::journal::segment::header::Content;
@@ -16,7 +17,6 @@ use quorate::types::Generation;
 
 use crate::args::Source;
 use crate::decode::Fields;
-use crate::failure::{Exit, Failure};
 use crate::ls::saved;
 use crate::render::print_record;
 use crate::walk::{End, lowest, start_at, walk};
@@ -32,7 +32,7 @@ pub(crate) struct Args {
     source: Source,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| info(out, args, reader))
 }
 

@@ -8,6 +8,7 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 use zerocopy::FromBytes;
 
+use quorate::cli::failure::Outcome;
 use quorate::frame::Kind;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::io::log_reader::LogReader;
@@ -15,7 +16,6 @@ use quorate::journal::segment::reader::Found;
 use quorate::types::Timestamp;
 
 use crate::args::Source;
-use crate::failure::Exit;
 use crate::pass::pass;
 use crate::render::table;
 use crate::select::Selection;
@@ -62,7 +62,7 @@ struct Times {
     waiting: BTreeMap<u64, VecDeque<(u64, Timestamp)>>,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| latency(out, args, reader))
 }
 

@@ -6,13 +6,13 @@ use std::io::{self, Write};
 
 use serde_json::json;
 
+use quorate::cli::failure::Failure;
 use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::Found;
 
 use crate::cursor::{Cursor, Cursors};
-use crate::failure::Failure;
 use crate::problem::{Problem, What};
 use crate::select::Selection;
 use crate::walk::{End, Step, walk};

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::locations::Record;
 use quorate::frame::{Kind, Predecessor};
@@ -19,7 +20,6 @@ use quorate::types::{Position, Timestamp};
 
 use crate::args::Source;
 use crate::dump::say_end;
-use crate::failure::{Exit, Failure};
 use crate::get::wanted;
 use crate::parse::time;
 use crate::render::{self, json_line};
@@ -72,7 +72,7 @@ impl Place {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| locations(out, args, reader))
 }
 

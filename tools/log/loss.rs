@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::loss::Loss;
 use quorate::io::log_reader::{LogReader, SegmentFile};
@@ -17,7 +18,6 @@ use quorate::text::escape;
 use quorate::types::Position;
 
 use crate::args::{EVERYTHING, Source, refused};
-use crate::failure::{Exit, Failure, with_output};
 use crate::loss_reports::{self, promised_in_cut, promised_in_segment};
 use crate::ls::{QUARANTINE, saved};
 use crate::render::json_line;
@@ -39,7 +39,7 @@ pub(crate) struct Args {
     promised: Option<u64>,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let path = args.source.path();
     if !path.exists() {
         return Err(Failure::usage("no such file or directory").at(path));

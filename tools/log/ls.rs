@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use quorate::cli::failure::Outcome;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, SegmentFile, Tier};
 use quorate::journal::segment::header::{Content, HeaderError};
@@ -13,7 +14,6 @@ use quorate::text::escape;
 use quorate::types::Position;
 
 use crate::args::Source;
-use crate::failure::Exit;
 use crate::render::{json_line, table};
 
 /// Folder of saved bytes in a data directory.
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     source: Source,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| list(out, args, reader))
 }
 

@@ -12,7 +12,6 @@ mod dissector;
 mod dump;
 mod events;
 mod export;
-mod failure;
 mod find;
 mod gaps;
 mod get;
@@ -61,6 +60,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use quorate::cli::failure::Failure;
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
 
 const GROUPS: Groups = &[
@@ -201,7 +201,7 @@ fn run(cli: Cli) -> u8 {
         Action::Completions(args) => Ok(args.run::<Cli>()),
         Action::Man(args) => Ok(args.run::<Cli>(GROUPS)),
     };
-    exit.unwrap_or_else(failure::Failure::report)
+    exit.unwrap_or_else(Failure::report)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use quorate::cli::failure::Outcome;
 use quorate::error::EXIT_FINDINGS;
 use quorate::frame::Kind;
 use quorate::io::log_reader::LogReader;
@@ -10,7 +11,6 @@ use quorate::runtime::terminal::complain;
 use crate::args::Source;
 use crate::decode::Commands;
 use crate::dump::say_end;
-use crate::failure::Exit;
 use crate::list::{Entry, Listing, Visit};
 use crate::problem::Problem;
 use crate::render;
@@ -46,7 +46,7 @@ impl Visit for Lists {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| members(out, args, reader))
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
+use quorate::cli::failure::Failure;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
@@ -21,7 +22,6 @@ use quorate::text::escape;
 use quorate::types::{Position, Sequence, Term, Timestamp};
 
 use crate::decode::Commands;
-use crate::failure::Failure;
 use crate::list::starts;
 use crate::parse::kind;
 use crate::render::{self, json_line};

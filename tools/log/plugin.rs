@@ -1,9 +1,9 @@
 //! `quorate-log plugin`: prints the Wireshark dissector or the lnav formats.
 
+use quorate::cli::failure::{Outcome, with_output};
 use quorate::error::EXIT_DONE;
 
 use crate::dissector;
-use crate::failure::{Exit, with_output};
 
 /// Print a plugin for Wireshark or lnav
 #[derive(clap::Args)]
@@ -24,7 +24,7 @@ enum Program {
     Lnav,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let text = match args.program {
         Program::Wireshark => dissector::text(),
         Program::Lnav => include_str!("lnav.json").to_owned(),

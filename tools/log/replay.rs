@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::payload::batch_items;
 use quorate::frame::{Kind, Predecessor};
@@ -25,14 +26,13 @@ use quorate::runtime::node::state_limits;
 use quorate::runtime::terminal::complain;
 use quorate::service::built_in::book::BookLimits;
 use quorate::service::{BuiltIn, Reply, ServiceKind};
-use quorate::session::{Answer, Outcome, State, StateLimits};
+use quorate::session::{self, Answer, State, StateLimits};
 use quorate::text::escape;
 use quorate::types::{Position, Timestamp};
 
 use crate::args::Source;
 use crate::decode::Commands;
 use crate::dump::say_end;
-use crate::failure::{Exit, Failure, with_output};
 use crate::ignored::mark;
 use crate::render::{self, json_line, plain, print_record, time_text};
 use crate::select::Stretch;
@@ -107,7 +107,7 @@ impl Pace {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let mut reader = args.source.open()?;
     let Some(kind) = args.service else {
         args.stretch.start(&mut reader);
@@ -278,7 +278,9 @@ impl Player {
         if !shown {
             return Ok(());
         }
-        let Outcome::Replied { session, client_sequence: number, answer } = applied.outcome else {
+        let session::Outcome::Replied { session, client_sequence: number, answer } =
+            applied.outcome
+        else {
             return Ok(());
         };
         let mut bytes = vec![0; REPLY_BYTES_MAX];

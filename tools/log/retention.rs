@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use jiff::SignedDuration;
 use serde_json::json;
 
+use quorate::cli::failure::Outcome;
 use quorate::error::EXIT_DONE;
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, Tier};
@@ -16,7 +17,6 @@ use quorate::text::counted;
 use quorate::types::{Commit, NodeId, Position, Timestamp};
 
 use crate::args::Source;
-use crate::failure::Exit;
 use crate::list::starts;
 use crate::parse::{duration, size, time};
 use crate::render::table;
@@ -80,7 +80,7 @@ fn node_default(name: &str) -> u64 {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| retention(out, args, reader))
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use zerocopy::FromBytes;
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::Kind;
 use quorate::frame::levels::LEVEL_4;
@@ -23,7 +24,6 @@ use quorate::text::escape;
 use quorate::typed::schema::{Schema, Shape};
 
 use crate::args::Source;
-use crate::failure::{Exit, Failure, with_output};
 
 /// Print the newest recorded schema of a typed service as JSON
 #[derive(clap::Args)]
@@ -36,7 +36,7 @@ pub(crate) struct Args {
     source: Source,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let path = args.source.path();
     let reader = args.source.open()?;
     let committed = reader.commit().unwrap_or_default().position();

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
+use quorate::cli::failure::Outcome;
 use quorate::frame::Kind;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::Found;
@@ -12,7 +13,6 @@ use quorate::types::Timestamp;
 
 use crate::args::Source;
 use crate::decode::{Commands, fields};
-use crate::failure::Exit;
 use crate::pass::pass;
 use crate::render::{json_line, plain, table, time_text};
 use crate::select::{Selection, client_sequence_of, own_bytes, session_of};
@@ -45,7 +45,7 @@ struct Session {
     last: Timestamp,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| list(out, args, reader))
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::EXIT_FINDINGS;
 use quorate::frame::Predecessor;
 use quorate::frame::run::is_inner;
@@ -20,7 +21,6 @@ use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
 
 use crate::args::{EVERYTHING, Source};
-use crate::failure::{Exit, Failure};
 use crate::info::header_generation;
 use crate::pass::{Passed, pass};
 use crate::render::json_line;
@@ -56,7 +56,7 @@ struct Piece {
     end: Predecessor,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     if args.file.exists() {
         return Err(Failure::usage("already exists; choose another name").at(&args.file));
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::LogReader;
@@ -16,7 +17,6 @@ use quorate::text::escape;
 use quorate::types::Position;
 
 use crate::args::Source;
-use crate::failure::{Exit, Failure};
 use crate::render::{json_line, table, time_text};
 
 /// List the snapshots of a data directory or backup
@@ -35,7 +35,7 @@ pub(crate) struct Args {
     deep: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| list(out, args, reader))
 }
 

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
+use quorate::cli::failure::Outcome;
 use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
@@ -17,7 +18,6 @@ use quorate::types::Timestamp;
 
 use crate::args::Source;
 use crate::dump::say_end;
-use crate::failure::Exit;
 use crate::parallel::{Jobs, Pieces, each};
 use crate::problem::Problem;
 use crate::render::{self, table, time_text};
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     jobs: Jobs,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| stats(out, args, reader))
 }
 

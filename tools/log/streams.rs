@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::output::StreamName;
 use quorate::io::disk::read_only::BesideDisk;
@@ -13,7 +14,6 @@ use quorate::text::counted;
 use quorate::text::escape;
 
 use crate::args::Source;
-use crate::failure::{Exit, Failure, with_output};
 use crate::render::{hex, json_line, table};
 use crate::schema::Recorded;
 
@@ -80,7 +80,7 @@ fn read(
     })
 }
 
-pub(crate) fn streams(args: &Streams) -> Exit {
+pub(crate) fn streams(args: &Streams) -> Outcome {
     let (found, json) = (read(&args.files.path, |_, _, _| true)?, args.files.json);
     with_output(|out| {
         if args.verify {
@@ -177,7 +177,7 @@ fn print_damage(out: &mut dyn Write, json: bool, damage: &Damage) -> io::Result<
     }
 }
 
-pub(crate) fn messages(args: &Messages) -> Exit {
+pub(crate) fn messages(args: &Messages) -> Outcome {
     let (path, json, wanted) = (&args.files.path, args.files.json, args.stream);
     let schema = Recorded::find(path);
     with_output(|out| {

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::thread;
 use std::time::Instant;
 
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
 use quorate::io::log_reader::{IgnoredCommands, LogReader, OpenError, Target};
@@ -16,7 +17,6 @@ use quorate::types::Sequence;
 use crate::args::Source;
 use crate::decode::Commands;
 use crate::dump::{Look, say_end};
-use crate::failure::{Exit, Failure};
 use crate::ignored::mark;
 use crate::render;
 use crate::select::Selection;
@@ -50,7 +50,7 @@ pub(crate) struct Args {
     follow: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.look.read(&args.source, |out, show, reader| tail(out, args, show, reader))
 }
 

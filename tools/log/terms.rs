@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use serde_json::json;
 use zerocopy::FromBytes;
 
+use quorate::cli::failure::Outcome;
 use quorate::frame::Kind;
 use quorate::frame::payload::TermStart;
 use quorate::io::log_reader::LogReader;
@@ -12,7 +13,6 @@ use quorate::journal::segment::reader::Found;
 use quorate::types::{Generation, Timestamp};
 
 use crate::args::Source;
-use crate::failure::Exit;
 use crate::pass::pass;
 use crate::render::{table, time_text};
 use crate::select::Selection;
@@ -41,7 +41,7 @@ struct Leadership {
     times: (Timestamp, Timestamp),
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| list(out, args, reader))
 }
 

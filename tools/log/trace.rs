@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
+use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::EXIT_DONE;
 use quorate::frame::payload::{CommandPrefix, SessionOpen, TermStart};
 use quorate::frame::{FrameHeader, Kind};
@@ -21,7 +22,6 @@ use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
 use crate::counters::page;
-use crate::failure::{Exit, Failure};
 use crate::find::arrive;
 use crate::get::{gone, wanted};
 use crate::ignored::mark;
@@ -80,7 +80,7 @@ struct Command {
     prefix: CommandPrefix,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| {
         let events = trace(args, reader).map_err(|trouble| gone(reader, &trouble))?;
         let events = events.ok_or_else(|| Failure::finding("no such command in this log"))?;

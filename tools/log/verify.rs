@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::disk::read_only::BesideDisk;
@@ -24,7 +25,6 @@ use quorate::types::Position;
 
 use crate::args::Source;
 use crate::backup;
-use crate::failure::{Exit, Failure, with_output};
 use crate::parallel::{Jobs, Pieces, each};
 use crate::problem::{Problem, What, contradiction};
 use crate::render;
@@ -51,7 +51,7 @@ pub(crate) struct Args {
     jobs: Jobs,
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     if backup::is_one(args.source.path()) {
         return backup::verify(args.source.path(), args.source.json);
     }

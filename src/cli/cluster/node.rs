@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::client::ClientConfig;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::memory::bus_error::exit_on_mapping_fault;
 use quorate::runtime::node::placement::Placement;
 use quorate::runtime::node::restart_loop::Launcher;
@@ -16,6 +16,7 @@ use quorate::service::{Service, ServiceKind};
 
 use super::systemd::Notifier;
 use super::{delta_control, service_events};
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
 
@@ -38,25 +39,15 @@ pub(crate) fn run(
     args: &Args,
     program: &dyn Program,
     handler: Option<service_events::NewHandler>,
-) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+) -> Outcome {
+    let settings = args.config.settings()?;
     if let Some(warning) = settings.sites_in_other_case() {
         complain(&format_args!("warning: {warning}"));
     }
-    let modes = match delta_control::load(&settings) {
-        Ok(modes) => modes,
-        Err(why) => {
-            complain(&why);
-            return EXIT_USAGE;
-        }
-    };
+    let modes = delta_control::load(&settings).map_err(Failure::usage)?;
     let stop = Arc::new(AtomicBool::new(false));
-    if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
-        return code;
-    }
+    stop_on_signals(&stop)?;
+    end_with(args.with_parent)?;
     let application = program.application(&settings.group);
     let service = &application.service;
     let crew = Some(OWN_PROGRAM.into());
@@ -67,42 +58,27 @@ pub(crate) fn run(
         let handler = handler.map(|new| new(ClientConfig::of(&settings))).transpose()?;
         service_events::start(service.clone(), handler)
     };
-    let outlet = match is_custom.then(consume_events).transpose() {
-        Ok(outlet) => outlet,
-        Err(error) => {
-            complain(&format!("cannot start the thread for service events: {error}"));
-            return EXIT_FAILURE;
-        }
-    };
+    let outlet = is_custom.then(consume_events).transpose();
+    let outlet = outlet.map_err(Failure::host("starting the thread for service events"))?;
     let options = NodeOptions { quiet: args.quiet, stop, crew, outlet, ..NodeOptions::default() };
     // A reload always logs its result, and writing that event reopens a rotated event file.
     let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
-    if let Err(error) = reload.and_then(|_| exit_on_mapping_fault()) {
-        complain(&format!("cannot install signal handlers: {error}"));
-        return EXIT_FAILURE;
-    }
+    reload
+        .and_then(|_| exit_on_mapping_fault())
+        .map_err(Failure::host("installing signal handlers"))?;
     let notifier = {
         let _background = Placement::enter(&settings.threads);
         Notifier::start(Arc::clone(&options.stop))
     };
-    let notifier = match notifier {
-        Ok(notifier) => notifier,
-        Err(error) => {
-            complain(&format!("cannot start the thread that notifies systemd: {error}"));
-            return EXIT_FAILURE;
-        }
-    };
+    let notifier = notifier.map_err(Failure::host("starting the thread that notifies systemd"))?;
     let watch = |node: Option<&Node>| notifier.watch(node);
     let mut launcher = Launcher::new(settings, application, options, true);
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {
-        Ok(Ended::Orderly) => EXIT_DONE,
-        Ok(_) => EXIT_FAILURE,
-        Err(error) => {
-            complain(&error);
-            EXIT_FAILURE
-        }
+        Ok(Ended::Orderly) => Ok(EXIT_DONE),
+        Ok(_) => Ok(EXIT_FAILURE),
+        Err(error) => Err(Failure::failed(error)),
     }
 }
 
@@ -110,7 +86,7 @@ pub(crate) fn run(
 pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// Sets `stop` on SIGTERM and SIGINT.
-pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), u8> {
+pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
     // Not `stop` itself: an admin command sets that too, and the signal after it is still the first.
     let signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -122,19 +98,15 @@ pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), u8> {
         )
         .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&signalled)))
         .and_then(|_| signal_hook::flag::register(signal, Arc::clone(stop)))
-        .map_err(|error| {
-            complain(&format!("cannot install signal handlers: {error}"));
-            EXIT_FAILURE
-        })?;
+        .map_err(Failure::host("installing signal handlers"))?;
     }
     Ok(())
 }
 
 /// Makes this process exit when `parent` does.
-pub(crate) fn end_with(parent: Option<u32>) -> Result<(), u8> {
+pub(crate) fn end_with(parent: Option<u32>) -> Result<(), Failure> {
     let Some(parent) = parent else { return Ok(()) };
     quorate::io::process::die_with_parent(parent).map_err(|error| {
-        complain(&format!("cannot watch parent process {parent}: {error}"));
-        EXIT_FAILURE
+        Failure::failed(format_args!("cannot watch parent process {parent}: {error}"))
     })
 }

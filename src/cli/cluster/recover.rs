@@ -156,7 +156,7 @@ pub(super) fn ask_operator(
     if !json {
         match with_stdout(|out| plan(out).map(|()| EXIT_DONE)) {
             EXIT_DONE => {}
-            code => return Err(code.into()),
+            code => return Err(Failure::new(code, "nothing was changed")),
         }
     }
     let agreed = yes || (!json && typed_name(kind, name));

@@ -19,7 +19,7 @@ use super::connection::ClientFlags;
 use super::input::{Format, Input, InputFlags, Next};
 use super::schema::{Learned, of_nodes};
 use super::send::{self, reply_json};
-use crate::cli::failure::{Exit, Failure, Outcome};
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::program::Program;
 
 /// Query one node's local state and print the answers
@@ -108,7 +108,7 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
                 Ok(Next::Pending) => continue,
                 Ok(Next::End) if requests.mistyped => return Ok(code.max(EXIT_USAGE)),
                 Ok(Next::End) => return Ok(code),
-                Err(failure) => return Ok(Err(failure).exit_code()),
+                Err(failure) => return Ok(failure.report()),
             };
             let (name, number) = (&requests.name, request.line);
             let mut payload = Vec::new();
@@ -117,7 +117,7 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
             if !is_checked && !matches!(read, Err(ReadError::Unanswered(_, None))) {
                 match super::schema::check_node(&mut reader, nodes[0], kind) {
                     Ok(answered) => is_checked = answered,
-                    Err(failure) => return Ok(Err(failure).exit_code()),
+                    Err(failure) => return Ok(failure.report()),
                 }
             }
             if is_unsure && read.is_ok() {

@@ -27,7 +27,7 @@ use super::input::{Format, Input, InputFlags, Next, Requests};
 use super::output::Output;
 use super::session_file::SavedSession;
 use crate::cli::cluster::node::stop_on_signals;
-use crate::cli::failure::{Exit, Failure};
+use crate::cli::failure::Failure;
 use crate::cli::program::Program;
 
 /// How often an idle client is polled while it waits for input.
@@ -136,15 +136,14 @@ pub(super) fn run_with(
         counts: Counts::default(),
     };
     let is_interrupted = Arc::default();
-    if args.session.is_some()
-        && let Err(code) = stop_on_signals(&is_interrupted)
-    {
-        return Ok(code);
+    if args.session.is_some() {
+        stop_on_signals(&is_interrupted)?;
     }
     let resumed_file = args.session.clone().filter(|_| saved.ticket.is_some());
     let mut sender = Sender { client, replies, timeout_ns, is_interrupted, resumed_file };
     let sent = sender.resend(&saved.commands).and_then(|()| sender.send_all(&mut requests));
-    let stopped = sent.map(|()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE }).exit_code();
+    let stopped = sent
+        .map_or_else(Failure::report, |()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE });
     let Sender { client, replies, .. } = sender.close();
     replies.summarize();
     let stored = match (&args.session, replies.unanswered) {

@@ -16,10 +16,11 @@ use quorate::text::escape;
 use quorate::types::Nanos;
 use serde_json::json;
 
-use super::group::{ASK_INTERVAL, Group, PATIENCE, failed, this_program};
+use super::group::{ASK_INTERVAL, Group, PATIENCE, this_program};
 use super::kill::leader;
 use super::load::Source;
-use super::{Args, DemoError, check};
+use super::{Args, check};
+use crate::cli::failure::{Failure, Outcome};
 
 const LOCATION: &str = "london";
 /// How long a node that has exited stays down.
@@ -28,12 +29,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(15);
 const BACKLOG_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
 
 /// Runs until `stop` is set, and returns the exit code.
-pub(super) fn run(
-    args: &Args,
-    seed: u64,
-    source: Source,
-    stop: &AtomicBool,
-) -> Result<u8, DemoError> {
+pub(super) fn run(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Outcome {
     let mut group = Group::start_with_edges(args, seed, |folder| {
         let drivers = folder.join("drivers.toml");
         fs::write(&drivers, "").map(|()| drivers)
@@ -47,7 +43,7 @@ pub(super) fn run(
         }
         if Instant::now() > deadline {
             let text = "no leader was elected; rerun with --keep DIR and read the events";
-            return Err(DemoError::Failed(text.into()));
+            return Err(Failure::failed(text));
         }
         thread::sleep(ASK_INTERVAL);
     };
@@ -75,23 +71,23 @@ pub(super) fn run(
 }
 
 /// Runs a subcommand with the configuration of `node`.
-fn run_on(group: &Group, node: usize, mut command: Command) -> Result<(), DemoError> {
+fn run_on(group: &Group, node: usize, mut command: Command) -> Result<(), Failure> {
     command.arg("--config").arg(group.folder().join(format!("node-{node}.toml")));
-    let output = command.output().map_err(|error| failed("running a subcommand", &error))?;
+    let output = command.output().map_err(Failure::host("running a subcommand"))?;
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr);
-        return Err(DemoError::Failed(escape::text(why.trim()).into_owned()));
+        return Err(Failure::failed(escape::text(why.trim()).into_owned()));
     }
     Ok(())
 }
 
 /// Returns the secret of a new operator with every role.
-fn issue_credential(group: &Group, node: usize) -> Result<String, DemoError> {
+fn issue_credential(group: &Group, node: usize) -> Result<String, Failure> {
     let mut issue = this_program()?;
     issue.args(["operator", "issue", "demo", "--role", "unsafe", "--dir"]).arg(group.folder());
     run_on(group, node, issue)?;
     let file = OperatorFile::read(&group.folder().join("demo.operator"));
-    Ok(file.map_err(DemoError::Failed)?.secret)
+    Ok(file.map_err(Failure::failed)?.secret)
 }
 
 /// Prints the addresses. A follower's comes first, so that the page outlives the leader.
@@ -119,7 +115,7 @@ fn announce(args: &Args, group: &Group, leader: usize, secret: &str) -> u8 {
     })
 }
 
-fn restart_nodes(group: &mut Group, stop: &AtomicBool) -> Result<(), DemoError> {
+fn restart_nodes(group: &mut Group, stop: &AtomicBool) -> Result<(), Failure> {
     let mut restarts = Vec::new();
     while check(stop).is_ok() {
         for node in group.take_exited() {
@@ -141,10 +137,10 @@ fn send(
     mut source: Source,
     rate: u64,
     stop: &AtomicBool,
-) -> Result<(), DemoError> {
+) -> Result<(), Failure> {
     let connect = || {
         let client = HostClient::new(ConnectOptions::of(settings, "quorate demo"));
-        client.map_err(|error| DemoError::Failed(error.to_string()))
+        client.map_err(Failure::failed)
     };
     let interval_ns = Nanos::SECOND.checked_div(rate).unwrap_or(0);
     let mut host = connect()?;
@@ -171,7 +167,7 @@ fn send(
 struct Edge(Child);
 
 impl Edge {
-    fn start(group: &Group, leader: usize) -> Result<Self, DemoError> {
+    fn start(group: &Group, leader: usize) -> Result<Self, Failure> {
         let site = group.folder().join(LOCATION);
         let mut create = this_program()?;
         create.args(["cert", "site", LOCATION, "--to"]).arg(&site);
@@ -183,7 +179,7 @@ impl Edge {
         edge.args(["--with-parent", &std::process::id().to_string()]);
         edge.arg("--data-dir").arg(&site).arg("--secret-file").arg(site.join("secret"));
         edge.arg("--trust").arg(site.join("trust.pem")).stdin(Stdio::null()).stdout(Stdio::null());
-        edge.spawn().map(Self).map_err(|error| failed("starting an edge", &error))
+        edge.spawn().map(Self).map_err(Failure::host("starting an edge"))
     }
 }
 

@@ -14,9 +14,10 @@ use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::config::{Layers, Settings, VARIABLE_PREFIX};
 use quorate::text::escape;
 
-use super::{Args, DemoError, check};
+use super::{Args, check};
 use crate::cli::cluster::init::free_doors;
 use crate::cli::cluster::status::request;
+use crate::cli::failure::Failure;
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -42,7 +43,7 @@ struct Node {
 }
 
 impl Group {
-    pub(super) fn start(args: &Args, seed: u64) -> Result<Self, DemoError> {
+    pub(super) fn start(args: &Args, seed: u64) -> Result<Self, Failure> {
         Self::new(args, seed)?.start_all(args)
     }
 
@@ -51,11 +52,11 @@ impl Group {
         args: &Args,
         seed: u64,
         drivers: impl FnOnce(&Path) -> io::Result<PathBuf>,
-    ) -> Result<Self, DemoError> {
+    ) -> Result<Self, Failure> {
         let mut group = Self::new(args, seed)?;
-        let drivers = drivers(&group.folder).map_err(|error| failed("writing a file", &error))?;
+        let drivers = drivers(&group.folder).map_err(Failure::host("writing a file"))?;
         let doors = free_doors(if args.console { 2 * args.nodes } else { args.nodes });
-        let mut doors = doors.map_err(|error| failed("looking for free ports", &error))?;
+        let mut doors = doors.map_err(Failure::host("looking for free ports"))?;
         group.consoles = doors.split_off(args.nodes.into());
         group.edges = Some((doors, drivers));
         group.start_all(args)
@@ -66,18 +67,18 @@ impl Group {
         self.edges.as_ref().map_or(&[], |(doors, _)| doors)
     }
 
-    fn new(args: &Args, seed: u64) -> Result<Self, DemoError> {
+    fn new(args: &Args, seed: u64) -> Result<Self, Failure> {
         let name = format!("quorate-demo-{}-{seed:x}", std::process::id());
         let folder = args.keep.clone().unwrap_or_else(|| std::env::temp_dir().join(&name));
         fs::create_dir_all(&folder).map_err(|error| {
-            DemoError::Usage(format!(
+            Failure::usage(format!(
                 "cannot create {}: {error}; name a writable directory with --keep or TMPDIR",
                 escape::path(&folder)
             ))
         })?;
         let memory = Path::new(MEMORY_DIRECTORY);
         let hot = if memory.is_dir() { memory.join(&name) } else { folder.join("hot") };
-        fs::create_dir_all(&hot).map_err(|error| failed(&hot.display().to_string(), &error))?;
+        fs::create_dir_all(&hot).map_err(|error| Failure::file(&hot, error))?;
         let keep = args.keep.is_some();
         let group =
             Self { nodes: Vec::new(), folder, hot, keep, edges: None, consoles: Vec::new() };
@@ -85,7 +86,7 @@ impl Group {
         Ok(group)
     }
 
-    fn start_all(mut self, args: &Args) -> Result<Self, DemoError> {
+    fn start_all(mut self, args: &Args) -> Result<Self, Failure> {
         for number in 0..usize::from(args.nodes) {
             let node = self.start_node(number)?;
             self.nodes.push(node);
@@ -121,7 +122,7 @@ impl Group {
     }
 
     /// Fails if a node has exited.
-    pub(super) fn check(&mut self) -> Result<(), DemoError> {
+    pub(super) fn check(&mut self) -> Result<(), Failure> {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             if let Some(process) = &mut node.process
                 && let Ok(Some(status)) = process.try_wait()
@@ -130,7 +131,7 @@ impl Group {
                 let last = fs::read_to_string(events).unwrap_or_default();
                 let last = last.lines().last().unwrap_or("no events were logged");
                 let last = escape::text(last);
-                return Err(DemoError::Failed(format!(
+                return Err(Failure::failed(format!(
                     "node {number} exited unexpectedly ({status}): {last}"
                 )));
             }
@@ -147,23 +148,23 @@ impl Group {
     }
 
     /// Sends SIGKILL to a node, and waits for it to exit.
-    pub(super) fn kill(&mut self, number: usize) -> Result<(), DemoError> {
+    pub(super) fn kill(&mut self, number: usize) -> Result<(), Failure> {
         if let Some(mut process) = self.nodes[number].process.take() {
-            process.kill().map_err(|error| failed("killing a node", &error))?;
-            process.wait().map_err(|error| failed("waiting for a node", &error))?;
+            process.kill().map_err(Failure::host("killing a node"))?;
+            process.wait().map_err(Failure::host("waiting for a node"))?;
         }
         Ok(())
     }
 
     /// Starts a node that was killed.
-    pub(super) fn start_again(&mut self, number: usize) -> Result<(), DemoError> {
+    pub(super) fn start_again(&mut self, number: usize) -> Result<(), Failure> {
         let node = self.start_node(number)?;
         self.nodes[number] = node;
         Ok(())
     }
 
     /// Waits until all nodes have applied the same entries, and returns their statuses.
-    pub(super) fn settle(&mut self, stop: &AtomicBool) -> Result<Vec<Value>, DemoError> {
+    pub(super) fn settle(&mut self, stop: &AtomicBool) -> Result<Vec<Value>, Failure> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             check(stop)?;
@@ -182,11 +183,11 @@ impl Group {
     }
 
     /// Shuts down all nodes cleanly.
-    pub(super) fn stop(&mut self) -> Result<(), DemoError> {
+    pub(super) fn stop(&mut self) -> Result<(), Failure> {
         for (number, node) in self.nodes.iter().enumerate() {
             if let Err(error) = request(&node.settings.node.admin_socket, "stop") {
                 let text = error.text(&node.settings.node.admin_socket);
-                return Err(DemoError::Failed(format!("stopping node {number}: {text}")));
+                return Err(Failure::failed(format!("stopping node {number}: {text}")));
             }
         }
         let deadline = Instant::now() + PATIENCE;
@@ -196,17 +197,15 @@ impl Group {
                 match process.try_wait() {
                     Ok(Some(status)) if status.success() => break,
                     Ok(Some(status)) => {
-                        return Err(DemoError::Failed(format!(
+                        return Err(Failure::failed(format!(
                             "node {number} failed while stopping ({status})"
                         )));
                     }
                     Ok(None) if Instant::now() < deadline => std::thread::sleep(ASK_INTERVAL),
                     Ok(None) => {
-                        return Err(DemoError::Failed(format!(
-                            "node {number} did not stop in time"
-                        )));
+                        return Err(Failure::failed(format!("node {number} did not stop in time")));
                     }
-                    Err(error) => return Err(failed("waiting for a node", &error)),
+                    Err(error) => return Err(Failure::during("waiting for a node", error)),
                 }
             }
         }
@@ -214,7 +213,7 @@ impl Group {
     }
 
     /// Writes the configurations, by the same command that an operator would use.
-    fn write_configuration(&self, args: &Args, seed: u64) -> Result<(), DemoError> {
+    fn write_configuration(&self, args: &Args, seed: u64) -> Result<(), Failure> {
         let mut command = this_program()?;
         command.args(["init", "--nodes", &args.nodes.to_string()]);
         command.args(["--observers", &args.observers.to_string()]);
@@ -244,22 +243,22 @@ impl Group {
         for (key, value) in set {
             command.arg("--set").arg(format!("{key}={value}"));
         }
-        let output = command.output().map_err(|error| failed("starting quorate init", &error))?;
+        let output = command.output().map_err(Failure::host("starting quorate init"))?;
         if output.status.success() {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         let message = stderr.strip_prefix("quorate: ").unwrap_or(&stderr);
         let lines: Vec<_> = message.lines().map(escape::text).collect();
-        Err(DemoError::Usage(lines.join("\n")))
+        Err(Failure::usage(lines.join("\n")))
     }
 
-    fn start_node(&self, number: usize) -> Result<Node, DemoError> {
+    fn start_node(&self, number: usize) -> Result<Node, Failure> {
         let file = self.folder.join(format!("node-{number}.toml"));
         let hot = self.hot.join(format!("node-{number}"));
         let hot = format!("node.hot_dir={}", hot.display());
         let settings = Layers::new().file(&file).check();
-        let settings = settings.map_err(|errors| DemoError::Failed(errors.to_string()))?;
+        let settings = settings.map_err(|errors| Failure::failed(errors.to_string()))?;
         let mut command = this_program()?;
         command.args(["node", "--quiet", "--with-parent", &std::process::id().to_string()]);
         command.arg("--config").arg(&file).args(["--set", &hot]);
@@ -271,7 +270,7 @@ impl Group {
             command.args(["--set", &format!("http.listen={address}")]);
         }
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        let process = command.spawn().map_err(|error| failed("starting a node", &error))?;
+        let process = command.spawn().map_err(Failure::host("starting a node"))?;
         Ok(Node { process: Some(process), settings })
     }
 }
@@ -292,9 +291,8 @@ impl Drop for Group {
 }
 
 /// This program again, without variables that would change the configuration behind our back.
-pub(super) fn this_program() -> Result<Command, DemoError> {
-    let program =
-        std::env::current_exe().map_err(|error| failed("finding this program", &error))?;
+pub(super) fn this_program() -> Result<Command, Failure> {
+    let program = std::env::current_exe().map_err(Failure::host("finding this program"))?;
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with(VARIABLE_PREFIX) {
@@ -302,8 +300,4 @@ pub(super) fn this_program() -> Result<Command, DemoError> {
         }
     }
     Ok(command)
-}
-
-pub(super) fn failed(what: &str, error: &io::Error) -> DemoError {
-    DemoError::Failed(format!("{what}: {error}"))
 }

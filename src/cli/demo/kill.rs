@@ -10,7 +10,8 @@ use quorate::stream::prng::Prng;
 
 use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::load::{Load, Source};
-use super::{Args, DemoError, check};
+use super::{Args, check};
+use crate::cli::failure::Failure;
 
 /// Minimum pause between kills. A random time up to as long is added, so that kills hit every phase of the heartbeat.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -56,7 +57,7 @@ pub(super) fn run(
     group: &mut Group,
     source: Source,
     stop: &AtomicBool,
-) -> Result<Load, DemoError> {
+) -> Result<Load, Failure> {
     let progress = &Progress::default();
     let settings = group.settings().next().expect("a demo has at least one node").clone();
     thread::scope(|scope| {
@@ -75,11 +76,11 @@ struct Watcher<'scope, 'a> {
     group: &'a mut Group,
     stop: &'a AtomicBool,
     progress: &'a Progress,
-    sender: ScopedJoinHandle<'scope, Result<Load, DemoError>>,
+    sender: ScopedJoinHandle<'scope, Result<Load, Failure>>,
 }
 
 impl Watcher<'_, '_> {
-    fn run(&mut self, kills: usize, seed: u64) -> Result<(), DemoError> {
+    fn run(&mut self, kills: usize, seed: u64) -> Result<(), Failure> {
         let mut random = Prng::new(seed);
         while self.progress.kills() < kills && !self.sender.is_finished() {
             let extra = PAUSE.mul_f64(random.next_u64() as f64 / u64::MAX as f64);
@@ -103,7 +104,7 @@ impl Watcher<'_, '_> {
     }
 
     /// Lets time pass, until nothing is sent any more, and looks after the nodes.
-    fn watch(&mut self, time: Duration) -> Result<(), DemoError> {
+    fn watch(&mut self, time: Duration) -> Result<(), Failure> {
         let until = Instant::now() + time;
         loop {
             self.look()?;
@@ -115,13 +116,13 @@ impl Watcher<'_, '_> {
         }
     }
 
-    fn look(&mut self) -> Result<(), DemoError> {
+    fn look(&mut self) -> Result<(), Failure> {
         check(self.stop)?;
         self.group.check()
     }
 
     /// Kills the leader if there is one, and starts it again once another one leads; returns when the group is whole.
-    fn kill_leader(&mut self) -> Result<(), DemoError> {
+    fn kill_leader(&mut self) -> Result<(), Failure> {
         let Some(dead) = leader(&self.group.statuses()) else { return Ok(()) };
         let nodes = self.group.settings().count();
         // Before it dies, so that what is answered afterwards counts as an outage of this kill.
@@ -144,14 +145,14 @@ impl Watcher<'_, '_> {
         Ok(())
     }
 
-    fn wait_for(&mut self, what: &str, wanted: impl Fn(&[Value]) -> bool) -> Result<(), DemoError> {
+    fn wait_for(&mut self, what: &str, wanted: impl Fn(&[Value]) -> bool) -> Result<(), Failure> {
         let deadline = Instant::now() + PATIENCE;
         while !wanted(&self.group.statuses()) {
             if Instant::now() > deadline {
                 let text = format!(
                     "timed out waiting for {what}; rerun with --keep DIR and read the events"
                 );
-                return Err(DemoError::Failed(text));
+                return Err(Failure::failed(text));
             }
             self.look()?;
             thread::sleep(ASK_INTERVAL);

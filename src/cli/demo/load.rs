@@ -24,9 +24,8 @@ use quorate::stream::prng::Prng;
 use quorate::types::{ClientSequence, Nanos, SessionId};
 
 use super::acknowledged::Acknowledged;
-use super::group::failed;
 use super::kill::Progress;
-use super::{Args, DemoError, check};
+use super::{Args, check, stopped};
 use crate::cli::data::codec::Codec;
 use crate::cli::data::input::{Format, Input, Next, Requests};
 use crate::cli::failure::Failure;
@@ -97,11 +96,11 @@ impl Source {
     }
 
     /// Puts the next command into `target`. With `go_on`, a generator continues past its count.
-    pub(super) fn next(&mut self, target: &mut Vec<u8>, go_on: bool) -> Result<Supply, DemoError> {
+    pub(super) fn next(&mut self, target: &mut Vec<u8>, go_on: bool) -> Result<Supply, Failure> {
         target.clear();
         match self {
             Self::Lines { requests, book } => {
-                match requests.next(Duration::ZERO).map_err(DemoError::Input)? {
+                match requests.next(Duration::ZERO)? {
                     Next::Request(request) => *target = request.bytes,
                     Next::Pending => return Ok(Supply::Pending),
                     Next::End => return Ok(Supply::End),
@@ -158,7 +157,7 @@ impl Load {
         mut source: Source,
         progress: &Progress,
         stop: &AtomicBool,
-    ) -> Result<Self, DemoError> {
+    ) -> Result<Self, Failure> {
         let rate = args.rate();
         let mut options = ConnectOptions::of(settings, "quorate demo");
         let measures = rate == 0 && args.kills() == 0;
@@ -166,15 +165,14 @@ impl Load {
             options.in_flight_max = OUTSTANDING_MAX.min(options.in_flight_max);
         }
         let in_flight = options.in_flight_max;
-        let fail = |error: &dyn core::fmt::Display| DemoError::Failed(error.to_string());
-        let mut client = HostClient::new(options).map_err(|error| fail(&error))?;
+        let mut client = HostClient::new(options).map_err(Failure::failed)?;
         let deadline = client.now().plus(CONNECT_NS);
         while client.client.state() != ClientState::Open {
             go_on(stop, progress)?;
             client.turn_within(20 * Nanos::MILLISECOND, |_| {});
             if client.now() > deadline {
-                return Err(DemoError::Failed(
-                    "no leader answered; rerun with --keep DIR and read the nodes' events".into(),
+                return Err(Failure::failed(
+                    "no leader answered; rerun with --keep DIR and read the nodes' events",
                 ));
             }
         }
@@ -208,10 +206,10 @@ impl Load {
                     }
                     Err(Refusal::TooLong { bytes, bytes_max }) => {
                         let text = format!("a command has {bytes} bytes; the limit is {bytes_max}");
-                        return Err(DemoError::Usage(text));
+                        return Err(Failure::usage(text));
                     }
                     Err(Refusal::Closed) => {
-                        return Err(DemoError::Failed("the group closed the session".into()));
+                        return Err(Failure::failed("the group closed the session"));
                     }
                     Err(_) => {}
                 }
@@ -233,13 +231,13 @@ impl Load {
 }
 
 /// Ends sending after a signal, or when the watcher of the nodes has failed.
-fn go_on(stop: &AtomicBool, progress: &Progress) -> Result<(), DemoError> {
+fn go_on(stop: &AtomicBool, progress: &Progress) -> Result<(), Failure> {
     check(stop)?;
-    if progress.is_over() { Err(DemoError::Stopped) } else { Ok(()) }
+    if progress.is_over() { Err(stopped()) } else { Ok(()) }
 }
 
-fn unrecorded(error: &io::Error) -> DemoError {
-    failed("recording the replies in a temporary file", error)
+fn unrecorded(error: &io::Error) -> Failure {
+    Failure::during("recording the replies in a temporary file", error)
 }
 
 struct Sending {
@@ -260,7 +258,7 @@ struct Sending {
 }
 
 impl Sending {
-    fn new(service: ServiceKind, total: Option<u64>, start: Nanos) -> Result<Self, DemoError> {
+    fn new(service: ServiceKind, total: Option<u64>, start: Nanos) -> Result<Self, Failure> {
         let latency_ns = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3)
             .expect("these bounds are what the library allows");
         Ok(Self {
@@ -325,7 +323,7 @@ impl Sending {
         client: &mut HostClient,
         progress: &Progress,
         stop: &AtomicBool,
-    ) -> Result<(), DemoError> {
+    ) -> Result<(), Failure> {
         client.client.flush(client.now());
         let kills = progress.kills();
         let (mut recorded, mut arrival) = (Ok(()), None);

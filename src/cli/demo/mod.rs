@@ -120,19 +120,6 @@ impl Args {
     }
 }
 
-/// Why a demo ends early.
-#[derive(Debug)]
-pub(crate) enum DemoError {
-    /// An argument is invalid.
-    Usage(String),
-    /// The host or a node failed.
-    Failed(String),
-    /// The input cannot be read.
-    Input(Failure),
-    /// SIGINT or SIGTERM arrived.
-    Stopped,
-}
-
 pub(crate) fn run(args: &Args) -> Outcome {
     let seed = args.seed.unwrap_or_else(|| quorate::io::random::random_u64() >> 16);
     // Before the signal handlers, so that Ctrl-C also ends the validation of a long file.
@@ -142,19 +129,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
         signal_hook::flag::register(signal, Arc::clone(&stop))
             .map_err(|error| Failure::failed(format_args!("cannot handle signals: {error}")))?;
     }
-    let ended = if args.edge {
+    if args.edge {
         edge::run(args, seed, &stop)
     } else if args.console {
         console::run(args, seed, source, &stop)
     } else {
         demo(args, seed, source, &stop).map(|report| show(args, &report))
-    };
-    ended.map_err(|error| match error {
-        DemoError::Usage(text) => Failure::usage(text),
-        DemoError::Failed(text) => Failure::failed(text),
-        DemoError::Input(failure) => failure,
-        DemoError::Stopped => Failure::failed("stopped by a signal; all demo processes have ended"),
-    })
+    }
 }
 
 fn show(args: &Args, report: &Report) -> u8 {
@@ -168,7 +149,7 @@ fn show(args: &Args, report: &Report) -> u8 {
     })
 }
 
-fn demo(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Result<Report, DemoError> {
+fn demo(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Result<Report, Failure> {
     let mut group = Group::start(args, seed)?;
     eprintln!(
         "quorate: {} nodes, service {}, durability {}, seed {seed}, in {}",
@@ -186,6 +167,10 @@ fn demo(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Result<Rep
 }
 
 /// Ends the demo if a signal has arrived.
-fn check(stop: &AtomicBool) -> Result<(), DemoError> {
-    if stop.load(Ordering::Relaxed) { Err(DemoError::Stopped) } else { Ok(()) }
+fn check(stop: &AtomicBool) -> Result<(), Failure> {
+    if stop.load(Ordering::Relaxed) { Err(stopped()) } else { Ok(()) }
+}
+
+fn stopped() -> Failure {
+    Failure::failed("stopped by a signal; all demo processes have ended")
 }

@@ -11,9 +11,9 @@ use quorate::service::BuiltIn;
 use quorate::session::{Outcome, State};
 use quorate::types::{ClientSequence, Sequence, SessionId};
 
-use super::DemoError;
 use super::group::Group;
 use super::load::Load;
+use crate::cli::failure::Failure;
 
 /// The result for all logs.
 pub(super) struct Verified {
@@ -36,7 +36,7 @@ struct LogSummary {
     duplicated: u64,
 }
 
-pub(super) fn verify(group: &Group, load: &mut Load) -> Result<Verified, DemoError> {
+pub(super) fn verify(group: &Group, load: &mut Load) -> Result<Verified, Failure> {
     let mut summaries = Vec::new();
     for settings in group.settings() {
         summaries.push(summarize(settings, load)?);
@@ -68,10 +68,10 @@ pub(super) fn verify(group: &Group, load: &mut Load) -> Result<Verified, DemoErr
 }
 
 /// Replays one log into a fresh state and looks for every acknowledged command.
-fn summarize(settings: &Settings, load: &mut Load) -> Result<LogSummary, DemoError> {
+fn summarize(settings: &Settings, load: &mut Load) -> Result<LogSummary, Failure> {
     let directory = &settings.node.data_dir;
     let fail = |error: &dyn core::fmt::Display| {
-        DemoError::Failed(format!("{}: {error}", directory.display()))
+        Failure::failed(format!("{}: {error}", directory.display()))
     };
     let options = ReadOptions { uncommitted: true, ..ReadOptions::default() };
     let mut reader = LogReader::open(directory, options).map_err(|error| fail(&error))?;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::config::units;
 use quorate::runtime::location_views::{
     Clients, EdgeStatus, Incidents, Window, parse_module_settings, view,
 };
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::runtime::{
     LocationCaller, LocationError, charge_text, location_order, write_incidents, write_locations,
 };
@@ -23,7 +23,7 @@ use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
 use crate::cli::admin::NodeFlags;
 use crate::cli::cluster::status::Unanswered;
-use crate::cli::failure::{Exit, Outcome};
+use crate::cli::failure::{Failure, Outcome, with_output};
 
 /// The longest settings file, with its indentation, bytes.
 const SETTINGS_FILE_BYTES_MAX: usize = 64 * 1024;
@@ -348,11 +348,8 @@ fn text(value: Option<&str>) -> Option<Value> {
     value.map(Value::from)
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let target = match args.node.target_within(args.wait) {
-        Ok((target, _)) => target,
-        Err(failure) => return Outcome::Err(failure).exit_code(),
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let (target, _) = args.node.target_within(args.wait)?;
     let caller = target.locations(Duration::from_secs(args.wait));
     let location = LocationFields::KIND;
     let told = match &args.act {
@@ -377,14 +374,14 @@ pub(crate) fn run(args: &Args) -> u8 {
             caller.let_client(location, name, true)
         }
         LocationAct::ModuleCommand(asked) => match requests::run(asked, &caller, args.json) {
-            Ok(code) => return code,
+            Ok(code) => return Ok(code),
             Err(error) => Err(error),
         },
         LocationAct::System(one) => act(&caller, one),
         LocationAct::Module(one) => act(&caller, one),
     };
     match told {
-        Ok(told) => with_stdout(|out| {
+        Ok(told) => with_output(|out| {
             match &told {
                 _ if args.json => writeln!(out, "{}", escape::json(&told.to_string()))?,
                 _ if matches!(args.act, LocationAct::List) => write_locations(out, &told)?,
@@ -396,12 +393,10 @@ pub(crate) fn run(args: &Args) -> u8 {
             Ok(if is_open { EXIT_FINDINGS } else { EXIT_DONE })
         }),
         Err(LocationError::Refused(why) | LocationError::Unsure(why)) => {
-            complain(&escape::text(&why));
-            EXIT_FINDINGS
+            Err(Failure::refused(escape::text(&why)))
         }
         Err(LocationError::Unanswered(error)) => {
-            complain(&Unanswered::from(error).text(target.address()));
-            EXIT_FAILURE
+            Err(Failure::failed(Unanswered::from(error).text(target.address())))
         }
     }
 }

@@ -140,8 +140,8 @@ pub(crate) fn run(
 ) -> Result<u8, LocationError> {
     let cancel = Arc::default();
     let only_listens = matches!(asked, ModuleCommand::Status { .. } | ModuleCommand::Debug { .. });
-    if !only_listens && let Err(code) = stop_on_signals(&cancel) {
-        return Ok(code);
+    if !only_listens && let Err(failure) = stop_on_signals(&cancel) {
+        return Ok(failure.report());
     }
     let caller = &caller.clone().cancelled_by(cancel);
     let one = |request: &LocationRequest, within: &Timeout| {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::cli::failure::Failure;
 use quorate::limits::COMMAND_PREFIX_BYTES;
 use socket2::SockAddr;
 
@@ -12,7 +13,6 @@ use super::link::{Header, Link};
 use super::log::Ring;
 use super::node::{NUMBER_WORD, SESSION_WORD};
 use super::{Shape, WINDOW_BYTES, failed, set_word, word};
-use crate::failure::Failure;
 
 /// How long the last replies may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ impl Client {
                 return Ok((self.answered() - before) as f64 / elapsed.as_secs_f64());
             }
             if stop.load(Ordering::Relaxed) {
-                return Err(Failure::Interrupted);
+                return Err(Failure::interrupted());
             }
             if elapsed > duration + PATIENCE {
                 return Err(failed("replies are missing"));

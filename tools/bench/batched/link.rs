@@ -4,13 +4,13 @@ use std::io::{ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use highway::{HighwayHash, HighwayHasher, Key};
+use quorate::cli::failure::Failure;
 use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES};
 use socket2::{MsgHdr, SockAddr, SockRef};
 use zerocopy::{Immutable, IntoBytes};
 
 use super::{failed, set_word, word};
-use crate::failure::Failure;
 
 const TAG_BYTES: usize = 8;
 const BODY_BYTES: usize = DATAGRAM_BYTES_DEFAULT - DATAGRAM_HEADER_BYTES - TAG_BYTES;
@@ -132,7 +132,7 @@ impl Link {
             let length = match self.socket.recv(&mut self.received) {
                 Ok(length) => length,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(call > 0),
-                Err(error) => return Err(Failure::Host { what: "receiving datagrams", error }),
+                Err(error) => return Err(Failure::during("receiving datagrams", error)),
             };
             // Loopback delivers a run whole, and only its last datagram can be short.
             for datagram in self.received[..length].chunks(DATAGRAM_BYTES_DEFAULT) {

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use quorate::cli::failure::Failure;
+
 use super::{Shape, failed};
-use crate::failure::Failure;
 
 /// As large as two segments of a node's hot tier.
 const LOG_BYTES: usize = 32 << 20;

@@ -3,6 +3,7 @@
 use std::hint::black_box;
 use std::thread;
 
+use quorate::cli::failure::Failure;
 use quorate::frame::{FrameHeader, Kind, crc};
 use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES};
 use quorate::stream::transport::datagram::StatusBody;
@@ -14,7 +15,6 @@ use super::link::{Header, Link};
 use super::log::{Log, Ring};
 use super::{LENGTH_BYTES, NodeArgs, Shape, WINDOW_BYTES, failed, set_word, word};
 use crate::children::introduce;
-use crate::failure::Failure;
 
 /// Commands that the leader appends before it sends, at most.
 const APPENDS_MAX: usize = 4096;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 
+use quorate::cli::failure::Failure;
 use quorate::client::{
     ConnectOptions, HostClient, HostGateway, SessionEvent, SessionKey, SessionOptions,
 };
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::commit::failed;
 use crate::distribution::Distribution;
-use crate::failure::Failure;
 
 struct Member {
     key: SessionKey,

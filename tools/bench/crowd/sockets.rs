@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
+use quorate::cli::failure::Failure;
 use quorate::client::{Client, ClientState};
 use quorate::io::clock::HostClock;
 use quorate::io::net::udp::UdpNetwork;
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::commit::connect;
 use crate::distribution::Distribution;
-use crate::failure::Failure;
 
 /// Most clients that connect at the same time.
 const OPENING_MAX: usize = 64;

@@ -5,11 +5,11 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use quorate::cli::failure::Failure;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::service::built_in::book::text::encode_command;
 use quorate::text::{Lines, escape};
 
-use crate::failure::Failure;
 use crate::settings::within;
 
 /// Most memory for the commands of `--input`, which are all loaded before the run.
@@ -53,7 +53,7 @@ impl CommandArgs {
                 return Ok(vec![(0..self.payload).map(|index| (index % 251) as u8).collect()]);
             }
         };
-        commands.map_err(|why| Failure::Usage(format!("{}: {why}", escape::path(path))))
+        commands.map_err(|why| Failure::usage(format!("{}: {why}", escape::path(path))))
     }
 }
 

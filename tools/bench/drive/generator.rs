@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use quorate::cli::failure::Failure;
 use quorate::client::{ClientConfig, ClientState, ConnectError, HostClient, Outcome, Refusal};
 use quorate::io::clock::HostClock;
 use quorate::types::Nanos;
 
 use super::measured::{Effort, Measured};
 use super::tally::{Pace, Tally};
-use crate::failure::Failure;
 
 /// How often to check for a signal while connecting.
 const CONNECT_STEP_NS: u64 = 100 * Nanos::MILLISECOND;
@@ -43,7 +43,7 @@ impl Generator {
     }
 
     fn open(&mut self, config: &ClientConfig, stop: &AtomicBool) -> Result<(), Failure> {
-        let failed = |what| Failure::Child { verb: "connecting", what };
+        let failed = |what| Failure::during("connecting", what);
         let mut session = config.polled_client().map_err(|error| failed(error.to_string()))?;
         let deadline = HostClock.now().plus(self.timeout_ns);
         while !stop.load(Ordering::Relaxed) {
@@ -63,7 +63,7 @@ impl Generator {
                 Err(error) => return Err(failed(error.to_string())),
             }
         }
-        Err(Failure::Interrupted)
+        Err(Failure::interrupted())
     }
 
     /// Runs one rate. After an aborted one, commands may be in flight, so no other rate may follow.
@@ -106,7 +106,7 @@ impl Generator {
                 refusal.is_none()
             });
             if let Some(refusal @ Refusal::TooLong { .. }) = refusal {
-                return Err(Failure::Usage(format!("{refusal} (group.command_bytes_max)")));
+                return Err(Failure::usage(format!("{refusal} (group.command_bytes_max)")));
             }
             if queued {
                 session.client.flush(now);

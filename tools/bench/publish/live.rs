@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::cli::failure::Failure;
 use quorate::client::{Client, ClientState};
 use quorate::io::clock::HostClock;
 use quorate::io::net::udp::UdpNetwork;
@@ -14,7 +15,6 @@ use super::service::{command, sequence_of};
 use super::{check, timed};
 use crate::commit::{connect, failed};
 use crate::distribution::Distribution;
-use crate::failure::Failure;
 use crate::load::UNANSWERED_MAX;
 use crate::output::When;
 use crate::rounds::Plan;

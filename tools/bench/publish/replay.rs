@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::cli::failure::Failure;
 use quorate::io::process::run_on;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::Subscriber;
@@ -15,7 +16,6 @@ use quorate::subscribe::Subscriber;
 use super::check;
 use super::service::sequence_of;
 use crate::commit::failed;
-use crate::failure::Failure;
 
 /// Lets the nodes finish writing the log and the messages.
 const SETTLE: Duration = Duration::from_millis(300);

@@ -20,6 +20,7 @@ use ratatui::{TerminalOptions, Viewport};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
+use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::text::escape;
 
@@ -27,7 +28,6 @@ use self::browser::Browser;
 use self::terminal::Terminal;
 use crate::args::Source;
 use crate::dump::Look;
-use crate::failure::{Exit, Failure, with_output};
 use crate::render::json_line;
 use crate::tail::REST_PER_LOOK;
 
@@ -100,7 +100,7 @@ fn size(text: &str) -> Result<Rect, String> {
         .ok_or_else(|| "expected COLUMNSxLINES, such as 80x24, each from 1 to 1000".to_owned())
 }
 
-pub(crate) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Outcome {
     let (reader, json) = (args.source.open()?, args.source.json);
     args.look.decode(&args.source, false, |show| {
 let mut browser = Browser::new(reader, escape::path(args.source.path()).into(), show);

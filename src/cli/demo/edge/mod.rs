@@ -20,10 +20,11 @@ use quorate::runtime::terminal::with_stdout;
 
 use self::devices::{Devices, drivers};
 use self::wire::wire;
-use super::group::{ASK_INTERVAL, Group, PATIENCE, failed, this_program};
+use super::group::{ASK_INTERVAL, Group, PATIENCE, this_program};
 use super::kill::leader;
-use super::{Args, DemoError, check};
+use super::{Args, check};
 use crate::cli::cluster::status::request;
+use crate::cli::failure::{Failure, Outcome};
 
 /// Silence after which the group takes over: the shortest that there is.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,11 +40,11 @@ const MODULES: [(&str, &str); 2] = [("lamp", "device"), ("rules", "logic")];
 enum End {
     /// A promise was not kept: it is on the list.
     Broken,
-    Failed(DemoError),
+    Failed(Failure),
 }
 
-impl From<DemoError> for End {
-    fn from(error: DemoError) -> Self {
+impl From<Failure> for End {
+    fn from(error: Failure) -> Self {
         Self::Failed(error)
     }
 }
@@ -66,14 +67,12 @@ struct Demo<'a> {
 }
 
 /// Plays it; returns the exit code.
-pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Result<u8, DemoError> {
+pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Outcome {
     let group = Group::start_with_edges(args, seed, |folder| drivers(folder, "group"))?;
     let cut = Arc::new(AtomicBool::new(false));
     let doors = group.doors().iter().enumerate();
     let wires = doors.map(|(node, door)| Ok(format!("{node}={}", wire(*door, &cut)?)));
-    let wires = wires
-        .collect::<std::io::Result<_>>()
-        .map_err(|error| failed("starting a proxy", &error))?;
+    let wires = wires.collect::<std::io::Result<_>>().map_err(Failure::host("starting a proxy"))?;
     let mut demo = Demo {
         group,
         stop,
@@ -303,16 +302,16 @@ impl Demo<'_> {
         let mut command = this_program()?;
         command.args(["location", "--json", "--config"]);
         command.arg(self.file(&format!("node-{leader}.toml"))).args(args);
-        let output = command.output().map_err(|error| failed("quorate location", &error))?;
+        let output = command.output().map_err(Failure::host("quorate location"))?;
         if !output.status.success() {
             let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Err(DemoError::Failed(why).into());
+            return Err(Failure::failed(why).into());
         }
         Ok(serde_json::from_slice::<Stored<()>>(&output.stdout).unwrap_or_default().in_charge)
     }
 
     fn start_edge(&mut self) -> Result<(), End> {
-        let error = |error| failed("starting an edge", &error);
+        let error = Failure::host("starting an edge");
         let trust = self.file("trust.pem");
         if !trust.exists() {
             let mut cert = this_program()?;
@@ -332,10 +331,10 @@ impl Demo<'_> {
     }
 
     /// What a power switch does to it.
-    fn end_edge(&mut self) -> Result<(), DemoError> {
+    fn end_edge(&mut self) -> Result<(), Failure> {
         if let Some(mut edge) = self.edge.take() {
             let ended = edge.kill().and_then(|()| edge.wait());
-            ended.map_err(|error| failed("killing the edge", &error))?;
+            ended.map_err(Failure::host("killing the edge"))?;
         }
         Ok(())
     }
