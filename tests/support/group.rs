@@ -1,21 +1,22 @@
-//! A group of real `quorate node` processes on loopback, for one test: founded by `quorate init`, ended and removed with
-//! the test, whatever becomes of it.
+//! A cluster of real `quorate node` processes on loopback, for one test. `quorate init` creates it. It is
+//! killed and removed when the test ends, also after a failure.
 #![allow(dead_code)] // each test program uses a part of it
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate::cli::launcher::{self, Process};
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate::frame::Kind;
 use quorate::frame::payload::CommandPrefix;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
-use quorate::runtime::config::{Layers, Settings, VARIABLE_PREFIX};
+use quorate::runtime::config::{Layers, Settings};
 use quorate::runtime::{ConnectOptions, HostClient, ask, state_limits};
 use quorate::service::{BuiltIn, Service};
 use quorate::session::State;
@@ -27,7 +28,7 @@ use zerocopy::FromBytes;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What every group here has, unless its test says otherwise: room for a few clients, since each start fills all there is.
+/// Default settings with room for only a few clients, because a node touches all that memory when it starts.
 const LIGHT: [&str; 3] = [
     "group.sessions_max=64",
     "group.reply_bytes_total=4194304",
@@ -87,24 +88,12 @@ pub(crate) fn quorate() -> Command {
 
 /// The same for another build of the program.
 pub(crate) fn quorate_at(program: &Path) -> Command {
-    without_variables(Command::new(program))
+    launcher::command(program)
 }
 
-/// The same in a network namespace: `ip` becomes it.
+/// The program in a network namespace.
 pub(crate) fn quorate_on(host: &str) -> Command {
-    let mut command = Command::new("ip");
-    command.args(["netns", "exec", host, env!("CARGO_BIN_EXE_quorate")]);
-    without_variables(command)
-}
-
-fn without_variables(mut command: Command) -> Command {
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with(VARIABLE_PREFIX) {
-            command.env_remove(name);
-        }
-    }
-    command.stdin(Stdio::null());
-    command
+    launcher::command_in(host, env!("CARGO_BIN_EXE_quorate"))
 }
 
 pub(crate) fn out(output: &Output) -> String {
@@ -125,8 +114,8 @@ pub(crate) fn market_data(name: &str) -> Option<PathBuf> {
     path.exists().then_some(path)
 }
 
-/// Ports that no other group takes, also while the nodes of this one are down: below those that the host gives to
-/// whoever asks for any. Whoever listens at the first one has them all.
+/// A range of ports below the ephemeral ones, reserved for one cluster even while its nodes are down.
+/// Listening on the first port is the lock on the range.
 struct Ports {
     lock: TcpListener,
     given: AtomicU16,
@@ -149,7 +138,7 @@ impl Ports {
         let lock = locks.next().expect("fewer groups run at once");
         Self { lock, given: AtomicU16::new(0) }
     }
-    /// The first of so many.
+    /// Takes `count` ports, and returns the first.
     fn take(&self, count: u16) -> u16 {
         let given = self.given.fetch_add(count, Ordering::Relaxed);
         assert!(given + count < PORTS, "there are ports left");
@@ -171,7 +160,7 @@ pub(crate) struct Group {
 pub(crate) struct Node {
     pub(crate) file: PathBuf,
     pub(crate) settings: Settings,
-    process: Option<Child>,
+    process: Process,
 }
 
 impl Group {
@@ -202,11 +191,8 @@ impl Group {
         if init.get_args().any(|argument| argument == "--nodes") {
             init.args(["--base-port", &ports.take(2 * nodes + 1).to_string()]);
         }
-        for pair in LIGHT.iter().chain(CALM).chain(set) {
-            init.args(["--set", pair]);
-        }
-        let output = init.output().unwrap();
-        assert!(output.status.success(), "{}", err(&output));
+        launcher::set(&mut init, LIGHT.iter().chain(CALM).chain(set));
+        launcher::run("quorate init", &mut init).unwrap();
         let mut group = Self { nodes: Vec::new(), folder, hot, hosts, ports };
         (0..nodes).for_each(|node| group.add_node(node));
         group
@@ -216,7 +202,11 @@ impl Group {
     pub(crate) fn of_files(folder: Folder, files: &[&str]) -> Self {
         let node = |name: &&str| {
             let file = folder.path().join(name);
-            Node { settings: Layers::new().file(&file).check().unwrap(), file, process: None }
+            Node {
+                settings: Layers::new().file(&file).check().unwrap(),
+                file,
+                process: Process::default(),
+            }
         };
         let (nodes, hot) = (files.iter().map(node).collect(), Folder::below(folder.path()));
         Self { nodes, folder, hot, hosts: Vec::new(), ports: Ports::reserve() }
@@ -238,10 +228,9 @@ impl Group {
             let authority = file.with_file_name("authority.pem");
             let mut cert = quorate();
             cert.args(["cert", "node", "--config"]).arg(&file).arg("--authority").arg(authority);
-            let output = cert.output().unwrap();
-            assert!(output.status.success(), "{}", err(&output));
+            launcher::run("quorate cert node", &mut cert).unwrap();
         }
-        self.nodes.push(Node { file, settings, process: None });
+        self.nodes.push(Node { file, settings, process: Process::default() });
     }
 
     /// Founds a group and starts it.
@@ -335,14 +324,10 @@ impl Group {
     /// Starts a node with `command`, which runs some build of `quorate` and has no subcommand yet.
     pub(crate) fn start_node_as(&mut self, node: usize, mut command: Command, set: &[&str]) {
         let log = File::options().create(true).append(true).open(self.stderr_file(node)).unwrap();
-        command.args(["node", "--with-parent", &std::process::id().to_string(), "--config"]);
-        command.arg(&self.nodes[node].file);
-        for pair in set {
-            command.args(["--set", pair]);
-        }
-        let process = command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        let before = self.nodes[node].process.replace(process);
-        assert!(before.is_none(), "node {node} runs already");
+        let Node { file, process, .. } = &mut self.nodes[node];
+        assert!(process.id().is_none(), "node {node} runs already");
+        *process =
+            Process::start_node(command.stdout(Stdio::null()).stderr(log), file, set).unwrap();
     }
 
     /// What the node wrote to stderr, over all its lives.
@@ -365,10 +350,10 @@ impl Group {
         self.flush_events(node);
         fs::read_to_string(self.data(node).join("events.jsonl")).unwrap_or_default()
     }
-    /// How often it has said `code` by now. What it answers and does runs ahead of what it says: who has answered twice more has
-    /// said all that was to be said before.
+    /// How many events with `code` a node has logged. An event may follow the action that it reports, so
+    /// this first waits for two more status replies.
     pub(crate) fn events_with(&self, node: usize, code: &str) -> usize {
-        if self.nodes[node].process.is_some() {
+        if self.nodes[node].process.id().is_some() {
             let _ = (self.status(node), self.status(node));
         }
         let code = format!("\"code\":\"{code}\"");
@@ -388,14 +373,13 @@ impl Group {
         }
     }
 
-    /// What a power switch does to a process.
+    /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: usize) {
-        let mut process = self.nodes[node].process.take().expect("it runs");
-        process.kill().unwrap();
-        process.wait().unwrap();
+        assert!(self.nodes[node].process.id().is_some(), "node {node} is not running");
+        self.nodes[node].process.kill();
     }
     pub(crate) fn process(&self, node: usize) -> u32 {
-        self.nodes[node].process.as_ref().expect("it runs").id()
+        self.nodes[node].process.id().expect("it runs")
     }
     pub(crate) fn signal(&self, node: usize, signal: &str) {
         send_signal(self.process(node), signal);
@@ -427,23 +411,13 @@ impl Group {
     }
     /// Waits until a node has ended by itself.
     pub(crate) fn wait_end(&mut self, node: usize) -> ExitStatus {
-        let mut process = self.nodes[node].process.take().expect("it runs");
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = process.try_wait().unwrap() {
-                return status;
-            }
-            if Instant::now() > deadline {
-                let _ = process.kill();
-                let _ = process.wait();
-                panic!("node {node} does not end:\n{}", self.told(node));
-            }
-            std::thread::sleep(ASK_INTERVAL);
-        }
+        let status = self.nodes[node].process.wait_until(Instant::now() + PATIENCE);
+        self.nodes[node].process.kill();
+        status.unwrap_or_else(|| panic!("node {node} does not end:\n{}", self.told(node)))
     }
 
     pub(crate) fn runs(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].process.is_some())
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].process.id().is_some())
     }
     /// The status of a node, taken when the node has written all its events so far.
     pub(crate) fn status(&self, node: usize) -> Option<Value> {
@@ -462,8 +436,8 @@ impl Group {
     }
     /// Waits until a running node has written its queued events. A suspended node is not asked.
     fn flush_events(&self, node: usize) {
-        let Some(process) = &self.nodes[node].process else { return };
-        let stat = fs::read_to_string(format!("/proc/{}/stat", process.id())).unwrap_or_default();
+        let Some(process) = self.nodes[node].process.id() else { return };
+        let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
         if !stat.contains(") T ") && !std::thread::panicking() {
             self.status(node);
         }
@@ -487,7 +461,7 @@ impl Group {
                 return statuses;
             }
             for node in running {
-                let ended = self.nodes[node].process.as_mut().unwrap().try_wait().unwrap();
+                let ended = self.nodes[node].process.take_exit();
                 assert!(ended.is_none(), "node {node}: {ended:?}\n{}", self.told(node));
             }
             assert!(
@@ -549,12 +523,7 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(process) = &mut node.process {
-                let _ = process.kill();
-                let _ = process.wait();
-            }
-        }
+        self.nodes.iter_mut().for_each(|node| node.process.kill());
         // A race does not fail again on request, so a failed test shows what its nodes reported.
         for node in (0..self.nodes.len()).filter(|_| std::thread::panicking()) {
             let told = fs::read_to_string(self.stderr_file(node)).unwrap_or_default();

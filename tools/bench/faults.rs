@@ -157,10 +157,10 @@ impl<'a> FaultInjector<'a> {
         let another = |statuses: &[Value]| self::leader(statuses).filter(|other| *other != leader);
         match kind {
             Kind::Kill => {
-                self.group.kill(leader)?;
+                self.group.kill(leader);
                 self.wait_for("another leader", &[leader], another)?;
                 self.mark("another leads");
-                self.group.start_again(leader)
+                self.group.start_node(leader)
             }
             Kind::Pause => {
                 self.group.signal(leader, "STOP")?;

@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use quorate::cli::failure::Failure;
+use quorate::cli::launcher::{self, Process};
 use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
 use quorate::io::memory::shared_page::SharedReader;
 use quorate::io::process::{die_with_parent, run_on};
@@ -22,10 +23,8 @@ use crate::uses::Uses;
 /// Hidden subcommand: sets the parent-death signal and CPU affinity, then executes another program.
 pub(crate) const BECOME: &str = "bench-become";
 
-/// Environment variables with this prefix would change the nodes' configuration, so they are removed.
-const VARIABLE_PREFIX: &str = "QUORATE_";
 /// Bytes from the end of a node's output to show when it exits.
-const TALK_BYTES: usize = 2_000;
+const OUTPUT_BYTES: usize = 2_000;
 
 /// The arguments of [`BECOME`].
 #[derive(Clone, Debug, clap::Args)]
@@ -74,18 +73,10 @@ pub(crate) struct GroupSettings {
 /// A running cluster. Dropping it kills its nodes and removes its directories.
 pub(crate) struct Group {
     settings: GroupSettings,
-    nodes: Vec<Node>,
+    nodes: Vec<Process>,
     data: Scratch,
-    /// Held for its `Drop`, which runs after the nodes are killed.
-    _hot: Option<Scratch>,
-}
-
-struct Node {
-    process: Child,
-    /// Killed on purpose, so its exit is not a failure.
-    killed: bool,
-    arguments: Vec<OsString>,
-    talk: PathBuf,
+    /// Dropped after the nodes are killed.
+    hot: Option<Scratch>,
 }
 
 impl Group {
@@ -95,27 +86,10 @@ impl Group {
         let memory = Path::new(MEMORY_DIRECTORY);
         let hot = memory.is_dir().then(|| Scratch::new(memory)).transpose()?;
         found(settings, data.path())?;
-        let mut nodes = Vec::new();
-        for number in 0..settings.nodes {
-            let mut arguments: Vec<OsString> = vec!["node".into(), "--config".into()];
-            arguments.push(data.path().join(format!("node-{number}.toml")).into());
-            if let Some(hot) = &hot {
-                let place = hot.path().join(format!("node-{number}"));
-                arguments.push("--set".into());
-                arguments.push(setting("node.hot_dir", place.as_os_str()));
-            }
-            if !settings.cpus.is_empty() {
-                let cpu = settings.cpus[(1 + number) % settings.cpus.len()];
-                arguments.push("--set".into());
-                arguments.push(setting("threads.core.cpu", cpu.to_string()));
-            }
-            for (key, values) in &settings.each {
-                arguments.extend(["--set".into(), setting(key, &values[number])]);
-            }
-            let talk = data.path().join(format!("node-{number}.talk"));
-            nodes.push(Node::start(settings, number, arguments, talk)?);
-        }
-        Ok(Self { settings: settings.clone(), nodes, data, _hot: hot })
+        let nodes = (0..settings.nodes).map(|_| Process::default()).collect();
+        let mut group = Self { settings: settings.clone(), nodes, data, hot };
+        (0..settings.nodes).try_for_each(|number| group.start_node(number))?;
+        Ok(group)
     }
 
     /// The namespaces of its nodes, if they have any.
@@ -153,96 +127,71 @@ impl Group {
     }
 
     /// Kills a node with SIGKILL and waits for it.
-    pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
-        let node = &mut self.nodes[number];
-        node.killed = true;
-        node.process.kill().map_err(Failure::host("killing a node"))?;
-        node.process.wait().map_err(Failure::host("waiting for a node"))?;
+    pub(crate) fn kill(&mut self, number: usize) {
+        self.nodes[number].kill();
+    }
+
+    /// Starts a node that is not running.
+    pub(crate) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
+        let GroupSettings { program, node_program, hosts, allowed, cpus, each, .. } =
+            &self.settings;
+        let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
+        let mut command = match hosts {
+            Some(hosts) => launcher::command_in(&hosts.name(number), this),
+            None => launcher::command(this),
+        };
+        command.args([BECOME, "--parent", &std::process::id().to_string()]);
+        if !allowed.is_empty() {
+            let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
+            command.args(["--cpus", &allowed.join(",")]);
+        }
+        command.arg("--").arg(node_program.as_ref().unwrap_or(program));
+        let file =
+            File::create(self.output_of(number)).map_err(Failure::host("creating a file"))?;
+        command.stdout(file.try_clone().map_err(Failure::host("creating a file"))?).stderr(file);
+
+        let mut set = Vec::new();
+        if let Some(hot) = &self.hot {
+            set.push(setting("node.hot_dir", hot.path().join(format!("node-{number}"))));
+        }
+        if !cpus.is_empty() {
+            set.push(setting("threads.core.cpu", cpus[(1 + number) % cpus.len()].to_string()));
+        }
+        set.extend(each.iter().map(|(key, values)| setting(key, &values[number])));
+        self.nodes[number] = Process::start_node(&mut command, &self.config_of(number), set)?;
         Ok(())
     }
 
-    /// Starts a node that was killed.
-    pub(crate) fn start_again(&mut self, number: usize) -> Result<(), Failure> {
-        let Node { arguments, talk, .. } = &self.nodes[number];
-        let node = Node::start(&self.settings, number, arguments.clone(), talk.clone())?;
-        self.nodes[number] = node;
-        Ok(())
+    /// The file with a node's stdout and stderr.
+    fn output_of(&self, number: usize) -> PathBuf {
+        self.data.path().join(format!("node-{number}.out"))
     }
 
     /// Each node's resource usage; `None` for a node that is not running.
     pub(crate) fn uses(&self) -> Vec<Option<Uses>> {
-        let of = |(number, node): (usize, &Node)| {
-            Uses::read(node.process.id(), &self.data.path().join(format!("node-{number}")))
+        let of = |(number, node): (usize, &Process)| {
+            Uses::read(node.id()?, &self.data.path().join(format!("node-{number}")))
         };
         self.nodes.iter().enumerate().map(of).collect()
     }
 
     /// Sends a signal to a node's process.
     pub(crate) fn signal(&self, number: usize, signal: &str) -> Result<(), Failure> {
+        let process = self.nodes[number].id();
+        let process = process.ok_or_else(|| Failure::during("kill", "the node is not running"))?;
         let mut kill = Command::new("kill");
-        kill.arg(format!("-{signal}")).arg(self.nodes[number].process.id().to_string());
-        let status = kill.status().map_err(Failure::host("starting kill"))?;
-        if status.success() {
-            return Ok(());
-        }
-        Err(Failure::during("kill", format!("signal {signal}: {status}")))
+        launcher::run("kill", kill.args([format!("-{signal}"), process.to_string()])).map(drop)
     }
 
     /// Fails if a node has exited unexpectedly. The error includes the end of its output.
     pub(crate) fn check(&mut self) -> Result<(), Failure> {
-        for (number, node) in self.nodes.iter_mut().enumerate().filter(|(_, node)| !node.killed) {
-            let status = node.process.try_wait().map_err(Failure::host("waiting for a node"))?;
-            if let Some(status) = status {
-                let talk = fs::read(&node.talk).unwrap_or_default();
-                let talk = String::from_utf8_lossy(&talk[talk.len().saturating_sub(TALK_BYTES)..]);
-                let what = format!("node {number} exited ({status}): {}", talk.trim());
-                return Err(Failure::during("quorate node", what));
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Node {
-    fn start(
-        settings: &GroupSettings,
-        number: usize,
-        arguments: Vec<OsString>,
-        talk: PathBuf,
-    ) -> Result<Self, Failure> {
-        let file = File::create(&talk).map_err(Failure::host("creating a file"))?;
-        let again = file.try_clone().map_err(Failure::host("creating a file"))?;
-        let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-        let mut command = match &settings.hosts {
-            // `ip netns exec` also executes the program in place, so the process id stays the same.
-            Some(hosts) => {
-                let mut command = Command::new("ip");
-                command.args(["netns", "exec", &hosts.name(number)]).arg(this);
-                command
-            }
-            None => Command::new(this),
-        };
-        command.args([BECOME, "--parent", &std::process::id().to_string()]);
-        if !settings.allowed.is_empty() {
-            let cpus: Vec<String> = settings.allowed.iter().map(ToString::to_string).collect();
-            command.args(["--cpus", &cpus.join(",")]);
-        }
-        command
-            .arg("--")
-            .arg(settings.node_program.as_ref().unwrap_or(&settings.program))
-            .args(&arguments);
-        without_variables(&mut command);
-        command.stdin(Stdio::null()).stdout(file).stderr(again);
-        let process = command.spawn().map_err(Failure::host("starting a node"))?;
-        Ok(Self { process, killed: false, arguments, talk })
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // Both calls fail only if the process has already exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let mut nodes = self.nodes.iter_mut().enumerate();
+        let exited = nodes.find_map(|(number, node)| Some((number, node.take_exit()?)));
+        let Some((number, status)) = exited else { return Ok(()) };
+        let output = fs::read(self.output_of(number)).unwrap_or_default();
+        let end = String::from_utf8_lossy(&output[output.len().saturating_sub(OUTPUT_BYTES)..]);
+        let cause = format!("node {number} exited ({status}): {}", end.trim());
+        Err(Failure::during("quorate node", cause))
     }
 }
 
@@ -277,7 +226,7 @@ pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
 
 fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     let [leader, follower] = &settings.durability;
-    let mut command = Command::new(&settings.program);
+    let mut command = launcher::command(&settings.program);
     command.args(["init", "--service", "echo"]);
     match &settings.hosts {
         Some(hosts) => {
@@ -298,19 +247,9 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
         ("threads.idle", &settings.idle),
         ("group.session_in_flight_max", &unanswered_max),
     ];
-    for (key, value) in
-        fixed.into_iter().chain(settings.also.iter().map(|(key, value)| (*key, value)))
-    {
-        command.arg("--set").arg(setting(key, value));
-    }
-    command.arg("--dir").arg(dir);
-    without_variables(&mut command);
-    let output = command.output().map_err(Failure::host("starting quorate init"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let what = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(Failure::during("quorate init", what))
+    let all = fixed.into_iter().chain(settings.also.iter().map(|(key, value)| (*key, value)));
+    launcher::set(&mut command, all.map(|(key, value)| setting(key, value)));
+    launcher::run("quorate init", command.arg("--dir").arg(dir)).map(drop)
 }
 
 fn setting(key: &str, value: impl AsRef<std::ffi::OsStr>) -> OsString {
@@ -318,12 +257,4 @@ fn setting(key: &str, value: impl AsRef<std::ffi::OsStr>) -> OsString {
     text.push("=");
     text.push(value);
     text
-}
-
-fn without_variables(command: &mut Command) {
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with(VARIABLE_PREFIX) {
-            command.env_remove(name);
-        }
-    }
 }

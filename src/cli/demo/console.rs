@@ -1,7 +1,7 @@
 //! `quorate demo --console`: keeps a group and one edge under load, for a look at the web console.
 
 use std::fs;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,7 +12,6 @@ use quorate::runtime::admin::operator_file::OperatorFile;
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::with_stdout;
 use quorate::runtime::{ConnectOptions, HostClient};
-use quorate::text::escape;
 use quorate::types::Nanos;
 use serde_json::json;
 
@@ -21,6 +20,7 @@ use super::kill::leader;
 use super::load::Source;
 use super::{Args, check};
 use crate::cli::failure::{Failure, Outcome};
+use crate::cli::launcher::{self, Process};
 
 const LOCATION: &str = "london";
 /// How long a node that has exited stays down.
@@ -48,7 +48,7 @@ pub(super) fn run(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> 
         thread::sleep(ASK_INTERVAL);
     };
     let secret = issue_credential(&group, first_leader)?;
-    let _edge = Edge::start(&group, first_leader)?;
+    let _edge = start_edge(&group, first_leader)?;
     let code = announce(args, &group, first_leader, &secret);
     if code != EXIT_DONE {
         return Ok(code);
@@ -73,12 +73,7 @@ pub(super) fn run(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> 
 /// Runs a subcommand with the configuration of `node`.
 fn run_on(group: &Group, node: usize, mut command: Command) -> Result<(), Failure> {
     command.arg("--config").arg(group.folder().join(format!("node-{node}.toml")));
-    let output = command.output().map_err(Failure::host("running a subcommand"))?;
-    if !output.status.success() {
-        let why = String::from_utf8_lossy(&output.stderr);
-        return Err(Failure::failed(escape::text(why.trim()).into_owned()));
-    }
-    Ok(())
+    launcher::run("setting up the demo", &mut command).map(drop)
 }
 
 /// Returns the secret of a new operator with every role.
@@ -163,30 +158,16 @@ fn send(
     Ok(())
 }
 
-/// The edge of the demo's location. It runs no modules. Dropping it ends the process.
-struct Edge(Child);
-
-impl Edge {
-    fn start(group: &Group, leader: usize) -> Result<Self, Failure> {
-        let site = group.folder().join(LOCATION);
-        let mut create = this_program()?;
-        create.args(["cert", "site", LOCATION, "--to"]).arg(&site);
-        run_on(group, leader, create)?;
-        let doors = group.doors().iter().enumerate();
-        let nodes: Vec<_> = doors.map(|(node, door)| format!("{node}={door}")).collect();
-        let mut edge = this_program()?;
-        edge.args(["edge", LOCATION, "--log-mib", "0", "--nodes", &nodes.join(",")]);
-        edge.args(["--with-parent", &std::process::id().to_string()]);
-        edge.arg("--data-dir").arg(&site).arg("--secret-file").arg(site.join("secret"));
-        edge.arg("--trust").arg(site.join("trust.pem")).stdin(Stdio::null()).stdout(Stdio::null());
-        edge.spawn().map(Self).map_err(Failure::host("starting an edge"))
-    }
-}
-
-impl Drop for Edge {
-    fn drop(&mut self) {
-        // Both fail only if the edge has already exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts the edge of the demo's location. It runs no modules.
+fn start_edge(group: &Group, leader: usize) -> Result<Process, Failure> {
+    let site = group.folder().join(LOCATION);
+    let mut create = this_program()?;
+    create.args(["cert", "site", LOCATION, "--to"]).arg(&site);
+    run_on(group, leader, create)?;
+    let doors = group.doors().iter().enumerate();
+    let nodes: Vec<_> = doors.map(|(node, door)| format!("{node}={door}")).collect();
+    let mut edge = this_program()?;
+    edge.args(["edge", LOCATION, "--log-mib", "0", "--nodes", &nodes.join(",")]);
+    edge.arg("--data-dir").arg(&site).arg("--secret-file").arg(site.join("secret"));
+    Process::start(edge.arg("--trust").arg(site.join("trust.pem")).stdout(Stdio::null()))
 }

@@ -4,41 +4,41 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
-use quorate::runtime::config::{Layers, Settings, VARIABLE_PREFIX};
+use quorate::runtime::config::{Layers, Settings};
 use quorate::text::escape;
 
 use super::{Args, check};
 use crate::cli::cluster::init::free_doors;
 use crate::cli::cluster::status::request;
 use crate::cli::failure::Failure;
+use crate::cli::launcher::{self, Process};
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-/// How often they are asked.
+/// How often the nodes are asked for their status.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A running group. Dropping it ends the nodes and removes their folders.
+/// A running cluster. Dropping it kills the nodes and removes their directories.
 pub(super) struct Group {
     nodes: Vec<Node>,
     folder: PathBuf,
     hot: PathBuf,
     keep: bool,
-    /// Where nodes let edges in, and their programs for modules.
+    /// Each node's listen address for edges, and the drivers file of their modules.
     edges: Option<(Vec<SocketAddr>, PathBuf)>,
     /// The HTTP address of each node; empty without `--console`.
     consoles: Vec<SocketAddr>,
 }
 
 struct Node {
-    /// None while it is dead.
-    process: Option<Child>,
+    process: Process,
     settings: Settings,
 }
 
@@ -47,7 +47,7 @@ impl Group {
         Self::new(args, seed)?.start_all(args)
     }
 
-    /// Its nodes let edges in, and have programs for modules: `drivers` writes that file.
+    /// Starts a cluster that accepts edges. `drivers` writes the drivers file into the given directory.
     pub(super) fn start_with_edges(
         args: &Args,
         seed: u64,
@@ -62,7 +62,7 @@ impl Group {
         group.start_all(args)
     }
 
-    /// Where its nodes let edges in.
+    /// Each node's listen address for edges.
     pub(super) fn doors(&self) -> &[SocketAddr] {
         self.edges.as_ref().map_or(&[], |(doors, _)| doors)
     }
@@ -109,24 +109,19 @@ impl Group {
 
     /// The process id of a running node.
     pub(super) fn process(&self, number: usize) -> Option<u32> {
-        self.nodes[number].process.as_ref().map(Child::id)
+        self.nodes[number].process.id()
     }
 
     /// The nodes that have exited since the last call.
     pub(super) fn take_exited(&mut self) -> Vec<usize> {
-        let has_exited = |process: &mut Child| matches!(process.try_wait(), Ok(Some(_)));
         let nodes = self.nodes.iter_mut().enumerate();
-        nodes
-            .filter_map(|(number, node)| node.process.take_if(has_exited).map(|_| number))
-            .collect()
+        nodes.filter_map(|(number, node)| node.process.take_exit().map(|_| number)).collect()
     }
 
     /// Fails if a node has exited.
     pub(super) fn check(&mut self) -> Result<(), Failure> {
         for (number, node) in self.nodes.iter_mut().enumerate() {
-            if let Some(process) = &mut node.process
-                && let Ok(Some(status)) = process.try_wait()
-            {
+            if let Some(status) = node.process.take_exit() {
                 let events = node.settings.node.data_dir.join("events.jsonl");
                 let last = fs::read_to_string(events).unwrap_or_default();
                 let last = last.lines().last().unwrap_or("no events were logged");
@@ -141,19 +136,15 @@ impl Group {
 
     /// The status of each running node.
     pub(super) fn statuses(&self) -> Vec<Value> {
-        let running = self.nodes.iter().filter(|node| node.process.is_some());
+        let running = self.nodes.iter().filter(|node| node.process.id().is_some());
         running
             .filter_map(|node| request(&node.settings.node.admin_socket, "status").ok())
             .collect()
     }
 
     /// Sends SIGKILL to a node, and waits for it to exit.
-    pub(super) fn kill(&mut self, number: usize) -> Result<(), Failure> {
-        if let Some(mut process) = self.nodes[number].process.take() {
-            process.kill().map_err(Failure::host("killing a node"))?;
-            process.wait().map_err(Failure::host("waiting for a node"))?;
-        }
-        Ok(())
+    pub(super) fn kill(&mut self, number: usize) {
+        self.nodes[number].process.kill();
     }
 
     /// Starts a node that was killed.
@@ -176,7 +167,7 @@ impl Group {
             let settled = statuses.len() == self.nodes.len()
                 && statuses.iter().all(|status| applied(status) == tail);
             if settled || Instant::now() > deadline {
-                return Ok(statuses); // the logs tell whether it is the truth
+                return Ok(statuses); // a node that lags is reported when the logs are compared
             }
             std::thread::sleep(ASK_INTERVAL);
         }
@@ -192,22 +183,12 @@ impl Group {
         }
         let deadline = Instant::now() + PATIENCE;
         for (number, node) in self.nodes.iter_mut().enumerate() {
-            let Some(process) = &mut node.process else { continue };
-            loop {
-                match process.try_wait() {
-                    Ok(Some(status)) if status.success() => break,
-                    Ok(Some(status)) => {
-                        return Err(Failure::failed(format!(
-                            "node {number} failed while stopping ({status})"
-                        )));
-                    }
-                    Ok(None) if Instant::now() < deadline => std::thread::sleep(ASK_INTERVAL),
-                    Ok(None) => {
-                        return Err(Failure::failed(format!("node {number} did not stop in time")));
-                    }
-                    Err(error) => return Err(Failure::during("waiting for a node", error)),
-                }
-            }
+            let why = match node.process.wait_until(deadline) {
+                Some(status) if !status.success() => format!("failed while stopping ({status})"),
+                None if node.process.id().is_some() => "did not stop in time".to_owned(),
+                _ => continue,
+            };
+            return Err(Failure::failed(format_args!("node {number} {why}")));
         }
         Ok(())
     }
@@ -230,7 +211,7 @@ impl Group {
             set.push(("retention.size_bytes", "256MiB".to_owned()));
         }
         if args.edge || args.console {
-            // Each new leader waits for the edge anew, and this story is not about a host that halts.
+            // Avoid elections on a busy host: each new leader restarts the timeout for the edge.
             set.push(("timing.leader_timeout_ms", "1000".to_owned()));
             set.push(("timing.session_timeout_min_ms", "2000".to_owned()));
         }
@@ -240,28 +221,17 @@ impl Group {
             set.push(("faults.reorder_ms", args.reorder_ms.to_string()));
             set.push(("faults.seed", seed.to_string()));
         }
-        for (key, value) in set {
-            command.arg("--set").arg(format!("{key}={value}"));
-        }
-        let output = command.output().map_err(Failure::host("starting quorate init"))?;
-        if output.status.success() {
-            return Ok(());
-        }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let message = stderr.strip_prefix("quorate: ").unwrap_or(&stderr);
-        let lines: Vec<_> = message.lines().map(escape::text).collect();
-        Err(Failure::usage(lines.join("\n")))
+        launcher::set(&mut command, set.iter().map(|(key, value)| format!("{key}={value}")));
+        launcher::run("quorate init", &mut command).map(drop).map_err(Failure::usage)
     }
 
     fn start_node(&self, number: usize) -> Result<Node, Failure> {
         let file = self.folder.join(format!("node-{number}.toml"));
         let hot = self.hot.join(format!("node-{number}"));
-        let hot = format!("node.hot_dir={}", hot.display());
-        let settings = Layers::new().file(&file).check();
-        let settings = settings.map_err(|errors| Failure::failed(errors.to_string()))?;
+        let settings = Layers::new().file(&file).check().map_err(Failure::failed)?;
         let mut command = this_program()?;
-        command.args(["node", "--quiet", "--with-parent", &std::process::id().to_string()]);
-        command.arg("--config").arg(&file).args(["--set", &hot]);
+        command.args(["node", "--quiet", "--config"]).arg(&file);
+        command.args(["--set", &format!("node.hot_dir={}", hot.display())]);
         if let Some((doors, drivers)) = &self.edges {
             command.args(["--set", &format!("edge.listen={}", doors[number])]);
             command.args(["--set", &format!("edge.drivers={}", drivers.display())]);
@@ -269,20 +239,14 @@ impl Group {
         if let Some(address) = self.consoles.get(number) {
             command.args(["--set", &format!("http.listen={address}")]);
         }
-        command.stdin(Stdio::null()).stdout(Stdio::null());
-        let process = command.spawn().map_err(Failure::host("starting a node"))?;
-        Ok(Node { process: Some(process), settings })
+        Ok(Node { process: Process::start(command.stdout(Stdio::null()))?, settings })
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
-        for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
-            // Both fail only when it has ended already, which is what is wanted.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-        // What cannot be removed is not worth hiding the result for.
+        self.nodes.clear();
+        // A failure to clean up must not hide the result.
         let _ = fs::remove_dir_all(&self.hot);
         if !self.keep {
             let _ = fs::remove_dir_all(&self.folder);
@@ -290,14 +254,7 @@ impl Drop for Group {
     }
 }
 
-/// This program again, without variables that would change the configuration behind our back.
+/// A command that runs this program.
 pub(super) fn this_program() -> Result<Command, Failure> {
-    let program = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with(VARIABLE_PREFIX) {
-            command.env_remove(name);
-        }
-    }
-    Ok(command)
+    std::env::current_exe().map(launcher::command).map_err(Failure::host("finding this program"))
 }

@@ -127,7 +127,7 @@ impl Watcher<'_, '_> {
         let nodes = self.group.settings().count();
         // Before it dies, so that what is answered afterwards counts as an outage of this kill.
         let kill = self.progress.kills.fetch_add(1, Ordering::AcqRel) + 1;
-        self.group.kill(dead)?;
+        self.group.kill(dead);
         let voters = self.group.settings().next().map_or(0, |settings| {
             settings.members.iter().filter(|member| !member.observer).count()
         });

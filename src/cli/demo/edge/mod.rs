@@ -7,7 +7,6 @@ mod wire;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -25,20 +24,21 @@ use super::kill::leader;
 use super::{Args, check};
 use crate::cli::cluster::status::request;
 use crate::cli::failure::{Failure, Outcome};
+use crate::cli::launcher::{self, Process};
 
-/// Silence after which the group takes over: the shortest that there is.
+/// The silence after which the cluster takes a location over. This is the shortest that is allowed.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The edge may have said its last word so long before its link was cut.
+/// The edge's last heartbeat may precede the cut of its link by this much.
 const BEAT: Duration = Duration::from_secs(1);
-/// What the group may take longer than that, on a busy machine.
+/// The extra time that a takeover may need on a busy machine.
 const SLACK: Duration = Duration::from_secs(5);
 const LOCATION: &str = "london";
-/// Its modules, and when each is started.
+/// The location's modules, each with its start stage.
 const MODULES: [(&str, &str); 2] = [("lamp", "device"), ("rules", "logic")];
 
-/// Why the story ends early.
+/// Why the demo ends early.
 enum End {
-    /// A promise was not kept: it is on the list.
+    /// A guarantee was broken, and is recorded in [`Demo::promises`].
     Broken,
     Failed(Failure),
 }
@@ -50,15 +50,16 @@ impl From<Failure> for End {
 }
 
 struct Demo<'a> {
+    /// Declared first, so that it is killed before the cluster removes their directory.
+    edge: Process,
     group: Group,
     stop: &'a AtomicBool,
     cut: Arc<AtomicBool>,
     wires: Vec<String>,
-    edge: Option<Child>,
     devices: Devices,
-    /// What the log said last of who has the location.
+    /// The location's owner, as last read from the log.
     charge: String,
-    /// Lines of the edge that were shown.
+    /// How many lines of the edge's output have been shown.
     told: usize,
     begin: Instant,
     quiet: bool,
@@ -66,7 +67,7 @@ struct Demo<'a> {
     promises: Vec<(&'static str, bool)>,
 }
 
-/// Plays it; returns the exit code.
+/// Runs the demo, and returns the exit code.
 pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Outcome {
     let group = Group::start_with_edges(args, seed, |folder| drivers(folder, "group"))?;
     let cut = Arc::new(AtomicBool::new(false));
@@ -74,11 +75,11 @@ pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Outcome {
     let wires = doors.map(|(node, door)| Ok(format!("{node}={}", wire(*door, &cut)?)));
     let wires = wires.collect::<std::io::Result<_>>().map_err(Failure::host("starting a proxy"))?;
     let mut demo = Demo {
+        edge: Process::default(),
         group,
         stop,
         cut,
         wires,
-        edge: None,
         devices: Devices::default(),
         charge: String::new(),
         told: 0,
@@ -91,7 +92,7 @@ pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Outcome {
         Ok(()) | Err(End::Broken) => {}
         Err(End::Failed(error)) => return Err(error),
     }
-    demo.end_edge()?;
+    demo.edge.kill();
     demo.group.stop()?;
     Ok(demo.report())
 }
@@ -182,7 +183,7 @@ impl Demo<'_> {
     /// The edge dies, and is back outside of its window.
     fn lose_the_edge(&mut self) -> Result<(), End> {
         self.say("KILLING THE EDGE and its modules");
-        self.end_edge()?;
+        self.edge.kill();
         self.devices.forget("edge");
         let lines = self.devices.acts.len();
         let taken = self.until("the cluster takes over from a dead edge", |demo| {
@@ -302,12 +303,8 @@ impl Demo<'_> {
         let mut command = this_program()?;
         command.args(["location", "--json", "--config"]);
         command.arg(self.file(&format!("node-{leader}.toml"))).args(args);
-        let output = command.output().map_err(Failure::host("quorate location"))?;
-        if !output.status.success() {
-            let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Err(Failure::failed(why).into());
-        }
-        Ok(serde_json::from_slice::<Stored<()>>(&output.stdout).unwrap_or_default().in_charge)
+        let output = launcher::run("quorate location", &mut command)?;
+        Ok(serde_json::from_slice::<Stored<()>>(&output).unwrap_or_default().in_charge)
     }
 
     fn start_edge(&mut self) -> Result<(), End> {
@@ -316,26 +313,15 @@ impl Demo<'_> {
         if !trust.exists() {
             let mut cert = this_program()?;
             cert.args(["cert", "trust", "--config"]).arg(self.file("node-0.toml"));
-            cert.arg("--to").arg(&trust).output().map_err(error)?;
+            launcher::run("quorate cert trust", cert.arg("--to").arg(&trust))?;
         }
         let log = File::options().create(true).append(true).open(self.file("edge.out"));
         let drivers = drivers(self.group.folder(), "edge").map_err(error)?;
         let mut command = this_program()?;
         command.args(["edge", LOCATION, "--nodes", &self.wires.join(",")]);
-        command.args(["--with-parent", &std::process::id().to_string()]);
         command.arg("--data-dir").arg(self.group.folder()).arg("--drivers").arg(drivers);
         command.arg("--secret-file").arg(self.file("london.secret")).arg("--trust").arg(trust);
-        command.stdin(Stdio::null()).stdout(log.map_err(error)?);
-        self.edge = Some(command.spawn().map_err(error)?);
-        Ok(())
-    }
-
-    /// What a power switch does to it.
-    fn end_edge(&mut self) -> Result<(), Failure> {
-        if let Some(mut edge) = self.edge.take() {
-            let ended = edge.kill().and_then(|()| edge.wait());
-            ended.map_err(Failure::host("killing the edge"))?;
-        }
+        self.edge = Process::start(command.stdout(log.map_err(error)?))?;
         Ok(())
     }
 
@@ -356,12 +342,5 @@ impl Demo<'_> {
             }
             Ok(if good { EXIT_DONE } else { EXIT_FINDINGS })
         })
-    }
-}
-
-impl Drop for Demo<'_> {
-    fn drop(&mut self) {
-        // It has ended already, or ends with this process.
-        let _ = self.end_edge();
     }
 }
