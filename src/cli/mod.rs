@@ -8,6 +8,7 @@ mod demo;
 mod edge;
 pub mod failure;
 mod flags;
+pub mod follow;
 pub mod launcher;
 mod program;
 mod security;

@@ -94,7 +94,7 @@ impl Running {
     /// Sends the child its peers' addresses, which starts its work.
     pub(crate) fn send_peers(&mut self, addresses: &[SocketAddr]) -> Result<(), Failure> {
         let words: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        writeln!(self.input, "{}", words.join(" ")).map_err(|error| Failure::during("child", error))
+        writeln!(self.input, "{}", words.join(" ")).map_err(Failure::host("child"))
     }
 }
 

@@ -5,10 +5,9 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
-use std::thread;
 
-use jiff::Timestamp as Time;
 use quorate::cli::failure::{Failure, Outcome, with_output};
+use quorate::cli::follow::{StoredEvent, event_code, follow_events};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, ReadOptions};
@@ -17,7 +16,6 @@ use quorate::runtime::terminal::complain;
 use quorate::text::escape;
 use quorate::types::Timestamp;
 use regex::bytes::Regex;
-use serde_json::Value;
 
 use crate::args::refused;
 use crate::decode::Commands;
@@ -27,9 +25,9 @@ use crate::render::{self, paint, time_text};
 use crate::select::Selection;
 use crate::walk::{Step, walk};
 
-/// How long the end of the file is left alone before it is looked at again.
+/// How often `--follow` checks the file for new events.
 const PAUSE: Duration = Duration::from_millis(100);
-/// What a terminal is told for the codes: yellow.
+/// The terminal colour of event codes: yellow.
 const CODE_COLOUR: &str = "33";
 
 /// Show a node's events, optionally interleaved with its log entries
@@ -51,7 +49,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<Timestamp>,
     /// Show only these event codes
-    #[arg(long, value_name = "Q-…,…", value_delimiter = ',', value_parser = code)]
+    #[arg(long, value_name = "Q-…,…", value_delimiter = ',', value_parser = event_code)]
     code: Vec<u16>,
     /// Show events whose text matches this regular expression
     #[arg(long, value_name = "REGEX", value_parser = pattern)]
@@ -74,11 +72,6 @@ pub(crate) struct Args {
     json: bool,
 }
 
-fn code(text: &str) -> Result<u16, String> {
-    let number = text.strip_prefix("Q-").unwrap_or(text).parse();
-    number.map_err(|_| "expected an event code such as Q-1010".to_owned())
-}
-
 pub(crate) fn run(args: &Args) -> Outcome {
     let files = EventReader::open(&args.path).map_err(|error| {
         let failure = match error.kind() {
@@ -96,51 +89,23 @@ pub(crate) fn run(args: &Args) -> Outcome {
     })
 }
 
-/// One event.
-struct Written {
-    time: Timestamp,
-    node: u64,
-    code: u16,
-    /// What it says, without its code.
-    text: String,
-    /// As it stands in the file.
-    line: String,
-}
-
-impl Written {
-    fn parse(line: String) -> Result<Self, String> {
-        let parsed = || {
-            let object: Value = serde_json::from_str(&line).ok()?;
-            let [time, code, text] = ["time", "code", "text"].map(|name| object[name].as_str());
-            let (time, code, text): (Time, _, _) = (time?.parse().ok()?, code?, text?);
-            let text = text.strip_prefix(code).map_or(text, str::trim_start).to_owned();
-            let time = Timestamp(time.as_nanosecond().try_into().ok()?);
-            Some((time, object["node"].as_u64()?, self::code(code).ok()?, text))
-        };
-        match parsed() {
-            Some((time, node, code, text)) => Ok(Self { time, node, code, text, line }),
-            None => Err(line),
-        }
-    }
-}
-
 impl Args {
-    fn wants(&self, event: &Written) -> bool {
+    fn wants(&self, event: &StoredEvent) -> bool {
         self.since.is_none_or(|since| event.time >= since)
             && self.until.is_none_or(|until| event.time < until)
             && (self.code.is_empty() || self.code.contains(&event.code))
             && self.text.as_ref().is_none_or(|text| text.is_match(event.text.as_bytes()))
     }
 
-    /// The next one that is wanted; a line that is no event is said, and passed over.
-    fn next(&self, files: &mut EventReader, code: &mut u8) -> io::Result<Option<Written>> {
+    /// The next selected event. A line that is not an event is reported, and sets the exit `code`.
+    fn next(&self, files: &mut EventReader, code: &mut u8) -> io::Result<Option<StoredEvent>> {
         let unreadable =
             |error| Failure::failed(format_args!("cannot read the events: {error}")).at(&self.path);
         while let Some(line) = files.next_line().map_err(unreadable)? {
-            match Written::parse(line) {
-                Ok(event) if self.wants(&event) => return Ok(Some(event)),
-                Ok(_) => {}
-                Err(line) => {
+            match StoredEvent::parse(&line) {
+                Some(event) if self.wants(&event) => return Ok(Some(event)),
+                Some(_) => {}
+                None => {
                     complain(&format_args!(
                         "skipping a line that is not an event: {}",
                         escape::excerpt(&line)
@@ -152,38 +117,29 @@ impl Args {
         Ok(None)
     }
 
-    fn show(&self, out: &mut dyn Write, event: &Written) -> io::Result<()> {
+    fn show(&self, out: &mut dyn Write, event: &StoredEvent) -> io::Result<()> {
         if self.json {
             return writeln!(out, "{}", escape::json(&event.line));
         }
-        let Written { time, node, code, text, .. } = event;
+        let StoredEvent { time, node, code, text, .. } = event;
         let code = paint(CODE_COLOUR, &format!("Q-{code}"));
         writeln!(out, "{} node {node} {code} {}", time_text(*time), escape::text(text))
     }
 }
 
 fn alone(out: &mut dyn Write, args: &Args, mut files: EventReader) -> io::Result<u8> {
-    let (mut code, mut left) = (EXIT_DONE, args.count.unwrap_or(usize::MAX));
+    let (mut code, count) = (EXIT_DONE, args.count.unwrap_or(usize::MAX));
     if args.reverse {
         let mut newest = VecDeque::new();
         while let Some(event) = args.next(&mut files, &mut code)? {
             newest.push_front(event);
-            newest.truncate(left);
+            newest.truncate(count);
         }
         newest.iter().try_for_each(|event| args.show(out, event))?;
         return Ok(code);
     }
-    while left > 0 {
-        if let Some(event) = args.next(&mut files, &mut code)? {
-            args.show(out, &event)?;
-            left -= 1;
-        } else if args.follow {
-            out.flush()?;
-            thread::sleep(PAUSE);
-        } else {
-            break;
-        }
-    }
+    let (pause, next) = (args.follow.then_some(PAUSE), || args.next(&mut files, &mut code));
+    follow_events(out, count, pause, next, |out, event| args.show(out, event))?;
     Ok(code)
 }
 

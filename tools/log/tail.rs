@@ -4,13 +4,12 @@ use core::ops::ControlFlow;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::thread;
-use std::time::Instant;
 
-use quorate::cli::failure::{Failure, Outcome};
+use quorate::cli::failure::Outcome;
+use quorate::cli::follow::LogFollower;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
-use quorate::io::log_reader::{IgnoredCommands, LogReader, OpenError, Target};
+use quorate::io::log_reader::{IgnoredCommands, LogReader, Target};
 use quorate::io::process::background;
 use quorate::types::Sequence;
 
@@ -22,12 +21,8 @@ use crate::render;
 use crate::select::Selection;
 use crate::walk::{End, Step, Why, lowest, skim, start_at, walk};
 
-/// How long the end of a log is left alone before it is looked at again.
+/// How often `--follow` checks the log for new entries.
 const PAUSE: Duration = Duration::from_millis(20);
-/// New files, and a node that was started anew, are looked for so often at most.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// That reads every header page, of which a long log has many: so many times as long as it took nobody looks again.
-pub(crate) const REST_PER_LOOK: u32 = 50;
 
 /// Print the last entries, and optionally follow the log
 #[derive(clap::Args)]
@@ -76,7 +71,7 @@ fn tail(
         say_end(reader, end);
         return Ok(code);
     }
-    let mut looks = Looks::new();
+    let mut follower = LogFollower::new(PAUSE);
     loop {
         if end.why == Why::Undecodable {
             return Ok(code.max(EXIT_FAILURE));
@@ -84,34 +79,10 @@ fn tail(
         if end.why == Why::Enough {
             return Ok(code);
         }
-        thread::sleep(PAUSE);
-        looks.now_and_then(reader).map_err(Failure::failed)?;
+        follower.wait(reader)?;
         end = walk(reader, |step| print(out, args, show, &mut ignored, &mut code, step))?;
         background::give_way();
         out.flush()?;
-    }
-}
-
-/// Looks for new files of a log that is followed.
-struct Looks {
-    next: Instant,
-}
-
-impl Looks {
-    fn new() -> Self {
-        Self { next: Instant::now() }
-    }
-
-    /// Looks if it is time to.
-    fn now_and_then(&mut self, reader: &mut LogReader) -> Result<(), OpenError> {
-        let begun = Instant::now();
-        if begun < self.next {
-            return Ok(());
-        }
-        let looked = reader.keep_up();
-        let took = begun.elapsed();
-        self.next = begun + took + LOOK_EVERY.max(REST_PER_LOOK * took);
-        looked
     }
 }
 
@@ -144,7 +115,7 @@ fn print(
 
 type Lines = VecDeque<Vec<u8>>;
 
-/// The last lines from where the reader stands, problems in between included.
+/// Reads to the end of the log, and returns the last lines. Lines that report a problem count too.
 fn last(
     args: &Args,
     show: Commands<'_>,
@@ -167,7 +138,7 @@ fn last(
     Ok((lines, code, end))
 }
 
-/// Goes to where at least `count` entries follow, without reading what lies before.
+/// Seeks to at least `count` entries before the end, without reading the earlier ones.
 fn start_near_the_end(reader: &mut LogReader, count: usize) -> io::Result<()> {
     let start = reader.before();
     if reader.go_to(Target::Sequence(Sequence(u64::MAX))).is_ok() {
@@ -176,7 +147,7 @@ fn start_near_the_end(reader: &mut LogReader, count: usize) -> io::Result<()> {
             return Ok(());
         }
     }
-    // Damage, or an end that no limit tells: whole segments are walked.
+    // The log is damaged or its end is not recorded, so whole segments must be read.
     reader.restart(start);
     start_at(reader, |_: &Predecessor| true);
     let last = skim(reader, |_, _| true, |_| Ok(ControlFlow::Continue(())))?.at.sequence;

@@ -7,13 +7,13 @@ use jiff::Timestamp;
 use quorate::error::EXIT_DONE;
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::config::units;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::runtime::{AdminError, EventPage, EventReader};
 use quorate::text::escape;
-use serde::Deserialize;
 
 use crate::cli::admin::{Admin, NodeFlags, Target};
-use crate::cli::failure::{Failure, Outcome};
+use crate::cli::failure::{Failure, Outcome, with_output};
+use crate::cli::follow::{StoredEvent, event_code, follow_events};
 
 /// How often `--follow` checks the file for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -31,20 +31,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Timestamp>,
     /// Print only events with these comma-separated codes (Q-1014,Q-1104)
-    #[arg(long, value_name = "CODES", value_delimiter = ',', value_parser = code)]
+    #[arg(long, value_name = "CODES", value_delimiter = ',', value_parser = event_code)]
     code: Vec<u16>,
     /// Print one JSON object per event, as stored in events.jsonl
     #[arg(long)]
     json: bool,
-}
-
-/// The keys of a line of `events.jsonl` that this command reads.
-#[derive(Deserialize)]
-struct StoredEvent {
-    time: String,
-    node: u64,
-    code: String,
-    text: String,
 }
 
 fn since(text: &str) -> Result<Timestamp, &'static str> {
@@ -53,15 +44,18 @@ fn since(text: &str) -> Result<Timestamp, &'static str> {
     time.ok_or("expected a time such as 2026-11-22T09:00Z, or an age such as 90s, 10m, 2h or 3d")
 }
 
-fn code(text: &str) -> Result<u16, &'static str> {
-    text.strip_prefix("Q-").unwrap_or(text).parse().map_err(|_| "expected a code such as Q-1014")
-}
-
 impl Args {
     fn selects(&self, event: &StoredEvent) -> bool {
-        let is_after = |since| event.time.parse::<Timestamp>().is_ok_and(|time| time >= since);
-        let has_code = code(&event.code).is_ok_and(|code| self.code.contains(&code));
-        self.since.is_none_or(is_after) && (self.code.is_empty() || has_code)
+        self.since.is_none_or(|since| i128::from(event.time.0) >= since.as_nanosecond())
+            && (self.code.is_empty() || self.code.contains(&event.code))
+    }
+
+    fn show(&self, out: &mut dyn Write, event: &StoredEvent) -> io::Result<()> {
+        let StoredEvent { time_text, node, code, text, line, .. } = event;
+        if self.json {
+            return writeln!(out, "{}", escape::json(line));
+        }
+        writeln!(out, "{}", escape::text(&format!("{time_text} node {node} Q-{code} {text}")))
     }
 }
 
@@ -119,39 +113,27 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let target = args.node.target()?;
     let mut source = Source::open(&target)?;
     let interval = if target.settings().is_some() { POLL_INTERVAL } else { REMOTE_POLL_INTERVAL };
-    let mut failure = None;
     let mut skipped = 0_u64;
-    let code = with_stdout(|out| {
-        loop {
-            let line = source.next_line(args.follow).map_err(|why| failure = Some(why));
-            let Ok(Some(line)) = line else {
-                if !args.follow || line.is_err() {
-                    return Ok(EXIT_DONE);
-                }
-                out.flush()?;
-                std::thread::sleep(interval);
-                continue;
-            };
-            match serde_json::from_str(&line) {
-                Ok(event) if !args.selects(&event) => {}
-                Ok(_) if args.json => writeln!(out, "{}", escape::json(&line))?,
-                Ok(event) => print(out, &event)?,
-                Err(_) => skipped += 1,
+    let next = || {
+        while let Some(line) = source.next_line(args.follow)? {
+            match StoredEvent::parse(&line) {
+                Some(event) if args.selects(&event) => return Ok(Some(event)),
+                Some(_) => {}
+                None => skipped += 1,
             }
         }
+        Ok(None)
+    };
+    let outcome = with_output(|out| {
+        let pause = args.follow.then_some(interval);
+        follow_events(out, usize::MAX, pause, next, |out, event| args.show(out, event))?;
+        Ok(EXIT_DONE)
     });
     skipped += u64::from(matches!(&source, Source::Files(reader) if reader.is_torn()));
     if skipped > 0 {
         complain(&format!("skipped {skipped} lines that are not events"));
     }
-    failure.map_or(Ok(code), Err)
-}
-
-fn print(out: &mut dyn Write, event: &StoredEvent) -> io::Result<()> {
-    let StoredEvent { time, node, code, text } = event;
-    // In old files the text starts with the code.
-    let text = text.strip_prefix(code).map_or(&**text, str::trim_start);
-    writeln!(out, "{}", escape::text(&format!("{time} node {node} {code} {text}")))
+    outcome
 }
 
 #[cfg(test)]
@@ -169,7 +151,7 @@ mod tests {
         for text in ["", "yesterday", "-5m", "5"] {
             assert!(since(text).is_err(), "{text}");
         }
-        assert_eq!((code("Q-1014"), code("1014")), (Ok(1014), Ok(1014)));
-        assert!(code("HA-1014").is_err());
+        assert_eq!((event_code("Q-1014"), event_code("1014")), (Ok(1014), Ok(1014)));
+        assert!(event_code("HA-1014").is_err());
     }
 }

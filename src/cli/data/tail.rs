@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use quorate::client::ClientConfig;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE};
+use quorate::error::EXIT_DONE;
 use quorate::frame::payload::CommandPrefix;
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::log::Found;
 use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::service::MessageKind;
 use quorate::subscribe::{Start, StreamName, StreamPosition};
 use quorate::text::escape;
@@ -23,8 +23,9 @@ use super::codec::Codec;
 use super::dead_commands::DeadCommands;
 use super::local_node::{Stale, staleness};
 use super::remote::{Extent, RemoteFlags};
-use crate::cli::failure::{Failure, Outcome};
+use crate::cli::failure::{Failure, Outcome, with_output};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::follow::LogFollower;
 use crate::cli::program::Program;
 
 /// How often an idle log is checked for new entries.
@@ -104,7 +105,8 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
     let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
     let kind = program.codec(&settings.group);
     let mut ignored = reader.ignored_commands();
-    Ok(with_stdout(|out| {
+    let mut follower = LogFollower::new(POLL_INTERVAL);
+    with_output(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
         let (mut from, mut warned) = (args.from, false);
         while left > 0 {
@@ -129,15 +131,8 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
                             found.header.term()
                         )),
                     }
-                    print(
-                        out,
-                        kind,
-                        args.json,
-                        found.position,
-                        &found.header,
-                        found.payload,
-                        None,
-                    )?;
+                    let Found { position, header, payload } = found;
+                    print(out, kind, args.json, position, &header, payload, None)?;
                     left -= 1;
                 }
                 Ok(None) => {
@@ -147,29 +142,20 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
                     }
                     match &stale {
                         Some(stale) if args.no_follow || stale.has_diverged => {
-                            complain(&warning(stale));
-                            return Ok(EXIT_FAILURE);
+                            return Err(Failure::failed(warning(stale)).into());
                         }
                         Some(stale) if !warned => complain(&warning(stale)),
                         None if args.no_follow => break,
                         _ => {}
                     }
                     warned = stale.is_some();
-                    std::thread::sleep(POLL_INTERVAL);
-                    if let Err(error) = reader.refresh() {
-                        complain(&error);
-                        return Ok(EXIT_FAILURE);
-                    }
+                    follower.wait(&mut reader)?;
                 }
-                Err(error) => {
-                    out.flush()?;
-                    complain(&format!("{}: {error}", directory.display()));
-                    return Ok(EXIT_FAILURE);
-                }
+                Err(error) => return Err(Failure::file(directory, error).into()),
             }
         }
         Ok(EXIT_DONE)
-    }))
+    })
 }
 
 fn warning(stale: &Stale) -> String {

@@ -21,6 +21,7 @@ use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::cli::failure::{Failure, Outcome, with_output};
+use quorate::cli::follow::REST_PER_REFRESH;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::text::escape;
 
@@ -29,7 +30,6 @@ use self::terminal::Terminal;
 use crate::args::Source;
 use crate::dump::Look;
 use crate::render::json_line;
-use crate::tail::REST_PER_LOOK;
 
 /// How long the end of a log is left alone before it is looked at again.
 const REFRESH: Duration = Duration::from_millis(500);
@@ -180,7 +180,7 @@ fn serve(browser: &mut Browser<'_>, stop: &AtomicBool) -> io::Result<()> {
             let begun = Instant::now();
             browser.refresh();
             looked = Instant::now();
-            rest = REFRESH.max(REST_PER_LOOK * (looked - begun));
+            rest = REFRESH.max(REST_PER_REFRESH * (looked - begun));
         }
     }
     Ok(())
