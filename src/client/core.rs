@@ -51,20 +51,20 @@ impl<N: Network> Client<N> {
     ) -> Result<Self, ClientSettingsError> {
         let resume = Some(ticket.without_progress());
         let mut client = Self::new(ClientSettings { resume, ..settings }, network)?;
-        client.session.hold.take_over();
+        client.session.protocol.hold.take_over();
         Ok(client)
     }
     /// Returns the result of [`Client::take_over`], once the client has been open.
     #[must_use]
     pub fn takeover(&self) -> Option<&Takeover> {
-        self.session.hold.takeover()
+        self.session.protocol.hold.takeover()
     }
     /// Returns whether another client has resumed the session or taken it over. This client has then
     /// closed with [`CloseCause::SessionLost`]. Its unanswered commands may have been applied before
     /// the takeover, but not after it.
     #[must_use]
     pub fn is_replaced(&self) -> bool {
-        self.session.hold.replaced
+        self.session.protocol.hold.replaced
     }
     /// Returns the first number under which this resumed client sent another command than the one
     /// that the cluster had applied. That command was rejected with
@@ -72,22 +72,22 @@ impl<N: Network> Client<N> {
     /// unused number is now rejected with [`AFTER_MISMATCH`](crate::service::Rejection::AFTER_MISMATCH).
     #[must_use]
     pub fn mismatch(&self) -> Option<ClientSequence> {
-        self.session.hold.mismatch
+        self.session.protocol.hold.mismatch
     }
     /// Whether the log has recorded that this client took the session from an earlier one.
     #[cfg(any(test, feature = "io"))]
     pub(crate) fn is_fenced(&self) -> bool {
-        self.session.hold.is_fenced()
+        self.session.protocol.hold.is_fenced()
     }
     /// Authenticates the session. Call it before the first [`Client::poll`].
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn set_prover(&mut self, prover: crate::stream::auth::proof::Prover) {
-        self.session.set_prover(prover);
+        self.session.protocol.prover = Some(prover);
     }
     /// The id in this client's hellos.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn id(&self) -> u64 {
-        self.session.hold.claimant().id
+        self.session.protocol.hold.claimant().id
     }
     /// Returns the state of the connection.
     #[must_use]
@@ -97,7 +97,7 @@ impl<N: Network> Client<N> {
     /// Returns the session id, once the group has opened the session.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
-        (self.session.id.0 > 0).then_some(self.session.id)
+        self.session.protocol.session()
     }
     /// Returns a ticket with which another client can resume this session and resend the commands
     /// that are unanswered now. Keep it secret. Returns `None` before the session opens and after
@@ -131,7 +131,7 @@ impl<N: Network> Client<N> {
     /// Why the last attempt to open or resume the session was refused; `None` once it succeeds.
     #[must_use]
     pub fn obstacle(&self) -> Option<Obstacle> {
-        self.session.obstacle
+        self.session.protocol.obstacle
     }
     /// The datagram size that the client has fallen back to, if the path to its node drops
     /// larger ones.

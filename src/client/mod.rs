@@ -25,6 +25,7 @@ mod core;
 mod gateway;
 mod obstacle;
 mod outbox;
+mod protocol;
 mod reader;
 mod scout;
 mod session;
@@ -116,6 +117,13 @@ pub struct Answer<'a> {
     pub sequence: Sequence,
     /// The service's reply, valid until the handler returns.
     pub reply: &'a [u8],
+}
+
+impl Answer<'_> {
+    /// The answer to a request that the client has given up.
+    fn unknown(request: Request) -> Self {
+        Self { request, outcome: Outcome::Unknown, sequence: Sequence(0), reply: &[] }
+    }
 }
 
 /// Why the client did not accept a request. Nothing was sent and no sequence number was used.

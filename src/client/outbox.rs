@@ -1,5 +1,5 @@
-//! What a client has asked and has no answer to: the messages themselves, in one ring, written in place and sent from
-//! there, kept until they are answered, so that a new lane can begin with them again.
+//! A client's unanswered requests. Each message is written in place into one ring and sent from there.
+//! It stays until it is answered, so that it can be resent on a new channel.
 
 use std::collections::VecDeque;
 
@@ -101,7 +101,7 @@ impl Outbox {
             _ => (0, 0),
         };
         let at_end = self.memory.size() - end;
-        // What is held either lies in one piece, with room behind it and before it, or leaves room in the middle.
+        // The messages are either contiguous, with free space after and before them, or wrap around it.
         let offset = if self.records.is_empty() || first < end {
             if at_end >= span { Some(end) } else { (first >= span).then_some(0) }
         } else {
@@ -250,7 +250,7 @@ impl Outbox {
             _ => None,
         })
     }
-    /// Lets go of what is answered and also acknowledged below `acknowledged`.
+    /// Frees the messages that are answered and end at or before `acknowledged`.
     #[inline(always)]
     pub(crate) fn release(&mut self, acknowledged: Position) {
         while let Some(record) = self.records.front() {
@@ -260,7 +260,7 @@ impl Outbox {
             self.records.pop_front();
         }
     }
-    /// A new lane begins: what has no answer is sent again, from position 0 on.
+    /// Renumbers the unanswered messages from position 0, to resend them on a new channel.
     pub(crate) fn rewind(&mut self) {
         self.release(Position(u64::MAX));
         let mut at = Position(0);

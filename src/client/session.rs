@@ -1,24 +1,25 @@
-//! What a client knows and does, but for its network and its public face.
+//! A session on a channel of its own: finds the leader, sends and resends requests, and notices a silent
+//! node. [`Protocol`] has the rules that it shares with the sessions of a gateway.
 
 mod carrier;
 mod delivery;
 
 use core::net::SocketAddr;
 
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::FromBytes;
 
 use super::connect::{Ask, Search};
 use super::core::Claim;
 use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
+use super::protocol::{Protocol, Refused, Welcome};
 use super::scout::Scout;
 use super::settings::ClientSettings;
-use super::takeover::{Hold, Refused};
+use super::takeover::Hold;
 use super::ticket::SessionTicket;
-use super::{Answer, ClientCounters, ClientState, CloseCause, Outcome, Refusal, Request};
+use super::{Answer, ClientCounters, ClientState, CloseCause, Refusal, Request};
 use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::stream::LaneEnd;
-use crate::stream::auth::proof::Prover;
 use crate::stream::channel::lazy_buffer::Room;
 use crate::stream::channel::message::{RequestHeader, RequestKind, message_length};
 use crate::stream::channel::pool::Pool;
@@ -26,21 +27,20 @@ use crate::stream::channel::redirect::parse_redirect;
 use crate::stream::channel::reply_time::ReplyTime;
 use crate::stream::prng::Prng;
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
-    RefuseBody, RefuseReason, WelcomeBody, parse,
+    DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, LaneHeader, RefuseBody,
+    RefuseReason, WelcomeBody, parse,
 };
 use crate::stream::transport::network::{Destination, Network};
-use crate::types::{ClientSequence, Leadership, Nanos, Sequence, SessionId};
+use crate::types::{ClientSequence, Leadership, Nanos};
 
-/// Memory for replies under way, in bytes, and the piece in which it is given out.
+/// The memory for replies that are being received, and the size of its chunks.
 const POOL_BYTES: usize = 4 * 1024 * 1024;
 const POOL_CHUNK_BYTES: usize = 64 * 1024;
-/// Messages without an answer of their own (close) that may be under way beside the requests.
+/// Extra places in the outbox for messages that get no answer, such as a close.
 const RECORDS_SPARE: usize = 4;
-/// A close that is not acknowledged is believed after this long, in nanoseconds: the session then ends by its time-out.
+/// How long a close waits for its acknowledgement. Without one, the session expires instead.
 const CLOSE_NS: u64 = Nanos::SECOND;
 
-/// What the client does now.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)] // a client has one, and must not allocate when it starts a search
 enum Phase {
@@ -56,44 +56,29 @@ struct Probes {
     last: Nanos,
 }
 
-/// Everything but the network.
+/// A client's state, without its network.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Session {
     pub(super) settings: ClientSettings,
     phase: Phase,
-    /// Since when nodes say that there is no quorum.
+    /// Since when the nodes have reported no quorum.
     pub(super) no_quorum: Option<Nanos>,
-    /// Since when it has been turned away for want of room.
+    /// Since when the leader has reported that it has no space.
     pub(super) no_space: Option<Nanos>,
-    /// What the last node said that refused a hello.
-    pub(super) obstacle: Option<Obstacle>,
-    /// Since when the program wants it closed.
+    /// When the program asked to close the session.
     pub(super) closing: Option<Nanos>,
     close_sent: bool,
-    /// Its last lane went through a node that does not lead.
+    /// The last channel went through a follower.
     pub(super) forwarded: bool,
-    /// 0: none yet.
-    pub(super) id: SessionId,
-    nonce: u64,
-    epoch: u64,
-    pub(super) hold: Hold,
-    /// With which the next hello is to be said; 0: none.
-    invitation: u64,
-    /// Of an authenticated session.
-    prover: Option<Prover>,
+    pub(super) protocol: Protocol,
     pub(super) random: Prng,
     template: DatagramHeader,
     pub(super) end: LaneEnd,
     pub(super) outbox: Outbox,
     pool: Pool,
-    /// Where replies are put together that lie in pieces.
+    /// A buffer for joining a reply that spans several chunks.
     reply: Room,
-    /// Number of the next command and the next query.
-    next_command: ClientSequence,
-    next_query: u64,
-    /// Every command up to here was answered.
-    answered_through: ClientSequence,
     pub(super) command_bytes_max: usize,
     in_flight_max: usize,
     /// A leader has announced feature level 4, so every later one takes runs too.
@@ -103,7 +88,7 @@ pub(super) struct Session {
     reply_time: ReplyTime,
     /// When the first request after a quiet time was sent, until an answer arrives.
     asked_at: Option<Nanos>,
-    /// When bytes last moved, either way, or the lane began, or the first request was made after quiet.
+    /// The last progress: bytes moved, the channel opened, or a request ended an idle period.
     waits_since: Nanos,
     probes: Option<Probes>,
     pub(super) scout: Scout,
@@ -116,12 +101,8 @@ impl Session {
     }
     pub(super) fn new(settings: ClientSettings) -> Self {
         let mut random = Prng::new(settings.seed);
-        // Later lanes count up from here, so that a hello that was long under way never replaces a newer lane.
-        let (nonce, epoch) = (random.next_u64().max(1), random.next_u64() >> 1);
-        let fresh = SessionTicket { session: SessionId(0), nonce, epoch, next: ClientSequence(1) };
-        let ticket = settings.resume.map_or(fresh, |ticket| ticket.next_life(&mut random));
-        let hold = Hold::new(nonce, settings.resume);
-        let SessionTicket { session: id, nonce, epoch, next: next_command } = ticket;
+        let protocol = Protocol::new(settings.resume, &mut random);
+        let (nonce, epoch) = (protocol.nonce, protocol.epoch);
         let records_max = settings.in_flight_max + RECORDS_SPARE;
         let template =
             DatagramHeader::new(DatagramKind::Data, settings.group, None, Leadership::default());
@@ -130,24 +111,15 @@ impl Session {
             forwarded: false,
             no_quorum: None,
             no_space: None,
-            obstacle: None,
             closing: None,
             close_sent: false,
-            id,
-            nonce,
-            epoch,
-            hold,
-            invitation: 0,
-            prover: None,
+            protocol,
             random,
             template,
             end: LaneEnd::new(&settings.end, 0, nonce),
             outbox: Outbox::new(settings.buffer_bytes, records_max),
             pool: Pool::new(POOL_BYTES, POOL_CHUNK_BYTES),
             reply: Room::new(REPLY_BYTES_MAX),
-            next_command,
-            next_query: 1,
-            answered_through: ClientSequence(next_command.0 - 1),
             command_bytes_max: COMMAND_BYTES_MAX,
             in_flight_max: settings.in_flight_max,
             waits_since: Nanos(0),
@@ -161,23 +133,17 @@ impl Session {
             settings,
         }
     }
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(super) fn set_prover(&mut self, prover: Prover) {
-        self.prover = Some(prover);
-    }
     pub(super) fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
         self.settings.members.clear();
         self.settings.members.extend(members);
     }
-    /// What another client needs to go on where this one is, while the group may know the session.
+    /// The ticket, while the cluster may still know the session.
     pub(super) fn ticket(&self) -> Option<SessionTicket> {
         let over = match self.phase {
             Phase::Closed(cause) => cause != CloseCause::GaveUp,
             _ => self.close_sent,
         };
-        let next = ClientSequence(self.answered_through.0 + 1);
-        let ticket = SessionTicket { session: self.id, nonce: self.nonce, epoch: self.epoch, next };
-        (self.id.0 > 0 && !over).then(|| self.hold.limit(ticket))
+        self.protocol.ticket().filter(|_| !over)
     }
     #[inline(always)]
     pub(super) fn state(&self) -> ClientState {
@@ -185,7 +151,7 @@ impl Session {
             Phase::Closed(cause) => ClientState::Closed(*cause),
             _ if self.closing.is_some() => ClientState::Closing,
             Phase::Open | Phase::Searching(_) if self.no_space.is_some() => ClientState::NoSpace,
-            Phase::Open if self.hold.recalls() => ClientState::Connecting,
+            Phase::Open if self.protocol.hold.recalls() => ClientState::Connecting,
             Phase::Open => ClientState::Open,
             Phase::Searching(_) if self.no_quorum.is_some() => ClientState::NoQuorum,
             Phase::Searching(_) => ClientState::Connecting,
@@ -227,8 +193,7 @@ impl Session {
     #[inline(always)]
     pub(super) fn join(&mut self, place: Place) -> ClientSequence {
         self.outbox.join(place);
-        let next = ClientSequence(self.next_command.0 + 1);
-        core::mem::replace(&mut self.next_command, next)
+        self.protocol.number_command()
     }
     /// Makes the open run ready to be sent.
     #[inline(always)]
@@ -243,20 +208,12 @@ impl Session {
     }
     #[inline(always)]
     pub(super) fn put(&mut self, place: Place, kind: RequestKind) -> Request {
-        let (number, request) = if kind == RequestKind::Query {
-            let number = self.next_query;
-            self.next_query += 1;
-            (ClientSequence(number), Request::Query(number))
-        } else {
-            let number = self.next_command;
-            self.next_command = ClientSequence(number.0 + 1);
-            (number, Request::Command(number))
-        };
+        let (number, request) = self.protocol.number(kind);
         if self.outbox.unanswered() == 0 {
-            // The clock of the wait starts when the next poll tells the time.
+            // The time is unknown here, so the next poll starts the wait.
             self.waits_since = Nanos(u64::MAX);
         }
-        let header = RequestHeader::new(kind, number, self.answered_through);
+        let header = RequestHeader::new(kind, number, self.protocol.answered_through);
         self.outbox.push(place, header, Some(request));
         if self.packs && kind == RequestKind::Command {
             self.outbox.offer_run(place);
@@ -265,7 +222,7 @@ impl Session {
         request
     }
 
-    /// Takes one datagram in; says whom to greet because of it.
+    /// Handles one datagram. Returns where to send a hello, if it calls for one.
     pub(super) fn on_datagram(
         &mut self,
         now: Nanos,
@@ -299,7 +256,7 @@ impl Session {
         body: &[u8],
     ) -> Option<Reaction> {
         let (lane, body) = LaneHeader::ref_from_prefix(body).ok()?;
-        let ours = lane.session.get() == self.id.0 && lane.epoch.get() == self.end.epoch();
+        let ours = lane.session.get() == self.protocol.id.0 && lane.epoch.get() == self.end.epoch();
         if !ours || !self.is_open() {
             return None;
         }
@@ -340,7 +297,7 @@ impl Session {
                 let moved = self.end.acknowledged() > acknowledged
                     || self.end.receiver().received() > received;
                 if moved && self.waits_since < now {
-                    // A long message under way, either way, is no reason to look elsewhere.
+                    // Progress on a long message shows that the node is alive.
                     self.waits_since = now;
                 }
                 self.outbox.release(self.end.acknowledged());
@@ -361,23 +318,18 @@ impl Session {
         search.on_answer(now);
         match kind {
             DatagramKind::Welcome => {
-                let (welcome, proof) = WelcomeBody::ref_from_prefix(body).ok()?;
-                let ours = welcome.nonce.get() == self.nonce && welcome.epoch.get() == search.epoch;
-                let known = self.id.0 == 0 || self.id.0 == welcome.session.get();
-                if !ours && welcome.nonce.get() == self.nonce {
+                let (answer, _) = WelcomeBody::ref_from_prefix(body).ok()?;
+                if answer.nonce.get() == self.protocol.nonce && answer.epoch.get() != search.epoch {
                     search.on_answer_of_leader(now);
                 }
-                if !ours || !known || welcome.session.get() == 0 {
-                    return None;
-                }
-                let mac = match &self.prover {
-                    Some(prover) => Some(prover.accept(welcome, proof)?),
-                    None => None,
-                };
+                let Welcome { body, mac } = self.protocol.check_welcome(body)?;
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
                 self.packs |= header.flags & FLAG_RUNS != 0;
-                self.begin_lane(now, from, header.flags, welcome);
+                match self.protocol.on_welcome(header.flags, body) {
+                    Ok(()) => self.begin_lane(now, from, body),
+                    Err(cause) => self.phase = Phase::Closed(cause),
+                }
                 if let Some(mac) = mac {
                     self.end.protect(mac);
                 }
@@ -394,32 +346,37 @@ impl Session {
                 // A node that is switching to encryption refuses a key without the nonce.
                 let is_notice =
                     refuse.nonce.get() == 0 && Obstacle::of(refuse) == Some(Obstacle::WrongKey);
-                if refuse.nonce.get() != self.nonce && !is_notice {
+                if refuse.nonce.get() != self.protocol.nonce && !is_notice {
                     return None;
                 }
-                if let Some(refused) = self.hold.on_refusal(refuse, header.stamp.get()) {
-                    return self.on_hold_refused(now, from, refused);
-                }
-                self.obstacle = Obstacle::of(refuse).or(self.obstacle);
-                let reason = RefuseReason::from_u32(refuse.reason.get())?;
-                if reason == RefuseReason::SayAgain {
-                    let ask = search.on_invitation(now, from)?;
-                    self.invitation = header.stamp.get();
-                    return Some(Reaction::Ask(ask));
-                }
-                if reason == RefuseReason::BackPressure && self.hold.claims() {
-                    // Another life of this session has had more lanes than its ticket knew of.
-                    search.epoch = SessionTicket::later(search.epoch);
-                    self.epoch = search.epoch;
-                }
-                self.hear_of_quorum(now, reason == RefuseReason::NoQuorum);
-                self.hear_of_space(now, reason == RefuseReason::NoSpace);
-                if reason == RefuseReason::UnknownSession && self.id.0 > 0 {
-                    // A close may take effect before its acknowledgement is here; then the lane is gone, and this is the
-                    // answer: nothing was lost.
-                    let asked = self.closing.is_some() && self.outbox.unanswered() == 0;
-                    let cause = if asked { CloseCause::Asked } else { CloseCause::SessionLost };
-                    self.phase = Phase::Closed(cause);
+                let wants_close = self.closing.is_some() && self.outbox.unanswered() == 0;
+                let stamp = header.stamp.get();
+                let refused =
+                    self.protocol.on_refusal(refuse, stamp, wants_close, &mut self.random);
+                search.epoch = self.protocol.epoch;
+                match refused {
+                    Refused::NotOurs | Refused::ForNow(None) => return None,
+                    Refused::Replaced => self.phase = Phase::Closed(CloseCause::SessionLost),
+                    Refused::NeedsUpgrade => self.phase = Phase::Closed(CloseCause::GaveUp),
+                    Refused::LowEpoch => {
+                        let ask = search.on_invitation(now, from);
+                        return Some(ask.map_or(Reaction::None, Reaction::Ask));
+                    }
+                    Refused::Invited => {
+                        let ask = search.on_invitation(now, from)?;
+                        self.protocol.invitation = stamp;
+                        return Some(Reaction::Ask(ask));
+                    }
+                    Refused::Unknown(cause) => {
+                        (self.no_quorum, self.no_space) = (None, None);
+                        if self.protocol.session().is_some() {
+                            self.phase = Phase::Closed(cause);
+                        }
+                    }
+                    Refused::ForNow(Some(reason)) => {
+                        self.hear_of_quorum(now, reason == RefuseReason::NoQuorum);
+                        self.hear_of_space(now, reason == RefuseReason::NoSpace);
+                    }
                 }
             }
             _ => return None,
@@ -427,51 +384,19 @@ impl Session {
         Some(Reaction::None)
     }
 
-    /// A node that turned it away said whether that is for want of a quorum.
+    /// Records whether the latest refusal was for lack of a quorum.
     fn hear_of_quorum(&mut self, now: Nanos, lost: bool) {
         self.no_quorum = lost.then(|| self.no_quorum.unwrap_or(now));
     }
 
-    /// A node that turned it away said whether that is for want of room. A lane alone says nothing of it: an answer does.
+    /// Records whether the latest refusal was for lack of space. A new channel does not show that there
+    /// is space again; only an answer does.
     fn hear_of_space(&mut self, now: Nanos, lacks: bool) {
         self.no_space = lacks.then(|| self.no_space.unwrap_or(now));
     }
 
-    fn on_hold_refused(
-        &mut self,
-        now: Nanos,
-        from: SocketAddr,
-        refused: Refused,
-    ) -> Option<Reaction> {
-        match (refused, &mut self.phase) {
-            (Refused::Replaced, _) => self.phase = Phase::Closed(CloseCause::SessionLost),
-            (Refused::NeedsUpgrade, _) => {
-                self.obstacle = Some(Obstacle::NeedsUpgrade);
-                self.phase = Phase::Closed(CloseCause::GaveUp);
-            }
-            (Refused::LowEpoch(least), Phase::Searching(search)) if search.epoch < least => {
-                search.epoch = SessionTicket::scattered(least, &mut self.random);
-                self.epoch = search.epoch;
-                return Some(search.on_invitation(now, from).map_or(Reaction::None, Reaction::Ask));
-            }
-            (Refused::LowEpoch(_) | Refused::NotOurs, _) => return None,
-        }
-        Some(Reaction::None)
-    }
-
-    fn begin_lane(&mut self, now: Nanos, from: SocketAddr, flags: u8, welcome: &WelcomeBody) {
-        let last = welcome.last_client_sequence.get();
-        if self.hold.claims() && self.answered_through.0 > last {
-            // Nobody was told of a command that did not take effect: the ticket is not of this session.
-            self.phase = Phase::Closed(CloseCause::SessionLost);
-            return;
-        }
-        if self.hold.recalls() {
-            self.answered_through = ClientSequence(last);
-            self.next_command = ClientSequence(last.saturating_add(1));
-        }
-        self.hold.on_welcome(flags, ClientSequence(last));
-        self.id = SessionId(welcome.session.get());
+    /// Opens a channel to the node that has welcomed the client, and resends everything unanswered.
+    fn begin_lane(&mut self, now: Nanos, from: SocketAddr, welcome: &WelcomeBody) {
         let command_bytes_max = welcome.command_bytes_max.get() as usize;
         self.command_bytes_max = command_bytes_max.min(COMMAND_BYTES_MAX);
         let in_flight_max = welcome.in_flight_max.get() as usize;
@@ -480,19 +405,19 @@ impl Session {
             self.asked_at = None; // a failover says nothing about the reply time
         }
         self.end.clear_input(&mut self.pool);
-        self.end.begin(now, self.id, welcome.epoch.get(), from);
+        self.end.begin(now, self.protocol.id, welcome.epoch.get(), from);
         if self.scout.needs_measurement() {
             self.end.probe();
         }
         self.outbox.rewind();
-        if self.hold.recalls() {
+        if self.protocol.hold.recalls() {
             let request = Hold::recall_request();
             let place = self.outbox.find_room(request.length.get());
             self.outbox.push(place.expect("no request precedes a takeover"), request, None);
             self.carries_requests = true;
         }
         self.end.set_tail(self.outbox.tail());
-        (self.no_quorum, self.obstacle) = (None, None);
+        (self.no_quorum, self.protocol.obstacle) = (None, None);
         if self.outbox.unanswered() == 0 {
             self.no_space = None;
         }
@@ -505,12 +430,12 @@ impl Session {
 
     /// Looks for the leader, from `begin` on.
     fn search(&mut self, begin: Nanos, preferred: Option<SocketAddr>) {
-        self.epoch += 1;
-        // Who did not reach the last leader does not wait long for the next one.
+        self.protocol.epoch += 1;
+        // A client that could not reach the last leader directly tries forwarding at once.
         let settings = &self.settings;
         let patient = !self.forwarded || settings.forward_after_ns == u64::MAX;
         let forward_after_ns = if patient { settings.forward_after_ns } else { 0 };
-        let search = Search::new(begin, self.epoch, preferred, forward_after_ns)
+        let search = Search::new(begin, self.protocol.epoch, preferred, forward_after_ns)
             .with_round_trip(self.scout.round_trip_ns(&self.end));
         self.phase = Phase::Searching(search.with_leader_timeout(self.scout.leader_timeout_ns()));
     }
@@ -530,17 +455,16 @@ impl Session {
         self.at_distance(CLOSE_NS, 4)
     }
 
-    /// Everything that waits ends as unknown.
+    /// Closes the client, and ends every unanswered request as unknown.
     pub(super) fn end_with(&mut self, cause: CloseCause, handler: &mut impl FnMut(Answer<'_>)) {
         self.phase = Phase::Closed(cause);
         while let Some(request) = self.outbox.give_up_first() {
             self.counters.answers += 1;
-            let (outcome, sequence) = (Outcome::Unknown, Sequence(0));
-            handler(Answer { request, outcome, sequence, reply: &[] });
+            handler(Answer::unknown(request));
         }
     }
 
-    /// What time brings: hellos, a leader that fell silent, the end of a close; then sends what is due.
+    /// Runs the timers for hellos, a silent node and a close, and then transmits what is due.
     pub(super) fn tick(
         &mut self,
         now: Nanos,
@@ -558,7 +482,7 @@ impl Session {
         if let Phase::Searching(search) = &mut self.phase {
             let random = self.random.next_u64();
             ask = search.poll(now, random);
-            self.epoch = search.epoch;
+            self.protocol.epoch = search.epoch;
         }
         if let Some(ask) = ask {
             self.say_hello(ask, network);
@@ -574,16 +498,11 @@ impl Session {
         }
         let sent = self.close_sent && self.end.acknowledged() == self.outbox.tail();
         let is_late = now.since(since.max(self.waits_since)) >= self.close_timeout_ns();
-        if self.id.0 == 0 || sent || is_late {
+        if self.protocol.id.0 == 0 || sent || is_late {
             self.end_with(CloseCause::Asked, handler);
         } else if self.is_open() && !self.close_sent {
-            let length = message_length(0).expect("a header alone is a message");
-            if let Ok(place) = self.outbox.find_room(length) {
-                let header = RequestHeader::new(
-                    RequestKind::Close,
-                    self.next_command,
-                    self.answered_through,
-                );
+            let header = self.protocol.bare_request(RequestKind::Close);
+            if let Ok(place) = self.outbox.find_room(header.length.get()) {
                 self.outbox.push(place, header, None);
                 self.end.set_tail(self.outbox.tail());
                 self.close_sent = true;
@@ -605,35 +524,32 @@ impl Session {
     }
 
     pub(super) fn say_hello(&mut self, ask: Ask, network: &mut impl Network) {
-        let Phase::Searching(search) = &self.phase else { return };
-        let hello = HelloBody {
-            nonce: self.nonce.into(),
-            session: self.hold.session_word(self.id).into(),
-            epoch: search.epoch.into(),
-            timeout: self.settings.session_timeout_ns.into(),
-        };
+        if !matches!(self.phase, Phase::Searching(_)) {
+            return;
+        }
         let mut header = self.template;
         header.kind = DatagramKind::Hello as u8;
-        [header.position, header.commit] = self.hold.claimant().words().map(Into::into);
-        header.stamp = core::mem::take(&mut self.invitation).into();
-        let proof = self.prover.map(|prover| prover.prove(&hello, header.stamp.get()));
-        let name = proof.as_ref().map_or(self.settings.name.as_bytes(), IntoBytes::as_bytes);
+        [header.position, header.commit] = self.protocol.hold.claimant().words().map(Into::into);
         if let Ask::Through(_) = ask {
             header.flags |= FLAG_FORWARD;
         }
-        let mut send = |address| {
-            network.send(Destination::Address(address), &header, hello.as_bytes(), name);
-            self.counters.hellos += 1;
-        };
-        match ask {
-            Ask::One(address) | Ask::Through(address) => send(address),
-            Ask::All => {
-                // The last leader may have joined the group after the member list was written.
-                let (members, last) = (&self.settings.members, self.end.peer());
-                let unlisted = (last.port() != 0 && !members.contains(&last)).then_some(last);
-                members.iter().copied().chain(unlisted).for_each(&mut send);
+        let ClientSettings { name, session_timeout_ns, members, .. } = &self.settings;
+        self.protocol.hello(name, *session_timeout_ns, |body, trailer, invitation| {
+            header.stamp = invitation.into();
+            let mut send = |address| {
+                network.send(Destination::Address(address), &header, body, trailer);
+                self.counters.hellos += 1;
+            };
+            match ask {
+                Ask::One(address) | Ask::Through(address) => send(address),
+                Ask::All => {
+                    // The last leader may have joined after the member list was written.
+                    let last = self.end.peer();
+                    let unlisted = (last.port() != 0 && !members.contains(&last)).then_some(last);
+                    members.iter().copied().chain(unlisted).for_each(&mut send);
+                }
             }
-        }
+        });
     }
 
     /// A cheap test that is true whenever [`Session::check_node`] has work.

@@ -5,10 +5,7 @@ use crate::service::Rejection;
 use crate::service::hash::mix;
 use crate::stream::channel::claimant::{Claimant, ID_BIT, SESSION_FENCED_ONLY, Standing};
 use crate::stream::channel::message::{REQUEST_RECALL, RequestHeader, RequestKind};
-use crate::stream::transport::datagram::{
-    FLAG_FENCED, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED,
-    RefuseBody, RefuseReason,
-};
+use crate::stream::transport::datagram::FLAG_FENCED;
 use crate::types::{ClientSequence, Sequence, SessionId};
 
 /// What the earlier clients of a session had achieved when it was taken over. None of their
@@ -36,17 +33,6 @@ pub struct StoredReply {
     pub sequence: Sequence,
     /// The service's reply.
     pub reply: Vec<u8>,
-}
-
-/// What a refusal means for a client's hold on its session.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Refused {
-    Replaced,
-    NeedsUpgrade,
-    /// The claim must be repeated with at least this epoch.
-    LowEpoch(u64),
-    /// It is meant for another client of the session.
-    NotOurs,
 }
 
 #[derive(Debug)]
@@ -106,30 +92,6 @@ impl Hold {
     /// The session id for a hello.
     pub(super) fn session_word(&self, session: SessionId) -> u64 {
         if self.claims() && self.recalls { session.0 | SESSION_FENCED_ONLY } else { session.0 }
-    }
-
-    /// Keeps a ticket from confirming commands that were rejected without using their numbers.
-    pub(super) fn limit(&self, ticket: SessionTicket) -> SessionTicket {
-        SessionTicket { next: self.mismatch.unwrap_or(ticket.next), ..ticket }
-    }
-
-    /// Returns `None` for a refusal that has its usual meaning.
-    pub(super) fn on_refusal(&mut self, refusal: &RefuseBody, stamp: u64) -> Option<Refused> {
-        const UNKNOWN_SESSION: u32 = RefuseReason::UnknownSession as u32;
-        let detail = refusal.reserved.get();
-        Some(match refusal.reason.get() {
-            REFUSE_REPLACED if stamp == self.id => {
-                self.replaced = true;
-                Refused::Replaced
-            }
-            REFUSE_LOW_EPOCH if self.claims() => Refused::LowEpoch(stamp),
-            REFUSE_REPLACED | REFUSE_LOW_EPOCH => Refused::NotOurs,
-            UNKNOWN_SESSION if detail & REFUSE_OLD_CLIENT != 0 => Refused::NotOurs,
-            UNKNOWN_SESSION if self.claims() && self.recalls && detail & REFUSE_AT_LEVEL_5 == 0 => {
-                Refused::NeedsUpgrade
-            }
-            _ => return None,
-        })
     }
 
     /// Takes a welcome with these datagram flags. `last` is the session's last applied command.

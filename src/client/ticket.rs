@@ -6,7 +6,7 @@ use core::str::FromStr;
 use crate::stream::prng::Prng;
 use crate::types::{ClientSequence, SessionId};
 
-/// Lanes of one life of a session, at most: the next life begins so much later.
+/// The most channels that one client opens. The next client's epochs start this much higher.
 const LANES_PER_LIFE: u64 = 1 << 32;
 
 /// The credentials and progress of a session, with which another client can resume it.
@@ -18,9 +18,9 @@ const LANES_PER_LIFE: u64 = 1 << 32;
 pub struct SessionTicket {
     /// The session.
     pub(super) session: SessionId,
-    /// What it was opened with, which nobody else knows.
+    /// The secret with which the session was opened.
     pub(super) nonce: u64,
-    /// The last lane that the client asked for.
+    /// The epoch of the last channel that the client asked for.
     pub(super) epoch: u64,
     /// The first command without an answer, or else the next one.
     pub(super) next: ClientSequence,
@@ -43,7 +43,7 @@ impl SessionTicket {
     pub(crate) fn with_next(self, next: ClientSequence) -> Self {
         Self { next, ..self }
     }
-    /// As the next client has it: its lanes are newer than all those of the one before.
+    /// The ticket for the next client, whose epochs are above all of the previous client's.
     pub(super) fn next_life(self, random: &mut Prng) -> Self {
         Self { epoch: Self::scattered(Self::later(self.epoch), random), ..self }
     }
@@ -57,7 +57,7 @@ impl SessionTicket {
     pub(super) fn scattered(epoch: u64, random: &mut Prng) -> u64 {
         epoch.saturating_add(random.next_u64() >> 33)
     }
-    /// A lane of another life.
+    /// An epoch above all those of the client that has used `epoch`.
     pub(super) fn later(epoch: u64) -> u64 {
         epoch.saturating_add(LANES_PER_LIFE)
     }
@@ -65,7 +65,7 @@ impl SessionTicket {
 
 impl fmt::Debug for SessionTicket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The nonce is nobody's business.
+        // The nonce is secret.
         let (session, next) = (self.session, self.next);
         f.debug_struct("SessionTicket")
             .field("session", &session)

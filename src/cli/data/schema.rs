@@ -105,27 +105,14 @@ pub(super) fn of_nodes(
 /// The leader's answer to [`Schema::QUERY`], or `None` if requests cannot be that long.
 fn fetch(client: &mut HostClient, timeout_ns: u64) -> Result<Option<Vec<u8>>, Failure> {
     let deadline = client.now().plus(timeout_ns);
-    let (mut request, mut reply) = (None, None);
-    while reply.is_none() {
-        if client.now() >= deadline {
-            return Err(Failure::failed("the leader did not answer in time; nothing was sent"));
+    match client.call(deadline, |client| client.query(Schema::QUERY)) {
+        Ok(Some((outcome, answer))) if outcome != Answered::Unknown => Ok(Some(answer.reply)),
+        Err(Refusal::TooLong { .. }) => Ok(None),
+        Err(closed @ Refusal::Closed) => {
+            Err(Failure::failed(format_args!("{closed}; nothing was sent")))
         }
-        if request.is_none() {
-            match client.client.query(Schema::QUERY) {
-                Err(Refusal::TooLong { .. }) => return Ok(None),
-                Err(closed @ Refusal::Closed) => {
-                    return Err(Failure::failed(format_args!("{closed}; nothing was sent")));
-                }
-                sent => request = sent.ok(),
-            }
-        }
-        client.turn_within(Nanos::MILLISECOND, |answer| {
-            if Some(answer.request) == request && answer.outcome != Answered::Unknown {
-                reply = Some(answer.reply.to_vec());
-            }
-        });
+        _ => Err(Failure::failed("the leader did not answer in time; nothing was sent")),
     }
-    Ok(reply)
 }
 
 /// Refuses a leader whose types differ from the program's. Returns how many queries that took.

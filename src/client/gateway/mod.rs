@@ -203,45 +203,43 @@ impl<N: Network> Gateway<N> {
     /// The id of a session that the group has opened.
     #[must_use]
     pub fn session(&self, key: SessionKey) -> Option<SessionId> {
-        Some(self.sessions.get(key)?.ticket.session).filter(|id| id.0 > 0)
+        self.sessions.get(key)?.protocol.session()
     }
 
     /// See [`Client::ticket`].
     #[must_use]
     pub fn ticket(&self, key: SessionKey) -> Option<SessionTicket> {
-        let session = self.sessions.get(key)?;
-        (session.ticket.session.0 > 0 && session.link != Link::Leaving)
-            .then(|| session.hold.limit(session.ticket))
+        self.sessions.get(key).filter(|session| session.link != Link::Leaving)?.protocol.ticket()
     }
 
     /// The result of [`SessionOptions::take_over`], once [`SessionEvent::Opened`] has been reported.
     #[must_use]
     pub fn takeover(&self, key: SessionKey) -> Option<&Takeover> {
-        self.sessions.get(key)?.hold.takeover()
+        self.sessions.get(key)?.protocol.hold.takeover()
     }
 
     /// The id in a session's hellos.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn id(&self, key: SessionKey) -> Option<u64> {
-        Some(self.sessions.get(key)?.hold.claimant().id)
+        Some(self.sessions.get(key)?.protocol.hold.claimant().id)
     }
 
     /// See [`Client::is_fenced`].
     #[cfg(any(test, feature = "io"))]
     pub(crate) fn is_fenced(&self, key: SessionKey) -> bool {
-        self.sessions.get(key).is_some_and(|session| session.hold.is_fenced())
+        self.sessions.get(key).is_some_and(|session| session.protocol.hold.is_fenced())
     }
 
     /// See [`Client::mismatch`].
     #[must_use]
     pub fn mismatch(&self, key: SessionKey) -> Option<ClientSequence> {
-        self.sessions.get(key)?.hold.mismatch
+        self.sessions.get(key)?.protocol.hold.mismatch
     }
 
     /// Why the channel or this session was last refused, while that lasts.
     #[must_use]
     pub fn obstacle(&self, key: SessionKey) -> Option<Obstacle> {
-        self.channel.obstacle().or(self.sessions.get(key)?.obstacle)
+        self.channel.obstacle().or(self.sessions.get(key)?.protocol.obstacle)
     }
 
     /// The number of a session's requests in flight.

@@ -112,7 +112,7 @@ impl Table {
         if let Some(Some(event)) = ended
             && let Some(mut session) = self.remove(key)
         {
-            if session.hold.replaced {
+            if session.protocol.hold.replaced {
                 handler(key, SessionEvent::Replaced);
             }
             session.give_up(|answer| handler(key, SessionEvent::Answer(answer)));
@@ -155,7 +155,7 @@ impl Table {
                     session.on_handshake(now, header, payload);
                 }),
                 (None, ANSWER_DETACHED) => self.update(slot, handler, |session, _| {
-                    if session.ticket.epoch == header.sequence.get() {
+                    if session.protocol.epoch == header.sequence.get() {
                         session.retry(now);
                     }
                 }),

@@ -21,7 +21,9 @@ impl Session {
     pub(in crate::client) fn renew_carrier(&mut self) {
         let settings =
             ClientSettings { seed: self.random.next_u64(), resume: None, ..self.settings.clone() };
-        *self = Self { prover: self.prover, counters: self.counters, ..Self::new(settings) };
+        let prover = self.protocol.prover;
+        *self = Self { counters: self.counters, ..Self::new(settings) };
+        self.protocol.prover = prover;
         self.become_carrier();
     }
 

@@ -62,11 +62,11 @@ impl Session {
                 if matches!(request, Request::Command(_)) {
                     self.no_space = None;
                 }
-                self.hold.on_answer(&answer);
+                self.protocol.hold.on_answer(&answer);
                 handler(answer);
-            } else if self.hold.recalls() {
-                self.hold.on_recalled(answer);
-                self.carries_requests = self.hold.recalls();
+            } else if self.protocol.hold.recalls() {
+                self.protocol.hold.on_recalled(answer);
+                self.carries_requests = self.protocol.hold.recalls();
             } else {
                 self.counters.duplicates += 1;
             }
@@ -113,7 +113,8 @@ impl Session {
     #[inline(always)]
     pub(super) fn delivered(&mut self, now: Nanos, bytes: u64) {
         let waits = self.outbox.first_waiting_command();
-        self.answered_through = ClientSequence(waits.unwrap_or(self.next_command).0 - 1);
+        self.protocol.answered_through =
+            ClientSequence(waits.unwrap_or(self.protocol.next_command).0 - 1);
         self.waits_since = now;
         self.end.consume_run(now, &mut self.pool, bytes);
         if let Some(asked) = self.asked_at.take() {

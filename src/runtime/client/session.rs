@@ -9,7 +9,8 @@ use std::sync::atomic::AtomicBool;
 use super::events::{ClientEvent, Observer, Status};
 use crate::client::{
     Answer, Client, ClientSettings, ClientSettingsError, ClientState, CloseCause,
-    FORWARD_AFTER_NS_DEFAULT, Obstacle, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
+    FORWARD_AFTER_NS_DEFAULT, Obstacle, Outcome, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT,
+    SessionTicket,
 };
 use crate::io::clock::HostClock;
 use crate::io::net::error::NetworkError;
@@ -17,6 +18,7 @@ use crate::io::net::faults::FaultSettings;
 use crate::io::net::udp::UdpNetwork;
 use crate::io::wake::parking;
 use crate::link::Wake;
+use crate::runtime::Executed;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{Host, LiveNetwork, Transport};
 use crate::runtime::idle::{Deadlines, IdleKind, Idler};
@@ -235,7 +237,7 @@ impl<N: LiveNetwork> HostClient<N> {
             None => Client::new(settings, network),
         };
         let client = client.map_err(ConnectError::Settings)?;
-        // A client's thread has nothing to say about its CPU: it shares it until told otherwise.
+        // A client's thread is not pinned, so assume that it shares its CPU.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
         let (group, observer) = (options.group, Observer::default());
         Ok(Self { client, group, named: None, idler, wake, clock: HostClock, observer })
@@ -351,6 +353,33 @@ impl<N: LiveNetwork> HostClient<N> {
         let now = self.clock.now();
         self.follow_names(now);
         self.client.poll(now, handler)
+    }
+
+    /// Queues one request with `send` as soon as the client accepts it, and waits for its answer.
+    /// Returns `None` if there is none at `deadline`. Other requests' answers are dropped.
+    pub(crate) fn call(
+        &mut self,
+        deadline: Nanos,
+        mut send: impl FnMut(&mut Client<N>) -> Result<Request, Refusal>,
+    ) -> Result<Option<(Outcome, Executed)>, Refusal> {
+        let request = loop {
+            match send(&mut self.client) {
+                Ok(request) => break request,
+                Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => return Err(refusal),
+                Err(refusal) if self.now() >= deadline => return Err(refusal),
+                Err(_) => self.turn_within(Nanos::MILLISECOND, |_| {}),
+            };
+        };
+        let mut found = None;
+        while found.is_none() && self.now() < deadline {
+            self.turn_within(deadline.since(self.now()).min(Nanos::SECOND), |answer| {
+                if answer.request == request {
+                    let (sequence, reply) = (answer.sequence, answer.reply.to_vec());
+                    found = Some((answer.outcome, Executed { sequence, reply }));
+                }
+            });
+        }
+        Ok(found)
     }
 
     /// Returns the next change of the session since the last call. Call it after polling, until it

@@ -9,9 +9,9 @@ use crate::runtime::client::session::{ConnectError, HostClient};
 use crate::runtime::environment::{Environment, LiveNetwork};
 use crate::types::{Nanos, Sequence};
 
-/// A session that was not used for so long is not used again, ns: the group may be about to close it.
+/// A session that has been idle this long is replaced, because the cluster may be about to expire it.
 const STALE_NS: u64 = 5 * Nanos::SECOND;
-/// Longest wait for the end of the engine's own session, ns.
+/// How long closing the engine's own session may take.
 const CLOSE_NS: u64 = Nanos::SECOND;
 
 /// The result of an applied command or an answered query.
@@ -60,7 +60,7 @@ pub(super) struct OwnClient<N> {
 }
 
 impl<N: LiveNetwork> OwnClient<N> {
-    /// Ends the session in order.
+    /// Closes the session.
     pub(super) fn close(mut self) {
         self.client.close(CLOSE_NS);
     }
@@ -68,46 +68,6 @@ impl<N: LiveNetwork> OwnClient<N> {
     fn is_usable(&self) -> bool {
         let stale = self.client.now().since(self.used) >= STALE_NS;
         !stale && !matches!(self.client.client.state(), ClientState::Closed(_))
-    }
-
-    /// Sends what `send` sends, as soon as the client takes it.
-    fn send(
-        &mut self,
-        deadline: Nanos,
-        mut send: impl FnMut(&mut Client<N>) -> Result<Request, Refusal>,
-    ) -> Result<Request, Refusal> {
-        loop {
-            match send(&mut self.client.client) {
-                Ok(request) => return Ok(request),
-                Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => return Err(refusal),
-                Err(refusal) if self.client.now() >= deadline => return Err(refusal),
-                Err(_) => self.client.turn_within(Nanos::MILLISECOND, |_| {}),
-            };
-        }
-    }
-
-    /// Waits for the answer to `request`.
-    fn wait(&mut self, deadline: Nanos, request: Request) -> (Outcome, Executed) {
-        let mut found = None;
-        loop {
-            let mut take = |answer: crate::client::Answer<'_>| {
-                if answer.request == request {
-                    let (sequence, reply) = (answer.sequence, answer.reply.to_vec());
-                    found = Some((answer.outcome, Executed { sequence, reply }));
-                }
-            };
-            let now = self.client.now();
-            if now < deadline {
-                self.client.turn_within(deadline.since(now).min(Nanos::SECOND), &mut take);
-            } else {
-                // Ends everything unanswered as unknown, and this with it.
-                self.client.client.give_up(&mut take);
-            }
-            self.used = self.client.now();
-            if let Some(found) = found.take() {
-                return found;
-            }
-        }
     }
 }
 
@@ -119,7 +79,7 @@ impl<E: Environment> Engine<E> {
     ) -> Result<Executed, ExecuteError> {
         let timeout_ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX / 2);
         let mut slot = self.asker.lock().unwrap_or_else(PoisonError::into_inner);
-        // Taken out: what does not come back whole is made anew for the next question.
+        // The client leaves its slot, so that a panic cannot leave it there in the middle of a request.
         let mut asker = if let Some(asker) = slot.take().filter(OwnClient::is_usable) {
             asker
         } else {
@@ -129,15 +89,17 @@ impl<E: Environment> Engine<E> {
             OwnClient { client, used }
         };
         let deadline = asker.client.now().plus(timeout_ns);
-        let request = match asker.send(deadline, send) {
-            Ok(request) => request,
-            Err(refusal) => {
-                *slot = Some(asker);
-                return Err(ExecuteError::Refused(refusal));
-            }
-        };
-        let (outcome, executed) = asker.wait(deadline, request);
+        let answer = asker.client.call(deadline, send);
+        if answer == Ok(None) {
+            // A later command must not queue behind one whose outcome is unknown.
+            asker.client.client.give_up(|_| {});
+        }
+        if answer.is_ok() {
+            asker.used = asker.client.now();
+        }
         *slot = Some(asker);
+        let (outcome, executed) =
+            answer.map_err(ExecuteError::Refused)?.ok_or(ExecuteError::Unknown)?;
         match outcome {
             Outcome::Applied => Ok(executed),
             Outcome::Rejected { code } => {
