@@ -7,24 +7,23 @@ use super::message::{Answer, CallRequest, SupervisorEvent};
 use super::module::{Requester, Running};
 use super::process::Supervisor;
 use super::requests::ModuleRequest;
-use crate::edge::{Act, CALLS_MAX, ModuleCall};
-use crate::frame::locations::RecordId;
+use crate::edge::{CALLS_MAX, ModuleCall};
 use crate::types::Nanos;
 
-/// Whoever looks for the other module elsewhere has so much longer to say what came of it, ns.
+/// The extra time for a call to another host, whose owner enforces the timeout itself.
 pub(super) const GRACE_NS: u64 = 2 * Nanos::SECOND;
 
 /// A module that waits for an answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
-    /// Where it runs, and as which process: a later one knows nothing of the call.
+    /// Its location and process. A restarted module must not get the answer.
     pub(super) place: usize,
     pub(super) group: u32,
     /// Its own number for the call.
     pub(super) number: u64,
 }
 
-/// Calls that have no end yet.
+/// The calls in progress, each with its deadline.
 #[derive(Debug, Default)]
 pub(super) struct OpenCalls {
     last: u64,
@@ -32,7 +31,7 @@ pub(super) struct OpenCalls {
 }
 
 impl Supervisor {
-    /// Takes what modules want of others, and ends what takes too long.
+    /// Starts the new calls, and ends those that have timed out.
     pub(super) fn take_calls(&mut self, now: Nanos) {
         for (caller, call) in std::mem::take(&mut self.common.calls) {
             self.calls.last += 1;
@@ -55,29 +54,27 @@ impl Supervisor {
         self.common.answers.extend(late);
     }
 
-    /// Asks the other module, if it runs here, or whoever knows where it does. None: the answer comes later; and by how
-    /// much later than the call allows, ns, for who asks elsewhere keeps to that time itself.
+    /// Passes a call to its module if that runs here, or else to the owner. Returns the answer if it is
+    /// known at once, and the time to add to the call's timeout.
     fn call(
         &mut self,
         now: Nanos,
         (number, from): (u64, usize),
         call: &ModuleCall,
     ) -> (Option<Answer>, u64) {
-        let found =
-            self.places.iter_mut().find_map(|(at, place)| Some((*at, place.find(call)?, place)));
-        let Some((at, target, place)) = found else {
+        let mut places = self.places.values_mut();
+        let found = places.find_map(|place| Some((place.schedule.route(call, from)?, place)));
+        let Some(((target, act), place)) = found else {
             self.common.tell(&SupervisorEvent::Call { number, call: CallRequest::new(call) });
             return (None, GRACE_NS);
         };
-        // Another location is another one's, also where the same host runs both.
-        let act = if at == from { Act::Exec } else { Act::Call };
         let (asker, target, method) =
             (Requester::Call(number), target.as_str(), call.method.as_str());
         let wanted = ModuleRequest { asker, act, target, method, text: &call.text };
         (place.request(now, &wanted, &self.common), 0)
     }
 
-    /// Tells the module that called, if it still runs.
+    /// Sends the answer to the calling module, if it still runs.
     pub(super) fn end_call(&mut self, number: u64, answer: Answer) {
         if let Some((caller, _)) = self.calls.open.remove(&number)
             && let Some(place) = self.places.get_mut(&caller.place)
@@ -89,11 +86,6 @@ impl Supervisor {
 }
 
 impl LocationState {
-    /// The module that is called so, if it is to run here.
-    fn find(&self, call: &ModuleCall) -> Option<RecordId> {
-        self.token.and_then(|_| self.want.find(call))
-    }
-
     fn running(&mut self, group: u32) -> Option<&mut Running> {
         self.modules.values_mut().find_map(|module| match &mut module.process {
             Process::Runs(running, _) if running.pid == group => Some(&mut **running),

@@ -1,5 +1,5 @@
 //! One location in the supervisor process: starts, checks and stops module processes as its
-//! [`Crew`] state machine directs.
+//! [`Schedule`] directs.
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
@@ -11,66 +11,55 @@ use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, StartEr
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
 use super::requests::UPDATE_NS;
-use crate::edge::{Crew, CrewOutput, GuardQuestion, Job, Token};
-use crate::frame::locations::{RecordId, is_id};
+use super::schedule::Schedule;
+use crate::edge::CrewOutput;
+use crate::frame::locations::RecordId;
 use crate::io::process::end_group;
 use crate::types::Nanos;
 
-/// How often the guards are shown the token, ns: much more often than any location's time-out.
-const SHOW_NS: u64 = 2 * Nanos::SECOND;
-/// How often a module's word about itself is passed on, ns; the last one counts.
+/// The shortest interval between two reports of a module's status line.
 const STATUS_NS: u64 = Nanos::SECOND;
-/// Modules wait for the code of the other side so long at most, ns: then they start with what is there.
+/// How long modules wait for the location's commit. Then they start with the code that is there.
 const CODE_NS: u64 = 20 * Nanos::SECOND;
-/// Nothing of a module is left when nothing was found so often in a row.
+/// A module has ended when this many consecutive searches have found none of its processes.
 const CLEAN_MAX: u8 = 2;
 
 #[derive(Default)]
 pub(super) struct LocationState {
-    pub(super) want: DesiredState,
-    pub(super) token: Option<Token>,
-    pub(super) crew: Crew,
+    pub(super) schedule: Schedule,
     pub(super) modules: BTreeMap<RecordId, Module>,
-    /// Programs that look whether a module is well, by the group of their processes, and until when.
+    /// The running health checks by process group, each with its module and its deadline.
     checks: BTreeMap<u32, (RecordId, Nanos)>,
-    /// The guards are shown this token: so many have not answered yet, and whether one has refused it.
-    round: Option<(Token, usize, bool)>,
-    show_at: Nanos,
-    /// No guard refuses this one, and modules may start with it from then on.
-    passes: Option<Token>,
-    open_at: Nanos,
-    /// The repository is on its way to the location's commit; until then at most.
-    code_by: Option<Nanos>,
-    /// That everything has stopped is to be said.
+    /// The owner has yet to be told that everything has stopped.
     owes: bool,
 }
 
 pub(super) struct Module {
     pub(super) order: ModuleSpec,
-    /// Another number: it is to start again.
-    pub(super) revision: u64,
-    /// The one of the process that was started last, how many there were, and since when there is one or none.
-    pub(super) started: u64,
+    /// The revision with which the last process was started.
+    pub(super) started: Option<u64>,
     pub(super) starts: u64,
+    /// When the last process started or ended.
     pub(super) since: Nanos,
     pub(super) process: Process,
-    /// How the last one ended.
+    /// How the last process ended.
     pub(super) exit: String,
-    /// What it says of itself, and when that is told next, if it is news.
+    /// The module's status line. If `is_news`, it is reported at `status_at`.
     pub(super) says: String,
     is_news: bool,
     status_at: Nanos,
     pub(super) said: OutputBuffer,
-    /// Who waits until it has started again.
+    /// The requesters that wait for its restart.
     pub(super) reloads: Vec<Requester>,
-    /// Until then it says that it goes by its new data.
+    /// The module is restarted unless it confirms an update by this time.
     pub(super) update_by: Option<Nanos>,
 }
 
 pub(super) enum Process {
     None,
     Runs(Box<Running>, Driver),
-    /// Its own process has ended, what it has started may not have. Nothing was found so often.
+    /// The module's own process has ended, but its children may remain. Holds the process group, and
+    /// the number of consecutive searches that found none.
     Clearing(u32, u8),
 }
 
@@ -78,8 +67,7 @@ impl Module {
     fn new(now: Nanos, order: ModuleSpec) -> Self {
         Self {
             order,
-            revision: 0,
-            started: 0,
+            started: None,
             starts: 0,
             since: now,
             process: Process::None,
@@ -92,93 +80,61 @@ impl Module {
             update_by: None,
         }
     }
-
-    /// The log says something else of it now. True: it is to start again.
-    fn change(&mut self, now: Nanos, (place, id): (usize, RecordId), order: &ModuleSpec) -> bool {
-        let is_told = self.order.differs_in_data(order) && self.knows(Capability::Update);
-        self.order = order.clone();
-        if is_told && self.update(Requester::Place(place, id)).is_ok() {
-            self.update_by = Some(now.plus(UPDATE_NS));
-            return false;
-        }
-        self.revision += 1;
-        true
-    }
 }
 
 impl LocationState {
-    /// This is to be so.
-    pub(super) fn take(&mut self, now: Nanos, want: DesiredState, token: Option<Token>) {
-        for order in &want.modules {
-            let Some(id) = RecordId::new(&order.id).filter(is_id) else { continue };
-            let module = self.modules.entry(id).or_insert_with(|| Module::new(now, order.clone()));
-            if module.order != *order && module.change(now, (want.place, id), order) {
-                self.crew.anew(now, &id);
+    /// Replaces what should run here.
+    pub(super) fn take(&mut self, now: Nanos, want: DesiredState) {
+        let place = want.place;
+        self.schedule.take(now, want, |id, old, new| {
+            let Some(module) = self.modules.get_mut(&id) else { return false };
+            module.order.clone_from(new);
+            let is_sent = old.differs_in_data(new)
+                && module.knows(Capability::Update)
+                && module.update(Requester::Place(place, id)).is_ok();
+            if is_sent {
+                module.update_by = Some(now.plus(UPDATE_NS));
             }
+            is_sent
+        });
+        for (id, spec) in self.schedule.specs() {
+            let module = self.modules.entry(*id).or_insert_with(|| Module::new(now, spec.clone()));
+            module.order.clone_from(spec);
         }
-        self.open_at = now.plus(want.pause_ms * Nanos::MILLISECOND);
-        let hurry = want.hurry;
-        self.want = want;
-        let jobs = self.jobs();
-        self.go_on(now, token, &jobs);
-        if hurry {
-            self.crew.hurry(now);
-        }
+        self.on_new_plan();
     }
 
-    /// Nothing starts before [`LocationState::has_code`].
-    pub(super) fn waits_for_code(&mut self, now: Nanos) {
-        self.code_by = Some(now.plus(CODE_NS));
+    /// Delays the start of modules until the repository has the location's commit.
+    pub(super) fn wait_for_code(&mut self, now: Nanos) {
+        self.schedule.code_by = Some(now.plus(CODE_NS));
     }
 
-    pub(super) const fn has_code(&mut self) {
-        self.code_by = None;
+    /// Stops all modules at once, because the owner ends and another may soon start its own.
+    pub(super) fn stop(&mut self, now: Nanos) {
+        self.schedule.stop(now);
+        self.schedule.crew.hurry(now);
+        self.on_new_plan();
     }
 
-    /// From when on modules may start.
-    fn opens_at(&self) -> Nanos {
-        self.code_by.map_or(self.open_at, |by| by.max(self.open_at))
-    }
-
-    /// What is to run here.
-    pub(super) fn jobs(&self) -> Vec<Job> {
-        let job = |order: &ModuleSpec| {
-            let id = RecordId::new(&order.id)?;
-            let revision = self.modules.get(&id)?.revision;
-            Some(Job { id, stage: order.stage, revision })
-        };
-        self.want.modules.iter().filter_map(job).collect()
-    }
-
-    fn go_on(&mut self, now: Nanos, token: Option<Token>, jobs: &[Job]) {
-        (self.token, self.owes) = (token, false);
-        if token.is_none() {
+    fn on_new_plan(&mut self) {
+        self.owes = false;
+        if self.schedule.token.is_none() {
             self.checks.keys().for_each(|group| end_group(*group, true));
         }
-        self.crew.want(now, token, jobs);
     }
 
-    /// The owner ends, and another one may start modules here soon.
-    pub(super) fn stop(&mut self, now: Nanos) {
-        self.go_on(now, None, &[]);
-        self.crew.hurry(now);
-    }
-
-    /// Nothing runs here, and nothing is to.
+    /// Whether nothing runs here, and nothing should.
     pub(super) fn rests(&self) -> bool {
         let none = self.modules.values().all(|module| matches!(module.process, Process::None));
-        self.token.is_none() && none && self.checks.is_empty()
+        self.schedule.token.is_none() && none && self.checks.is_empty()
     }
 
-    /// When something is due.
+    /// When [`LocationState::turn`] has work.
     pub(super) fn deadline(&self) -> Nanos {
-        let checks = self.checks.values().map(|(_, until)| *until).min();
-        let open = if self.passes.is_some() { self.opens_at() } else { Nanos(u64::MAX) };
-        let show = if self.token.is_some() { self.show_at.min(open) } else { Nanos(u64::MAX) };
-        self.crew.deadline().min(show).min(checks.unwrap_or(show))
+        self.checks.values().map(|(_, until)| *until).fold(self.schedule.deadline(), Nanos::min)
     }
 
-    /// Groups of processes that this one has started, and that have not ended.
+    /// The process groups of the running modules and health checks.
     pub(super) fn groups(&self) -> impl Iterator<Item = u32> + '_ {
         let modules = self.modules.values().filter_map(|module| match &module.process {
             Process::Runs(running, _) => Some(running.pid),
@@ -191,22 +147,22 @@ impl LocationState {
         self.groups().any(|own| own == group)
     }
 
-    /// Something of a module may be left.
+    /// Whether children of an ended module may remain.
     pub(super) fn is_clearing(&self) -> bool {
         self.modules.values().any(|module| matches!(module.process, Process::Clearing(..)))
     }
 
-    /// Does what is due.
+    /// Reads the modules' output, runs the timers, and carries out the schedule's actions.
     pub(super) fn turn(&mut self, now: Nanos, common: &mut SharedState) {
-        let place = self.want.place;
+        let place = self.schedule.want.place;
         for (id, module) in &mut self.modules {
             if let Process::Runs(running, _) = &mut module.process {
                 let group = running.pid;
                 for word in running.hear(&mut module.said, &mut common.answers) {
                     match word {
-                        ProtocolLine::Ready => self.crew.ready(now, id),
+                        ProtocolLine::Ready => self.schedule.crew.ready(now, id),
                         ProtocolLine::Status(text) => (module.says, module.is_news) = (text, true),
-                        ProtocolLine::Ended(..) => {} // it is among the answers
+                        ProtocolLine::Ended(..) => {} // `hear` has added it to the answers
                         ProtocolLine::Call(number, call) => {
                             common.calls.push((Caller { place, group, number }, call));
                         }
@@ -225,23 +181,15 @@ impl LocationState {
                 end_group(*group, true);
             }
         }
-        if self.token.is_some() && now >= self.show_at {
-            self.show(now, common);
-        }
-        if now >= self.opens_at()
-            && let Some(token) = self.passes.take()
-        {
-            self.crew.admitted(now, token);
-        }
-        self.crew.tick(now);
+        self.schedule.tick(now, &common.guards);
         self.look_at_reloads(now, common);
-        while let Some(output) = self.crew.poll() {
+        while let Some(output) = self.schedule.crew.poll() {
             self.obey(now, output, common);
         }
         if self.owes && self.checks.is_empty() {
             self.owes = false;
-            remove_token(&common.options.folder, &self.want.location);
-            let DesiredState { place, number, .. } = self.want;
+            remove_token(&common.options.folder, &self.schedule.want.location);
+            let DesiredState { place, number, .. } = self.schedule.want;
             common.tell(&SupervisorEvent::Stopped { place, number });
         }
     }
@@ -249,14 +197,14 @@ impl LocationState {
     fn obey(&mut self, now: Nanos, output: CrewOutput, common: &mut SharedState) {
         match output {
             CrewOutput::Token(token) => {
-                if let Err(error) = common.write_token(&self.want.location, token) {
+                if let Err(error) = common.write_token(&self.schedule.want.location, token) {
                     let text = format!("{}: {error}", common.options.folder.display());
                     common.tell(&SupervisorEvent::Told { text });
                 }
-                self.show(now, common);
+                self.schedule.show_token(now, &common.guards);
             }
             CrewOutput::Start(id) => match self.start(now, &id, common) {
-                Ok(driver) => self.crew.began(now, &id, driver.terms()),
+                Ok(driver) => self.schedule.crew.began(now, &id, driver.terms()),
                 Err(why) => {
                     let text = format!("cannot start module {id:?}: {why}");
                     common.tell(&SupervisorEvent::Told { text });
@@ -264,44 +212,17 @@ impl LocationState {
                         module.answer_reloads(&Answer::Failed(why.to_string()), common);
                         (module.exit, module.since) = (why.to_string(), now);
                     }
-                    self.crew.ended(now, &id);
+                    self.schedule.crew.ended(now, &id);
                 }
             },
             CrewOutput::Stop(id) => self.end(&id, false),
             CrewOutput::Kill(id) => self.end(&id, true),
             CrewOutput::Check(id) => {
                 if self.check(now, &id, common).is_err() {
-                    self.crew.checked(now, &id, false);
+                    self.schedule.crew.checked(now, &id, false);
                 }
             }
             CrewOutput::Stopped => self.owes = true,
-        }
-    }
-
-    /// Shows the guards the token. Modules start when none of them refuses it: it has seen the other side then.
-    fn show(&mut self, now: Nanos, common: &mut SharedState) {
-        let Some(token) = self.token else { return };
-        self.show_at = now.plus(SHOW_NS);
-        let question = GuardQuestion::Act(token);
-        let DesiredState { place, location, guards, .. } = &self.want;
-        let ask = |guard| common.ask(*place, location, guard, question);
-        let asked = guards.iter().enumerate().map(ask).filter(|asked| *asked).count();
-        self.round = Some((token, asked, false));
-        if asked == 0 {
-            self.passes = Some(token);
-        }
-    }
-
-    /// A guard was shown a token, and has answered or not.
-    pub(super) fn answered(&mut self, token: Token, is_refused: bool) {
-        let Some((shown, left, refused)) = &mut self.round else { return };
-        if *shown != token || *left == 0 {
-            return;
-        }
-        *left -= 1;
-        *refused |= is_refused;
-        if *left == 0 && !*refused {
-            self.passes = Some(token);
         }
     }
 
@@ -313,7 +234,7 @@ impl LocationState {
     ) -> Result<Driver, StartError> {
         let module = self.modules.get_mut(id).ok_or(StartError::Removed)?;
         let driver = Driver::find(common.options.drivers.as_deref(), &module.order.driver)?;
-        let running = around(&self.want, self.token, common, |around| {
+        let running = around(&self.schedule, common, |around| {
             Running::start(&driver, &module.order, around)
         })??;
         let group = running.pid;
@@ -322,7 +243,8 @@ impl LocationState {
             text: format!("module {id:?} started as process {group}"),
         });
         module.process = Process::Runs(Box::new(running), driver.clone());
-        (module.started, module.starts, module.since) = (module.revision, module.starts + 1, now);
+        module.started = self.schedule.revision(id);
+        (module.starts, module.since) = (module.starts + 1, now);
         Ok(driver)
     }
 
@@ -330,9 +252,9 @@ impl LocationState {
         let module = self.modules.get(id).ok_or(StartError::Removed)?;
         let Process::Runs(_, driver) = &module.process else { return Ok(()) };
         if self.checks.values().any(|(checked, _)| checked == id) {
-            return Ok(()); // it has its time
+            return Ok(()); // the previous check is still running
         }
-        let started = around(&self.want, self.token, common, |around| {
+        let started = around(&self.schedule, common, |around| {
             let mut command = prepared(&driver.check, driver, &module.order, around);
             command.stdout(std::process::Stdio::null()).spawn()
         })?;
@@ -342,13 +264,13 @@ impl LocationState {
     }
 
     fn end(&self, id: &RecordId, kills: bool) {
-        // Of one whose own process has ended the rest is being killed, and its number may be another one's.
+        // The children of an ended module are already being killed, and its process id may be reused.
         if let Some(Module { process: Process::Runs(running, _), .. }) = self.modules.get(id) {
             end_group(running.pid, kills);
         }
     }
 
-    /// A process that this one has started has ended.
+    /// Handles the exit of a module or a health check.
     pub(super) fn process_ended(
         &mut self,
         now: Nanos,
@@ -357,19 +279,19 @@ impl LocationState {
         common: &mut SharedState,
     ) {
         if let Some((id, _)) = self.checks.remove(&group) {
-            self.crew.checked(now, &id, status.success());
+            self.schedule.crew.checked(now, &id, status.success());
             return;
         }
         for (id, module) in &mut self.modules {
             if let Process::Runs(running, _) = &mut module.process
                 && running.pid == group
             {
-                // What it has said of itself is over.
+                // Read its last output. Its status lines no longer matter.
                 running.hear(&mut module.said, &mut common.answers);
                 common.answers.extend(running.unanswered().map(|asker| (asker, Answer::Unknown)));
                 module.process = Process::Clearing(group, 0);
                 (module.exit, module.since) = (status.to_string(), now);
-                if module.started == module.revision {
+                if module.started == self.schedule.revision(id) {
                     let answer = Answer::Failed(format!("the module exited ({status})"));
                     module.answer_reloads(&answer, common);
                 }
@@ -380,7 +302,7 @@ impl LocationState {
         }
     }
 
-    /// Somebody has looked what is left of groups. False: something is.
+    /// Counts one search for the children of ended modules. Returns false if some remain.
     pub(super) fn cleared(
         &mut self,
         now: Nanos,
@@ -401,15 +323,15 @@ impl LocationState {
             }
         }
         for id in gone {
-            self.crew.ended(now, &id);
-            if !self.want.modules.iter().any(|order| order.id == id.as_str()) {
+            self.schedule.crew.ended(now, &id);
+            if self.schedule.spec(&id).is_none() {
                 self.modules.remove(&id);
             }
         }
         clean
     }
 
-    /// All of them are being killed: this one has ended.
+    /// Forgets a process that has exited while the supervisor kills everything.
     pub(super) fn forget(&mut self, group: u32) {
         self.checks.remove(&group);
         for module in self.modules.values_mut() {
@@ -420,14 +342,13 @@ impl LocationState {
     }
 }
 
-/// Has something started that runs at this location.
+/// Calls `start` with the environment of a process at this location.
 fn around<T>(
-    want: &DesiredState,
-    token: Option<Token>,
+    schedule: &Schedule,
     common: &SharedState,
     start: impl FnOnce(&ModuleEnvironment<'_>) -> T,
 ) -> Result<T, StartError> {
-    let token = token.ok_or(StartError::NotOwner)?;
+    let (want, token) = (&schedule.want, schedule.token.ok_or(StartError::NotOwner)?);
     let folder = &common.options.folder;
     let token_file = folder.join(format!("{}.token", want.location));
     let guards: Vec<_> = want.guards.iter().map(ToString::to_string).collect();

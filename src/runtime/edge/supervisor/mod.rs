@@ -5,6 +5,7 @@ mod calls;
 mod drivers;
 mod embedded;
 mod files;
+mod guards;
 mod location;
 mod message;
 mod module;
@@ -13,6 +14,7 @@ mod process;
 mod repository;
 mod requests;
 mod runner;
+mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read, Write};
@@ -45,15 +47,15 @@ use crate::types::Nanos;
 const INPUT: PollToken = PollToken(0);
 const OUTPUT: PollToken = PollToken(1);
 const WAKER: PollToken = PollToken(2);
-/// Longest sleep: the end of the owner is looked for as often.
+/// The longest sleep, and so the longest delay in noticing that the owner has ended.
 const SLEEP: Duration = Duration::from_millis(50);
-/// How long the process is left alone when it has ended by itself, ns.
+/// The delay before a supervisor process that has exited is restarted.
 const RESTART_NS: u64 = Nanos::SECOND;
-/// How long modules have to end when their owner does, ns.
+/// How long modules get to stop when their owner ends.
 const END_NS: u64 = 30 * Nanos::SECOND;
-/// How long the process may take to leave when nobody speaks to it any more, ns.
+/// How long the process gets to exit after its input is closed.
 const LEAVE_NS: u64 = 2 * Nanos::SECOND;
-/// Orders and news that wait, at most: more than there are tasks, so that the two ends never wait for each other.
+/// The capacity of each queue. It exceeds the number of tasks, so the two ends cannot deadlock.
 const QUEUE: usize = 2 * TASKS_MAX;
 /// Tasks that a leader tracks at most, including those that finished recently.
 pub(crate) const TASKS_MAX: usize = 8192;
@@ -75,16 +77,16 @@ pub(crate) struct SupervisorHandle {
 }
 
 impl SupervisorHandle {
-    /// Waits where the process is behind, which it is for as long as the host takes to start one.
+    /// Queues a command. It blocks while the queue is full, which can happen while the process starts.
     pub(crate) fn order(&self, order: SupervisorCommand) {
-        // Without the thread there are no modules any more.
+        // This fails only if the thread has ended, and its modules with it.
         let _ = self.orders.send(order);
         // The only error is a full eventfd counter: then it is awake already.
         let _ = self.waker.wake();
     }
 }
 
-/// A thread that keeps the process going and passes on what is said.
+/// The thread that keeps the supervisor process running, and relays its commands and events.
 pub(crate) struct SupervisorMonitor {
     program: SupervisorProgram,
     poll: Poll,
@@ -92,7 +94,7 @@ pub(crate) struct SupervisorMonitor {
     news: Sender<SupervisorEvent>,
     owner: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
-    /// What is wanted at each place.
+    /// The desired state of each location, which a restarted process is sent again.
     wanted: BTreeMap<usize, DesiredState>,
     process: Option<Process>,
     start_at: Nanos,
@@ -109,7 +111,7 @@ struct Process {
 }
 
 impl SupervisorMonitor {
-    /// `ended`: the owner ends; `owner` is woken when there is news.
+    /// `owner` is woken for each event, and sets `ended` when it shuts down.
     pub(crate) fn open(
         program: SupervisorProgram,
         owner: Arc<dyn Wake>,
@@ -129,7 +131,7 @@ impl SupervisorMonitor {
         let mut polled = Events::with_capacity(8);
         let mut end_by = None;
         loop {
-            // What the poll could not do it is asked again after a while.
+            // After a failed poll, the loop does its work anyway.
             let _ = self.poll.poll(&mut polled, Some(SLEEP));
             let now = HostClock.now();
             if self.ended.load(Ordering::Acquire) && end_by.is_none() {
@@ -194,13 +196,13 @@ impl SupervisorMonitor {
         self.say(order);
     }
 
-    /// Without the process nothing runs: who waits for that hears it.
+    /// Reports each location that should stop as stopped, because no module runs without the process.
     fn settle(&mut self) {
         let news = &self.news;
         self.wanted.retain(|place, want| {
             if want.token.is_none() {
                 let (place, number) = (*place, want.number);
-                // Where the owner has ended nobody waits for it.
+                // This fails only if the owner has ended.
                 let _ = news.send(SupervisorEvent::Stopped { place, number });
             }
             want.token.is_some()
@@ -236,13 +238,13 @@ impl SupervisorMonitor {
         }
     }
 
-    /// Hands on what the process has said.
+    /// Forwards the process's events to the owner.
     fn pass_on(&mut self) {
         let Some(process) = &mut self.process else { return };
         let mut heard = false;
         while let Some(end) = process.heard.iter().position(|byte| *byte == b'\n') {
             let line: Vec<_> = process.heard.drain(..=end).collect();
-            // It is this very program.
+            // The process is this program, so its lines are valid.
             let Ok(news) = serde_json::from_slice(&line) else { continue };
             match news {
                 SupervisorEvent::Began { group } => drop(process.groups.insert(group)),
@@ -255,7 +257,7 @@ impl SupervisorMonitor {
                         let _ = self.news.send(news); // as above
                     }
                 }
-                // Nobody has to know at any price.
+                // A message for the operator is dropped if the queue is full.
                 told @ SupervisorEvent::Told { .. } => drop(self.news.try_send(told)),
                 other => drop(self.news.send(other)),
             }
@@ -271,7 +273,7 @@ impl Process {
     fn start(program: &SupervisorProgram, poll: &Poll) -> io::Result<Self> {
         let SupervisorProgram { program, options } = program;
         let mut command = Command::new(program);
-        // No code of ours runs between fork and exec, so the host copies no page of a node for it.
+        // Without a `pre_exec` hook, spawning does not copy the node's page tables.
         command.arg0("quorate").args(["crew", "--folder"]).arg(&options.folder);
         let files = [("--drivers", &options.drivers), ("--guard-key", &options.guard_key)];
         for (flag, path) in files {
@@ -292,13 +294,13 @@ impl Process {
         Ok(Self { child, input, output, waiting, heard, groups })
     }
 
-    /// Sends and takes what there is. False: it is gone.
+    /// Writes and reads what the pipes allow. Returns false once the process has closed its output.
     fn turn(&mut self) -> bool {
         while !self.waiting.is_empty() {
             match self.input.write(&self.waiting) {
                 Ok(count) => drop(self.waiting.drain(..count)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                // What it said before is still to be heard.
+                // The process has gone, but its earlier output must still be read.
                 Err(_) => self.waiting.clear(),
             }
         }
@@ -312,15 +314,15 @@ impl Process {
         }
     }
 
-    /// Ends it, and waits until nothing runs any more that it has started.
+    /// Ends the process, and waits until everything that it has started is gone.
     fn bury(mut self) {
-        // It ends by itself when its input does, and takes all with it; if it cannot, the host kills the modules with it.
+        // When its input closes, it kills its modules and exits. If it is killed instead, the kernel kills them.
         drop(self.input);
         let until = HostClock.now().plus(LEAVE_NS);
         while matches!(self.child.try_wait(), Ok(None)) && HostClock.now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
-        // Both fail only when it has ended already, which is what is wanted.
+        // Both calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let left = |all: Vec<crate::io::process::Relative>| {

@@ -4,39 +4,33 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
 use mio::unix::pipe;
 use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
 use super::calls::{Caller, OpenCalls};
+use super::guards::Guards;
 use super::location::LocationState;
 use super::message::{Answer, CallRequest, SupervisorCommand, SupervisorEvent};
 use super::module::Requester;
 use super::repository::Repository;
 use super::requests::ModuleRequest;
-use crate::edge::{Act, Epoch, GuardAnswer, GuardQuestion, Token};
-use crate::frame::locations::RecordId;
+use crate::edge::{Act, Epoch, Token};
 use crate::io::clock::HostClock;
 use crate::io::process::{adopt_orphans, end_group, ended_child, kill, reap, running};
-use crate::runtime::edge::guard::{GuardKey, ask_guard};
+use crate::runtime::edge::guard::GuardKey;
 use crate::types::Nanos;
 
 const INPUT: PollToken = PollToken(0);
 const OUTPUT: PollToken = PollToken(1);
 const WAKER: PollToken = PollToken(2);
-/// Longest sleep while something runs, and while something is ending, ns.
+/// The longest sleep: normally, and while a module is ending.
 const SLEEP_NS: (u64, u64) = (50 * Nanos::MILLISECOND, 2 * Nanos::MILLISECOND);
-/// How long a guard may take to answer.
-const GUARD_PATIENCE: Duration = Duration::from_secs(2);
-/// Guards that are asked at once, at most.
-const ASKED_MAX: usize = 256;
-/// Bytes to the owner that wait, at most: what people want to know is left out then.
+/// With this many bytes waiting for the owner, messages for the operator are dropped.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
 /// Settings for [`run_crew`].
@@ -50,27 +44,15 @@ pub struct CrewOptions {
     pub guard_key: Option<PathBuf>,
 }
 
-/// What came of asking a guard.
-pub(super) struct GuardReply {
-    place: usize,
-    guard: usize,
-    question: GuardQuestion,
-    answer: Option<GuardAnswer>,
-}
-
-/// What the places share.
+/// The state that all locations share.
 pub(super) struct SharedState {
     pub(super) options: CrewOptions,
-    pub(super) key: Option<GuardKey>,
-    /// What came of tasks, to be passed on.
+    pub(super) guards: Guards,
+    /// Results of tasks that have yet to be passed on.
     pub(super) answers: Vec<(Requester, Answer)>,
-    /// What modules want of others.
+    /// Calls from modules that have yet to be started.
     pub(super) calls: Vec<(Caller, Result<CallRequest, String>)>,
     output: Vec<u8>,
-    asked: Sender<GuardReply>,
-    waker: Arc<Waker>,
-    /// Guards that are being asked.
-    asking: usize,
 }
 
 pub(super) struct Supervisor {
@@ -81,7 +63,6 @@ pub(super) struct Supervisor {
     pub(super) places: BTreeMap<usize, LocationState>,
     pub(super) calls: OpenCalls,
     repository: Repository,
-    guards: Receiver<GuardReply>,
     ends: bool,
 }
 
@@ -105,10 +86,9 @@ pub fn run_crew(options: CrewOptions) -> Result<(), String> {
     registry.register(&mut input, INPUT, Interest::READABLE).map_err(text)?;
     registry.register(&mut output, OUTPUT, Interest::WRITABLE).map_err(text)?;
     let waker = Arc::new(Waker::new(registry, WAKER).map_err(text)?);
-    let (asked, guards) = unbounded();
-    let (answers, calls, said) = (Vec::new(), Vec::new(), Vec::new());
+    let guards = Guards::new(key, waker);
     let common =
-        SharedState { options, key, answers, calls, output: said, asked, waker, asking: 0 };
+        SharedState { options, guards, answers: Vec::new(), calls: Vec::new(), output: Vec::new() };
     let mut process = Supervisor {
         common,
         poll,
@@ -117,7 +97,6 @@ pub fn run_crew(options: CrewOptions) -> Result<(), String> {
         places: BTreeMap::new(),
         calls: OpenCalls::default(),
         repository: Repository::default(),
-        guards,
         ends: false,
     };
     let ended = process.run();
@@ -158,7 +137,7 @@ impl Supervisor {
         }
     }
 
-    /// Takes what the owner wants. False: it is gone.
+    /// Reads and carries out the owner's commands. Returns false once the owner has gone.
     fn listen(&mut self) -> io::Result<bool> {
         let mut bytes = [0; 4096];
         loop {
@@ -180,22 +159,18 @@ impl Supervisor {
         let now = HostClock.now();
         match order {
             SupervisorCommand::Want(want) if !self.ends => {
-                let token = want.token.as_deref().and_then(|token| token.parse().ok());
                 let (number, commit) = (want.place, want.commit.clone());
                 let place = self.places.entry(number).or_default();
-                let begins = token.is_some() && place.rests();
-                place.take(now, want, token);
-                if begins && !commit.is_empty() {
-                    place.waits_for_code(now);
+                let rested = place.rests();
+                place.take(now, want);
+                if rested && place.schedule.token.is_some() && !commit.is_empty() {
+                    place.wait_for_code(now);
                     self.go_forward((number, false), &commit);
                 }
             }
             SupervisorCommand::Want(_) => {}
             SupervisorCommand::Speak { place, location, epoch, silence_ns, guards } => {
-                let question = GuardQuestion::Speak(Epoch(epoch), silence_ns);
-                for guard in guards.iter().enumerate() {
-                    self.common.ask(place, &location, guard, question);
-                }
+                self.common.guards.speak(place, &location, &guards, Epoch(epoch), silence_ns);
             }
             SupervisorCommand::Task { place, number, act, target, method, text } => {
                 let asker = Requester::Owner(number);
@@ -229,7 +204,7 @@ impl Supervisor {
         }
     }
 
-    /// Tells those who asked what came of it.
+    /// Passes each result to its requester.
     fn pass_on(&mut self, now: Nanos) {
         for (asker, answer) in std::mem::take(&mut self.common.answers) {
             match asker {
@@ -247,7 +222,7 @@ impl Supervisor {
         }
     }
 
-    /// The other side may have taken a newer version of the code meanwhile: this host follows before it starts anything.
+    /// Updates the repository to the location's commit, which the other side may have changed.
     fn go_forward(&mut self, (place, fetches): (usize, bool), commit: &str) {
         if let Err(why) = self.repository.go_forward((place, fetches), commit, &self.common) {
             // Most hosts have no repository.
@@ -257,16 +232,17 @@ impl Supervisor {
 
     fn take_code(&mut self, (number, fetched): (usize, bool), answer: Answer) {
         let Some(place) = self.places.get_mut(&number) else { return };
-        let (location, commit) = (place.want.location.clone(), place.want.commit.clone());
+        let (location, commit) =
+            (place.schedule.want.location.clone(), place.schedule.want.commit.clone());
         let is_at = match answer {
-            // It does not know that commit yet.
+            // The repository does not have that commit, so fetch it.
             Answer::Failed(_) if !fetched => return self.go_forward((number, true), &commit),
             Answer::Done(at) if at == commit => None,
             Answer::Done(at) => Some(format!("is at {at}")),
             Answer::Failed(why) => Some(format!("cannot be updated: {why}")),
             Answer::Untaken(_) | Answer::Unknown => None,
         };
-        place.has_code();
+        place.schedule.code_by = None;
         if let Some(is_at) = is_at {
             let text = format!(
                 "location {location:?} expects commit {commit}, but the local repository \
@@ -277,33 +253,22 @@ impl Supervisor {
     }
 
     fn take_answers(&mut self) {
-        while let Ok(GuardReply { place, guard, question, answer }) = self.guards.try_recv() {
-            self.common.asking -= 1;
-            match (question, answer) {
-                (GuardQuestion::Act(token), answer) => {
-                    if let Some(GuardAnswer::Refused(refusal)) = answer {
-                        let (token, seen) = (token.to_string(), refusal.seen.to_string());
-                        self.common.tell(&SupervisorEvent::Refused { place, token, seen });
-                    }
-                    if let Some(place) = self.places.get_mut(&place) {
-                        let refused = matches!(answer, Some(GuardAnswer::Refused(_)));
-                        place.answered(token, refused);
-                    }
-                }
-                (GuardQuestion::Speak(epoch, _), Some(GuardAnswer::Passes)) => {
-                    self.common.tell(&SupervisorEvent::Spoke { place, guard, epoch: epoch.0 });
-                }
-                (GuardQuestion::Speak(..), _) => {}
+        while let Some(reply) = self.common.guards.next_reply() {
+            if let Some(event) = reply.event() {
+                self.common.tell(&event);
+            }
+            if let Some(place) = self.places.get_mut(&reply.place) {
+                place.schedule.on_reply(&reply);
             }
         }
     }
 
-    /// Takes note of processes that have ended, and ends what they leave behind. Only when nothing is left has a module ended.
+    /// Reaps the processes that have exited, and kills their children. A module has ended only when none is left.
     fn take_ends(&mut self, now: Nanos) -> io::Result<()> {
         while let Some(pid) = ended_child() {
             let place = self.places.values_mut().find(|place| place.has(pid));
             if place.is_some() || self.repository.has(pid) {
-                // Its number is still its own, so the group is too.
+                // It has not been reaped yet, so no other process group can have this id.
                 end_group(pid, true);
             }
             match (place, reap(pid)) {
@@ -316,7 +281,7 @@ impl Supervisor {
                 _ => {}
             }
         }
-        // Seen twice: who is found with a parent that ends meanwhile has another one the next time.
+        // Search twice, because a process whose parent exits during a search can be missed.
         while self.places.values().any(LocationState::is_clearing) {
             let is_clean = self.clear()?;
             let mut done = true;
@@ -330,8 +295,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Kills those who have left the group of their module and lost their parent: children of this process that it did not
-    /// start. Returns whether nothing is left of a group.
+    /// Kills the orphans that have left their module's process group and were adopted by this process.
+    /// Returns a test for whether a process group is gone.
     fn clear(&self) -> io::Result<impl Fn(u32) -> bool + use<>> {
         let all = running()?;
         let own = std::process::id();
@@ -349,14 +314,14 @@ impl Supervisor {
         Ok(move |group| none && all.iter().all(|of| of.group != group))
     }
 
-    /// The owner is gone, or this process cannot go on.
+    /// Kills every child process, and waits until all are gone.
     fn kill_all(&mut self) {
         loop {
             for group in self.places.values().flat_map(LocationState::groups) {
                 end_group(group, true);
             }
             while let Some(pid) = ended_child() {
-                let _ = reap(pid); // its end is what was wanted
+                let _ = reap(pid); // the exit status does not matter
                 for place in self.places.values_mut() {
                     place.forget(pid);
                 }
@@ -395,29 +360,7 @@ impl SharedState {
         }
     }
 
-    /// Asks a guard, on a thread of its own. False: nobody can be asked now.
-    pub(super) fn ask(
-        &mut self,
-        place: usize,
-        location: &str,
-        (guard, address): (usize, &SocketAddr),
-        question: GuardQuestion,
-    ) -> bool {
-        let id = RecordId::new(location);
-        let key = self.key.as_ref().zip(id).and_then(|(key, id)| key.of(id).ok());
-        let Some(key) = key.filter(|_| self.asking < ASKED_MAX) else { return false };
-        let (address, asked, waker) = (*address, self.asked.clone(), Arc::clone(&self.waker));
-        let thread = std::thread::Builder::new().name("quorate-ask".into()).spawn(move || {
-            let answer = ask_guard(address, &key, question, GUARD_PATIENCE).ok();
-            // Nobody waits any more when the process ends.
-            let _ = asked.send(GuardReply { place, guard, question, answer });
-            let _ = waker.wake();
-        });
-        self.asking += usize::from(thread.is_ok());
-        thread.is_ok()
-    }
-
-    /// Lets modules of a location know the token that holds.
+    /// Writes the current token to the file that the location's modules read.
     pub(super) fn write_token(&self, location: &str, token: Token) -> io::Result<()> {
         let path = self.options.folder.join(format!("{location}.token"));
         let fresh = path.with_extension("new");
@@ -427,14 +370,14 @@ impl SharedState {
 
     /// The key of a location's guards, in a file for its modules.
     pub(super) fn write_key(&self, location: &str) -> Option<PathBuf> {
-        let id = RecordId::new(location).filter(|id| !id.is_empty())?;
+        let key = self.guards.key(location).filter(|_| !location.is_empty())?;
         let path = self.options.folder.join(format!("{location}.guard"));
-        let written = self.key.as_ref()?.of(id).and_then(|key| key.write(&path));
+        let written = key.write(&path);
         written.is_ok().then_some(path)
     }
 }
 
-/// Nothing of a location is to have a token any more.
+/// Removes a location's token file.
 pub(super) fn remove_token(folder: &Path, location: &str) {
     // There may have been none.
     let _ = fs::remove_file(folder.join(format!("{location}.token")));

@@ -14,10 +14,11 @@ use crate::frame::locations::RecordId;
 use crate::runtime::edge::api::views::{ModuleStatus, to_json};
 use crate::types::Nanos;
 
-/// As much of a line and of a word about itself as a status has, bytes: with both it fits into an answer, also escaped.
+/// The most bytes of the last output line, and of the other texts, in a status. Even when they are
+/// escaped, the status fits into an answer.
 const LINE_BYTES_MAX: usize = 400;
 const WORD_BYTES_MAX: usize = 200;
-/// How long a module may take to say that it goes by its new data, ns: then it is started again.
+/// How long a module may take to confirm an update before it is restarted.
 pub(super) const UPDATE_NS: u64 = 10 * Nanos::SECOND;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +31,7 @@ pub(super) struct ModuleRequest<'a> {
 }
 
 impl LocationState {
-    /// Something is wanted of a module. None: the answer comes later.
+    /// Handles a request for a module. Returns `None` if the answer comes later.
     pub(super) fn request(
         &mut self,
         now: Nanos,
@@ -38,7 +39,7 @@ impl LocationState {
         common: &SharedState,
     ) -> Option<Answer> {
         let found = RecordId::new(wanted.target).filter(|id| self.modules.contains_key(id));
-        let Some(id) = found.filter(|_| self.token.is_some()) else {
+        let Some(id) = found.filter(|_| self.schedule.token.is_some()) else {
             let none = || Answer::Done(json!({"state": "none"}).to_string());
             let is_asked = wanted.act == Act::Status;
             return Some(if is_asked {
@@ -81,14 +82,9 @@ impl LocationState {
         taken.err().map(Answer::untaken)
     }
 
-    /// How a module is, as JSON.
+    /// A module's status as JSON.
     fn status(&self, now: Nanos, id: &RecordId) -> String {
-        let state = match self.crew.state(now, id) {
-            Some(ModuleState::Up) => "up",
-            Some(ModuleState::Starts) => "starting",
-            Some(ModuleState::Ends) => "ending",
-            Some(ModuleState::Waits(_)) | None => "waiting",
-        };
+        let state = self.schedule.state(now, id).unwrap_or("waiting");
         let module = self.modules.get(id).map(|module| ModuleStatus {
             state: state.into(),
             restarts: module.starts.saturating_sub(1),
@@ -123,18 +119,15 @@ impl LocationState {
         None
     }
 
-    /// A module ends, and starts again at once.
+    /// Restarts a module without a delay.
     pub(super) fn start_anew(&mut self, now: Nanos, id: &RecordId) {
-        let token = self.token;
-        if let Some(module) = self.modules.get_mut(id).filter(|_| token.is_some()) {
-            (module.revision, module.update_by) = (module.revision + 1, None);
-            self.crew.anew(now, id);
-            let jobs = self.jobs();
-            self.crew.want(now, token, &jobs);
+        if let Some(module) = self.modules.get_mut(id) {
+            module.update_by = None;
+            self.schedule.restart(now, id);
         }
     }
 
-    /// A module has said whether it goes by its new data.
+    /// Handles a module's answer to an update. It is restarted unless it has applied the update.
     pub(super) fn updated(&mut self, now: Nanos, id: &RecordId, answer: &Answer) {
         if matches!(answer, Answer::Done(_)) {
             if let Some(module) = self.modules.get_mut(id) {
@@ -145,7 +138,7 @@ impl LocationState {
         }
     }
 
-    /// Answers those who wanted modules to start again, and starts those again that say nothing to their new data.
+    /// Answers the reloads that have finished, and restarts the modules that have not confirmed an update in time.
     pub(super) fn look_at_reloads(&mut self, now: Nanos, common: &mut SharedState) {
         let mut late = Vec::new();
         for (id, module) in &mut self.modules {
@@ -155,13 +148,13 @@ impl LocationState {
             if module.reloads.is_empty() {
                 continue;
             }
-            let is_wanted = self.want.modules.iter().any(|order| order.id == id.as_str());
-            let is_up = self.crew.state(now, id) == Some(ModuleState::Up);
+            let revision = self.schedule.revision(id);
+            let is_up = self.schedule.crew.state(now, id) == Some(ModuleState::Up);
             let answer = match &module.process {
-                _ if self.token.is_none() || !is_wanted => {
+                _ if self.schedule.token.is_none() || revision.is_none() => {
                     Answer::Failed("the module was stopped before the reload finished".into())
                 }
-                Process::Runs(running, _) if is_up && module.started == module.revision => {
+                Process::Runs(running, _) if is_up && module.started == revision => {
                     Answer::Done(format!("restarted as process {}", running.pid))
                 }
                 _ => continue,
@@ -182,7 +175,7 @@ impl Module {
         }
     }
 
-    /// Tells it that a task is wanted no more, if it has that one and can make something of it.
+    /// Cancels a task, if this module has it and supports cancellation.
     pub(super) fn cancel(&mut self, asker: Requester) {
         if let Process::Runs(running, driver) = &mut self.process
             && driver.knows(Capability::Cancel)
@@ -195,13 +188,13 @@ impl Module {
         matches!(&self.process, Process::Runs(_, driver) if driver.knows(task))
     }
 
-    /// Tells it its data.
+    /// Sends the module its current record.
     pub(super) fn update(&mut self, asker: Requester) -> Result<(), &'static str> {
         let line = format!("update {}", self.order.data());
         self.ask(asker, &line)
     }
 
-    /// The folder of its files that may be replaced.
+    /// The directory in which a reload may replace the module's files.
     fn files(&self, common: &SharedState) -> Result<std::path::PathBuf, String> {
         let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver);
         driver

@@ -9,29 +9,29 @@ use mio::Waker;
 
 use super::EmbeddedSupervisor;
 use super::running::{ModuleRequest, Requester};
-use crate::edge::{Act, CALLS_MAX, ModuleCall};
+use crate::edge::{CALLS_MAX, ModuleCall};
 use crate::runtime::edge::supervisor::calls::GRACE_NS;
 use crate::runtime::edge::supervisor::message::{Answer, CallRequest, SupervisorEvent};
 use crate::types::Nanos;
 
-/// A module that waits for another one looks so often whether it is to end.
+/// How often a module that waits for an answer checks whether it must stop.
 const LOOK: Duration = Duration::from_millis(20);
 const TOO_MANY: &str = "too many calls in progress; retry later";
 
-/// A call from a module of that place.
+/// A call from a module of the location `place`.
 pub(super) struct PendingCall {
     place: usize,
     call: ModuleCall,
     answer: Sender<Answer>,
 }
 
-/// From one module to the thread that knows where the others are.
+/// Carries a module's calls to the supervisor's thread.
 #[derive(Clone, Debug)]
 pub(super) struct CallChannel {
     pub(super) place: usize,
     pub(super) calls: Sender<PendingCall>,
     pub(super) waker: Arc<Waker>,
-    /// The module is to end.
+    /// Set when the module must stop.
     pub(super) ends: Arc<AtomicBool>,
 }
 
@@ -49,7 +49,7 @@ impl CallChannel {
         if self.calls.try_send(PendingCall { place: self.place, call, answer }).is_err() {
             return Answer::untaken(TOO_MANY);
         }
-        let _ = self.waker.wake(); // it looks by itself, too
+        let _ = self.waker.wake(); // the supervisor also polls
         while Instant::now() < until && !self.ends.load(Ordering::Acquire) {
             match answered.recv_timeout(LOOK) {
                 Err(RecvTimeoutError::Timeout) => {}
@@ -61,16 +61,14 @@ impl CallChannel {
 }
 
 impl EmbeddedSupervisor {
-    /// Asks the other module, if it runs here, or the owner, who knows where it does.
+    /// Passes each new call to its module if that runs here, or else to the owner.
     pub(super) fn take_calls(&mut self, now: Nanos) {
         self.open.retain(|_, (_, until)| now < *until);
         while let Ok(PendingCall { place: from, call, answer }) = self.calls.try_recv() {
             let owner = &self.common.owner;
-            let mut driven = self.places.values().filter(|place| place.token.is_some());
-            let found = driven.find_map(|place| Some((place, place.want.find(&call)?)));
-            if let Some((place, target)) = found {
-                // Another location is another one's, also where the same host runs both.
-                let act = if place.want.place == from { Act::Exec } else { Act::Call };
+            let mut places = self.places.values();
+            let found = places.find_map(|place| Some((place, place.schedule.route(&call, from)?)));
+            if let Some((place, (target, act))) = found {
                 let (asker, method) = (Requester::Module(answer), call.method.to_string());
                 place.request(
                     now,
