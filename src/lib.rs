@@ -4,6 +4,31 @@
 //! replicates it by UDP multicast or unicast. Once a majority has stored the command, every node
 //! applies it to its copy of your [`Service`].
 //!
+//! # The types that matter
+//!
+//! | To | Use | It is |
+//! |---|---|---|
+//! | Write a service | [`Machine`](typed::Machine) | A state machine with typed commands and replies. Start here. |
+//! | | [`Map`](typed::Map) | A replicated collection for a machine's state, with snapshots and rollback. |
+//! | | [`Service`] | A state machine on raw bytes, which manages its own state. |
+//! | | [`Context`] | A command's session and time, and the service's timers and output. |
+//! | | [`Reply`] | The buffer into which a service writes its reply. |
+//! | | [`Rejection`] | The code with which a service refuses a command. |
+//! | Run a node | [`Program`] | The whole `quorate` command line, with your service. |
+//! | | [`Engine`] | A node inside your own program. |
+//! | Send commands | [`Client`] | A session for blocking and async code, shared by any number of threads. |
+//! | | [`PolledClient`](client::PolledClient) | A session that one thread polls, for the lowest latency. |
+//! | | [`ClientConfig`](client::ClientConfig) | The cluster's addresses and a client's credentials and timeouts. |
+//! | Read the output | [`Subscriber`](subscribe::Subscriber) | A reader of an output stream, over the network. |
+//! | | [`LogReader`](log::LogReader) | A reader of the log in a node's data directory. |
+//! | Test a service | [`Harness`](testing::Harness) | A service in a unit test, which controls sessions and time. |
+//! | | [`Simulation`] | A whole cluster under seeded faults (feature `sim`). |
+//!
+#![cfg_attr(feature = "sim", doc = "[`Simulation`]: testing::Simulation")]
+#![cfg_attr(not(feature = "sim"), doc = "[`Simulation`]: testing")]
+//!
+//! # Example
+//!
 //! The quickest start is a single-node [`Engine`] inside your program:
 //!
 #![cfg_attr(feature = "io", doc = "```")]
@@ -117,8 +142,8 @@ pub use cli::{custom::Program, main};
 #[doc(no_inline)]
 pub use client::Outcome;
 #[cfg(feature = "io")]
-#[doc(no_inline)]
-pub use client::{ConnectOptions, HostClient};
+#[doc(hidden)]
+pub use client::raw::{ConnectOptions, HostClient};
 #[cfg(feature = "io")]
 pub use runtime::{
     Client, Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed,

@@ -1,23 +1,23 @@
-//! Clients that send commands and queries to a group.
+//! Clients that send commands and queries to a cluster.
 //!
-//! Most programs use the blocking and async `quorate::Client`.
+//! | Client | Use it for |
+//! |---|---|
+//! | [`quorate::Client`](crate::Client) | An ordinary program, blocking or async, with any number of threads |
+//! | [`PolledClient`] | The lowest latency, on a thread that you dedicate to it |
+//! | [`SharedGateway`] | One session for each of many users, on one socket and one thread |
 //!
-//! For the lowest latency use `HostClient`, which owns a UDP socket and a clock. It wraps [`Client`], a state
-//! machine with no thread, clock or async runtime of its own, which you poll.
+//! Each is created from a [`ClientConfig`]. They are built on the low-level clients in [`raw`], which
+//! you need only if no helper thread may run, or for your own socket and clock.
 //!
-//! A command that [`Client::send`] accepts takes effect exactly once, through packet loss and
-//! failover: the client keeps it until the reply arrives, and resends it under the same number to
-//! each new leader. Each request ends in one [`Answer`]. Its outcome is [`Outcome::Unknown`] only
-//! if the session is lost or the program gives up. While the group keeps the session, a new client
-//! with the old one's [`SessionTicket`] can resend those commands and learn their results.
-//! [`Client::take_over`] needs no resending: it reports which commands were applied. Either way the
-//! old client is [replaced](Client::is_replaced), and none of its commands is applied afterwards.
+//! A command that a client accepts takes effect exactly once, through packet loss and failover: the
+//! client keeps it until the reply arrives, and resends it under the same number to each new
+//! leader. Its outcome is [unknown](Outcome::Unknown) only if the session is lost or the program
+//! gives up.
 //!
-//! Commands that are queued between two polls travel as one run, which is much cheaper. A
-//! [`Gateway`] carries many sessions on one channel.
-//!
-//! `HostReader` queries one node without a session. The answer may be stale, and reports by how
-//! much.
+//! While the cluster keeps the session, a new client with the old one's [`SessionTicket`] can resend
+//! the unanswered commands and learn their results. A [takeover](crate::Client::take_over) needs no
+//! resending: it reports which commands were applied. Either way the old client is replaced, and
+//! none of its commands is applied afterwards.
 
 mod answers;
 mod connect;
@@ -33,18 +33,16 @@ mod settings;
 mod takeover;
 mod ticket;
 
-pub use self::core::{Claim, Client};
-pub use gateway::{Gateway, SessionEvent, SessionKey, SessionOptions};
+pub mod raw;
+
 pub use obstacle::Obstacle;
-#[doc(hidden)]
-pub use reader::ReaderCounters;
-pub use reader::{Demand, Lag, READS_MAX, ReadOutcome, ReadRefusal, Reader, Reading};
-pub use settings::{
-    CLIENT_NAME_BYTES_MAX, ClientSettings, ClientSettingsError, FORWARD_AFTER_NS_DEFAULT,
-    SESSION_TIMEOUT_NS_DEFAULT,
-};
+pub use reader::{Demand, Lag, ReadOutcome};
+pub use settings::{CLIENT_NAME_BYTES_MAX, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};
 pub use takeover::{StoredReply, Takeover};
 pub use ticket::{BadTicket, SessionTicket};
+// Released programs import the low-level clients from here.
+#[doc(hidden)]
+pub use {raw::*, reader::ReaderCounters};
 
 #[cfg(feature = "io")]
 pub use crate::runtime::client::{
@@ -56,9 +54,8 @@ pub use crate::runtime::client::{
 };
 #[cfg(feature = "io")]
 pub use crate::runtime::{
-    ClientConfig, ClientError, ClientFileError, ConnectError, ConnectOptions, Credential,
-    CredentialError, HostClient, HostGateway, HostReader, Pending, Read, ReadError, Untyped,
-    idle::IdleKind,
+    ClientConfig, ClientError, ClientFileError, ConnectError, Credential, CredentialError, Pending,
+    Untyped, idle::IdleKind,
 };
 use crate::types::{ClientSequence, Sequence};
 
