@@ -1,7 +1,7 @@
 //! Recognizes commands in the stream `log` that never reached the service. Leaders of version 0.1.0 can
 //! append a command twice, and those up to 0.1.1 can append one after its session's close.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 use quorate::frame::Kind;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
@@ -19,7 +19,7 @@ pub(super) enum Dead {
 #[derive(Default)]
 pub(super) struct DeadCommands {
     /// The highest client sequence of each session; `u64::MAX` after its close.
-    newest: BTreeMap<u64, u64>,
+    newest: HashMap<u64, u64>,
     /// The sessions that were closed last, oldest first.
     closed: VecDeque<u64>,
 }

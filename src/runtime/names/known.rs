@@ -1,6 +1,6 @@
 //! Combines the members in a client's file with those that the cluster reports.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use super::Endpoint;
@@ -20,12 +20,12 @@ pub(crate) struct KnownMembers {
     configured: Endpoints,
     reported: Endpoints,
     /// The address at which each configured member was first reported.
-    first_reported: BTreeMap<NodeId, Endpoint>,
+    first_reported: HashMap<NodeId, Endpoint>,
 }
 
 impl KnownMembers {
     pub(crate) fn new(configured: Endpoints) -> Self {
-        Self { configured, reported: Vec::new(), first_reported: BTreeMap::new() }
+        Self { configured, reported: Vec::new(), first_reported: HashMap::new() }
     }
 
     /// Takes the file's list, if it has been edited.

@@ -1,7 +1,7 @@
 //! Calls from an edge's modules and clients to modules that run elsewhere. Each call is sent to the
 //! cluster leader and executed at most once.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use crate::edge::{CallId, Calls, End, Life, LinkId, ModuleCall, Request, Response, Told};
 use crate::types::Nanos;
@@ -18,7 +18,7 @@ pub(crate) enum CalledBy {
 #[derive(Debug, Default)]
 pub(crate) struct EdgeCalls {
     calls: Calls<ModuleCall>,
-    callers: BTreeMap<CallId, CalledBy>,
+    callers: HashMap<CallId, CalledBy>,
 }
 
 impl EdgeCalls {

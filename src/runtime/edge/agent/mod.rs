@@ -10,7 +10,7 @@ pub(crate) mod records;
 mod state;
 pub(crate) mod tasks;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -113,7 +113,7 @@ struct EdgeAgent<'a> {
     give_up: Option<Nanos>,
     refused: Option<NodeId>,
     /// Nodes of which it was told that they are not believed.
-    doubted: BTreeSet<NodeId>,
+    doubted: HashSet<NodeId>,
     dial_report: DialReport,
     records: EdgeRecords,
     ledger: Ledger,
@@ -190,7 +190,7 @@ pub fn run_edge_with_nodes(
         attempts: Vec::new(),
         give_up: None,
         refused: None,
-        doubted: BTreeSet::new(),
+        doubted: HashSet::new(),
         dial_report: DialReport::default(),
         records,
         ledger: read_ledger(options, tell),

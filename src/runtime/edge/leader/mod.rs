@@ -15,7 +15,7 @@ mod state;
 pub(crate) mod tasks;
 mod unassigned;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Map, Value, json};
 
@@ -118,8 +118,8 @@ impl LocationHandler {
             led_at: Nanos(0),
             changes: Vec::new(),
             served: BTreeMap::new(),
-            told: BTreeMap::new(),
-            copied: BTreeMap::new(),
+            told: HashMap::new(),
+            copied: HashMap::new(),
             refused_at: Nanos(0),
             window: (0, Nanos(0)),
         }

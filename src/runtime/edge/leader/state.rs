@@ -1,6 +1,6 @@
 //! The state that the leader's location handlers share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 
 use serde_json::Value;
@@ -46,9 +46,9 @@ pub(crate) struct LocationHandler {
     /// Where edges serve clients, until the log has it; and when it is ordered next.
     pub(crate) served: BTreeMap<RecordId, (SocketAddr, Nanos)>,
     /// What each edge was told last of its location.
-    pub(crate) told: BTreeMap<LinkId, Vec<Record>>,
+    pub(crate) told: HashMap<LinkId, Vec<Record>>,
     /// How far each edge's copy of the log was, and the log then.
-    pub(crate) copied: BTreeMap<LinkId, [Position; 2]>,
+    pub(crate) copied: HashMap<LinkId, [Position; 2]>,
     /// When it was told last that somebody was refused there.
     pub(crate) refused_at: Nanos,
     /// The location whose window was looked at last, and when.
@@ -106,7 +106,7 @@ pub(crate) struct Tasks {
     pub(crate) calls: BTreeMap<RecordId, (Calls<Task>, BTreeMap<u64, u64>)>,
     pub(crate) links: BTreeMap<LinkId, RecordId>,
     /// Tasks that modules want of others; and what came of those, to be told.
-    pub(crate) callers: BTreeMap<u64, Caller>,
+    pub(crate) callers: HashMap<u64, Caller>,
     pub(crate) called: Vec<(Caller, End<Told>)>,
     /// What edges, each in its life, want of modules elsewhere.
     pub(crate) served: BTreeMap<RecordId, (Life, Served<Told>)>,

@@ -1,6 +1,6 @@
 //! Calls between module processes, addressed by system, name and index.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::location::{LocationState, Process};
 use super::message::{Answer, CallRequest, SupervisorEvent};
@@ -27,7 +27,7 @@ pub(super) struct Caller {
 #[derive(Debug, Default)]
 pub(super) struct OpenCalls {
     last: u64,
-    open: BTreeMap<u64, (Caller, Nanos)>,
+    open: HashMap<u64, (Caller, Nanos)>,
 }
 
 impl Supervisor {

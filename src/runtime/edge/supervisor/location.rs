@@ -1,7 +1,7 @@
 //! One location in the supervisor process: starts, checks and stops module processes as its
 //! [`Schedule`] directs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::process::ExitStatus;
 
 use super::calls::Caller;
@@ -29,7 +29,7 @@ pub(super) struct LocationState {
     pub(super) schedule: Schedule,
     pub(super) modules: BTreeMap<RecordId, Module>,
     /// The running health checks by process group, each with its module and its deadline.
-    checks: BTreeMap<u32, (RecordId, Nanos)>,
+    checks: HashMap<u32, (RecordId, Nanos)>,
     /// The owner has yet to be told that everything has stopped.
     owes: bool,
 }

@@ -16,7 +16,7 @@ mod requests;
 mod runner;
 mod schedule;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -107,7 +107,7 @@ struct Process {
     waiting: Vec<u8>,
     heard: Vec<u8>,
     /// Groups of the processes that it has started.
-    groups: BTreeSet<u32>,
+    groups: HashSet<u32>,
 }
 
 impl SupervisorMonitor {
@@ -290,7 +290,7 @@ impl Process {
         output.set_nonblocking(true)?;
         poll.registry().register(&mut input, INPUT, Interest::WRITABLE)?;
         poll.registry().register(&mut output, OUTPUT, Interest::READABLE)?;
-        let (waiting, heard, groups) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (waiting, heard, groups) = (Vec::new(), Vec::new(), HashSet::new());
         Ok(Self { child, input, output, waiting, heard, groups })
     }
 

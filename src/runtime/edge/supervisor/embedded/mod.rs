@@ -5,7 +5,7 @@ mod calls;
 mod module;
 mod running;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -187,7 +187,7 @@ pub(crate) struct EmbeddedSupervisor {
     places: BTreeMap<usize, LocationState>,
     calls: Receiver<PendingCall>,
     /// The calls that were passed to the owner, each with its deadline. `called` is the last number.
-    open: BTreeMap<u64, (Sender<Answer>, Nanos)>,
+    open: HashMap<u64, (Sender<Answer>, Nanos)>,
     called: u64,
 }
 
@@ -208,7 +208,7 @@ impl EmbeddedSupervisor {
         let guards = Guards::new(key, Arc::clone(&waker));
         let common =
             SharedState { modules, guards, owner, calls: to_calls, waker: Arc::clone(&waker) };
-        let (places, open) = (BTreeMap::new(), BTreeMap::new());
+        let (places, open) = (BTreeMap::new(), HashMap::new());
         let crew = Self { common, poll, orders, ended, places, calls, open, called: 0 };
         Ok((crew, SupervisorHandle { news: from_crew, orders: to_crew, waker }))
     }

@@ -1,6 +1,6 @@
 //! The thread and task queue of one embedded module.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ pub(super) struct Parent {
     news: Sender<SupervisorEvent>,
     waker: Arc<dyn Wake>,
     /// Its tasks that are still wanted, and that no module has begun.
-    waiting: Arc<Mutex<BTreeSet<u64>>>,
+    waiting: Arc<Mutex<HashSet<u64>>>,
 }
 
 /// Who waits for what comes of a task.
@@ -43,7 +43,7 @@ impl Parent {
         self.waker.wake();
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+    fn waiting(&self) -> MutexGuard<'_, HashSet<u64>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
