@@ -54,7 +54,8 @@
 //! | `io` | yes | The engine, the UDP clients and the log reader. Embedding needs only this. |
 //! | `typed` | yes | The typed service layer alone; `io` includes it. |
 //! | `http` | yes | `io`, and a node's HTTP server: metrics, health probes, remote administration and the web console. |
-//! | `cli` | yes | `http`, `quorate::main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
+//! | `main` | yes | `http`, `quorate::main` and [`Program`]. A node program needs only this. |
+//! | `cli` | yes | `main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
 //! | `fix` | no | `http`, and FIX 4.4 sessions with their gateway. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
 //! | `sim` | no | `typed`, and the deterministic simulator: `testing::Simulation` and `quorate simulate`. |
@@ -65,7 +66,7 @@
 compile_error!("quorate needs a 64-bit host: it memory-maps segments and uses 64-bit positions");
 
 // The command line imports the library by name, as the tools do.
-#[cfg(any(feature = "cli", all(test, feature = "sim-program")))]
+#[cfg(any(feature = "main", all(test, feature = "sim-program")))]
 extern crate self as quorate;
 
 pub mod client;
@@ -93,7 +94,7 @@ mod model;
 mod seed_campaigns;
 
 // Internals. They stay public because released programs and the tools import them.
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
@@ -136,7 +137,7 @@ pub mod text;
 
 #[cfg(feature = "io")]
 pub use api::{admin, config, environment, events, locations, log, subscribe};
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 #[doc(inline)]
 pub use cli::{custom::Program, main};
 #[doc(no_inline)]

@@ -32,6 +32,6 @@ pub use session::{Application, BusinessReject, Sessions, apply, session_closed};
 pub use value::{Decimal, FieldValue};
 pub use wire::{BODY_BYTES_MAX, Frame};
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub use crate::runtime::fix::program::{GatewayArgs, gateway_main};
 pub use crate::runtime::fix::{Counterparty, Gateway, GatewayConfig, GatewayError};

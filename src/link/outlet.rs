@@ -119,14 +119,14 @@ impl Inlet {
 }
 
 /// Identifies one delivery of an event. It is void once the node has restarted.
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Delivery {
     restarts: u64,
     number: u64,
 }
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 impl Inlet {
     /// Like [`Inlet::next`], for a consumer that may acknowledge much later.
     pub(crate) fn receive(
@@ -156,7 +156,7 @@ impl Inlet {
 }
 
 #[cfg(test)]
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 mod tests {
     use super::*;
 

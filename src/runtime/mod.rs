@@ -44,7 +44,7 @@ pub use edge::api::views as location_views;
 pub use edge::api::views::{locations_json, record_json};
 pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 pub use edge::net::secret::draw_location_secret;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use edge::supervisor::check_drivers;
 pub use edge::supervisor::{CrewOptions, LocationModule, ModuleCharge, OwnModules, run_crew};
 pub use engine::{
@@ -56,20 +56,20 @@ pub use names::{BadEndpoint, Endpoint};
 pub use node::control::cluster::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use security::certificates::WebCertificate;
 pub use security::certificates::{
     Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,
 };
 pub use security::credential::{Credential, CredentialError};
 pub use security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use security::key_file::{draw_secret, write_secret};
 pub use subscription::async_subscriber::AsyncSubscriber;
 pub use subscription::subscriber::{Message, Subscriber};
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use telemetry::event_page::EventPage;
 pub use telemetry::event_reader::EventReader;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use telemetry::liveness;
 pub use telemetry::{counters, event_sink as events, stages};

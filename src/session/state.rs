@@ -674,7 +674,7 @@ impl<S: Service> State<S> {
     }
 
     /// The number of messages that were published up to an image, which may be of any service.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn published_in(mut self, reader: &mut dyn Read) -> io::Result<u64> {
         self.restore_engine(reader, false)?;
         Ok(self.output().streams().map(|(_, last)| last).sum())

@@ -8,7 +8,7 @@ pub(crate) mod host_process;
 pub(crate) mod open_files;
 pub(crate) mod panic_shield;
 pub mod screen;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod unread;
 
 use std::fs;

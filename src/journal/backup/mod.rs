@@ -36,7 +36,7 @@ pub use manifest::{
     FileSum, MANIFEST_NAME, MANIFEST_VERSION, Manifest, ManifestError, read_manifest,
 };
 pub use restore::{RESTORE_MARK, Restored, Restoring, restore};
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use take::{Context, take_with};
 pub use take::{Taken, Taking, take};
 

@@ -50,7 +50,7 @@ pub enum AdminError {
 
 impl AdminError {
     /// Whether nothing listens at the node's address. After any other error the node may still run.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn is_not_running(&self) -> bool {
         let Self::Unreachable { error, .. } = self else { return false };
         matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
@@ -113,7 +113,7 @@ impl AdminClient<'_> {
 
     /// Has the node write to its log's disk, and returns whether that was synced within `timeout`. An
     /// older release cannot be asked, and passes.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
         let begin = Instant::now();
         let Some(request) = self.ask("probe-disk")?["request"].as_u64() else { return Ok(true) };

@@ -68,7 +68,7 @@ impl Drop for HealthSocket {
 }
 
 /// The health of a node in this network namespace whose control thread cannot answer.
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) fn outage(settings: &Settings) -> Option<super::status::Health> {
     use std::io::Read;
     use std::os::unix::fs::MetadataExt;

@@ -4,22 +4,22 @@ pub(crate) mod authorization;
 pub(crate) mod channel;
 pub(crate) mod client;
 pub(crate) mod commands;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod deadline;
 pub(crate) mod forward;
 pub(crate) mod group;
 pub(crate) mod health_socket;
 #[doc(hidden)]
 pub mod members;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod operator_file;
 #[cfg(feature = "http")]
 pub(crate) mod operators;
 pub(crate) mod peers;
 pub(crate) mod recovery;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod remote;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod remote_list;
 pub(crate) mod sites;
 pub(crate) mod socket;

@@ -172,7 +172,7 @@ impl ClientConfig {
     }
 
     /// As [`ClientConfig::of`], with these members instead of the configured ones.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn with_members(settings: &Settings, members: Vec<(NodeId, Endpoint)>) -> Self {
         let outputs = crate::runtime::config::inherit::output_addresses(settings, &members);
         Self { members, outputs, ..Self::of(settings) }

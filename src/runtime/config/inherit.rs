@@ -156,7 +156,7 @@ impl<'a> Sibling<'a> {
 }
 
 /// The keys of `template` whose values for another node cannot be derived.
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) fn underived_keys(template: &Layers, derived: &Layers) -> Vec<&'static str> {
     let keys =
         ["node.bind", "transport.interface", "http.listen", "edge.listen", "output.mold.stream"];

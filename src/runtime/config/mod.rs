@@ -42,7 +42,7 @@ pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
 pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 pub use keys::{Default, KEYS, Key, SERVICES, Takes, VARIABLE_PREFIX, nearest, variable};
 pub use layers::{Assigned, Layers, default_file};
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use members::read_members_and_sites;
 pub use members::{
     MemberLine, MemberLineError, line_error, read_members, read_members_with_notes, write_members,

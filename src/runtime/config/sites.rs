@@ -23,7 +23,7 @@ impl Values {
 
     /// Describes two site names that differ only in letter case. A node accepts them, because an
     /// existing cluster may have them.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn sites_in_other_case(&self) -> Option<String> {
         let sites = self.sites()?;
         let twin =
@@ -35,7 +35,7 @@ impl Values {
     }
 
     /// Describes sites that are valid, but probably mistyped.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn site_warning(&self) -> Option<String> {
         self.sites_in_other_case().or_else(|| {
             let sites = self.sites()?;

@@ -9,7 +9,7 @@ mod inbound;
 mod listener;
 mod metrics;
 mod outbound;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod program;
 mod reach;
 mod reader;

@@ -23,7 +23,7 @@ pub(crate) mod run_queue;
 mod schema;
 mod settings;
 pub(crate) mod skip_files;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod stored_members;
 #[cfg(test)]
 mod tests;
@@ -45,7 +45,7 @@ use self::control::cluster::skip::SkipHandler;
 use self::maintenance::recording::read_records;
 use self::maintenance::snapshots::{describe, report_unusable, snapshot_fields, unusable};
 pub use self::open::OWN_NAMES;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use self::open::check_service;
 use self::open::{Front, Handles, Opened, Opener};
 use self::output::report_start;

@@ -202,7 +202,7 @@ impl Subscriber {
     }
 
     /// Whether the stream had no message at the first login to a current node, once that is known.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "main")]
     pub(crate) fn was_empty(&self) -> Option<bool> {
         self.feed.lock().connection.follower.last_at_login().map(|last| last == 0)
     }

@@ -1,11 +1,11 @@
 //! Output of the three programs: data goes to stdout and messages to stderr.
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 #[doc(hidden)]
 pub mod help;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 mod reference;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 mod version;
 
 use core::fmt::Display;
@@ -17,7 +17,7 @@ use crate::error::{EXIT_DONE, EXIT_FAILURE};
 use crate::io::process::screen::rows;
 use crate::text::escape;
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 #[doc(hidden)]
 pub use self::version::commit;
 use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};

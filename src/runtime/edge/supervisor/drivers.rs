@@ -155,7 +155,7 @@ impl Drivers {
 }
 
 /// Validates a drivers file. Root may be checking it for the user who owns it.
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) fn check_drivers(file: &Path) -> Result<(), String> {
     let user = match Peer::own().user {
         0 => fs::metadata(file).map_or(0, |found| found.uid()),

@@ -29,7 +29,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use mio::unix::pipe;
 use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) use self::drivers::check_drivers;
 pub use self::embedded::{LocationModule, ModuleCharge, OwnModules};
 pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};

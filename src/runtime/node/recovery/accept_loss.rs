@@ -29,7 +29,7 @@ pub(in crate::runtime::node) fn voter_hints(
 }
 
 /// Returns what [`accept`] would give up. Changes no file.
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, SurvivorError> {
     let folder = HostDisk::open_unchanged(&settings.node.data_dir).map_err(NodeError::Disk)?;
     accept_on(&super::dry_run::DryRun, &folder, settings)

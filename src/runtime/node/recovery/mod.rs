@@ -6,6 +6,6 @@ mod dry_run;
 pub mod force_new_cluster;
 pub(super) mod ordered;
 pub(super) mod poll;
-#[cfg(feature = "cli")]
+#[cfg(feature = "main")]
 pub(crate) mod rebuild;
 pub(crate) mod startup_repair;
