@@ -84,7 +84,7 @@ impl World {
     /// Begins the phase, on a network that loses nothing.
     pub(crate) fn begin_overload(&mut self) -> Result<(), Violation> {
         self.paths.heal();
-        let node = self.fault_random.below(self.plan.nodes as u64) as usize;
+        let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
         let policy = BacklogPolicy::new(self.plan.retention_bytes, TARGET_BYTES);
         let local = self.machines[node].clock.local(self.now);
         // A node that waits to repeat a failed snapshot rightly sets no limit.

@@ -135,9 +135,9 @@ impl World {
         }
         self.trace.line(self.now, || format!("node {leader}: is to end the group"));
         self.wake_soon(leader, Part::Control);
-        let node = self.fault_random.below(nodes as u64) as usize;
-        let soon = self.now.plus(self.fault_random.below(5 * Nanos::MILLISECOND));
-        match self.fault_random.below(8) {
+        let node = self.nemesis.random.below(nodes as u64) as usize;
+        let soon = self.now.plus(self.nemesis.random.below(5 * Nanos::MILLISECOND));
+        match self.nemesis.random.below(8) {
             _ if self.group_end().struck => {}
             0 | 1 => {
                 self.group_end().struck = true;
@@ -183,7 +183,7 @@ impl World {
         end.ended = vec![None; nodes];
         self.coverage.hit("group-stopped", 1);
         for node in 0..self.plan.nodes {
-            let seed = self.fault_random.next_u64();
+            let seed = self.nemesis.random.next_u64();
             self.power_off(node, seed);
         }
         self.change_who_votes();
@@ -198,7 +198,7 @@ impl World {
         if self.plan.solo || observer.is_none() {
             return;
         }
-        let node = if several && self.fault_random.below(2) == 0 {
+        let node = if several && self.nemesis.random.below(2) == 0 {
             let last = self.plan.voters().filter(|node| self.plan.is_electable(*node)).last();
             last.expect("somebody leads")
         } else {

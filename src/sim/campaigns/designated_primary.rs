@@ -82,7 +82,7 @@ impl World {
             let seen = process.core.observe();
             let is_behind =
                 seen.doing == Doing::Follows { matched: false } && seen.tail.term < seen.fence.term;
-            if is_behind && core::mem::take(&mut self.stranded[node]) {
+            if is_behind && core::mem::take(&mut self.machines[node].stranded) {
                 self.wipe(node);
                 self.schedule(self.now.plus(1), Event::Start(node));
             }

@@ -133,7 +133,7 @@ impl World {
     }
 
     fn plan_recovery(&mut self) -> Result<Option<survivor::Plan>, Refusal> {
-        let (survivor, random) = (self.lost().survivor, self.fault_random.next_u64());
+        let (survivor, random) = (self.lost().survivor, self.nemesis.random.next_u64());
         self.wake_soon(survivor, Part::Control);
         let local = self.machines[survivor].clock.local(self.now);
         let Some(process) = &mut self.machines[survivor].process else { return Ok(None) };
@@ -168,7 +168,7 @@ impl World {
             Order::Recover { request, tail, .. } => {
                 self.machines[node].alone = Some(Alone::Confirmed { request, tail });
             }
-            Order::Overwrite if self.fault_random.below(3) == 0 => {
+            Order::Overwrite if self.nemesis.random.below(3) == 0 => {
                 self.coverage.hit("overwrite-interrupted", 1);
                 self.crash(node);
                 self.lost().keep[node] = None;

@@ -113,7 +113,7 @@ impl World {
         let turns = before.sites().is_some_and(|old| old.active() != sites.active());
         let reverses = turns && before.outgoing_voters().next().is_some();
         self.coverage.hit("site-switch-reversed", u64::from(reverses));
-        let random = &mut self.fault_random;
+        let random = &mut self.nemesis.random;
         if self.phase == Phase::Chaos && self.plan.has(Fault::Crash) && random.below(8) == 0 {
             let other = random.below(self.plan.nodes as u64) as usize;
             let node = if random.below(2) == 0 { leader } else { other };

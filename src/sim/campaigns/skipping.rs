@@ -116,8 +116,8 @@ impl World {
         // The second command of a burst is inside a run.
         let index = before.len() as u64 + u64::from(self.plan.bursts());
         self.machines[0].poison.index.store(index + 1, Relaxed);
-        if self.plan.nodes > 1 && self.fault_random.below(3) == 0 {
-            let node = self.fault_random.below(self.plan.nodes as u64) as usize;
+        if self.plan.nodes > 1 && self.nemesis.random.below(3) == 0 {
+            let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
             self.machines[node].is_fixed = true;
         }
         // A paused core needs the entries after the pause in its hot tier.
@@ -126,7 +126,7 @@ impl World {
         self.skipping = Some(Skipping {
             stage: Stage::Serving,
             to_pause: 0,
-            crashes_left: self.fault_random.below(4),
+            crashes_left: self.nemesis.random.below(4),
             applied: false,
             before,
             answered: BTreeSet::new(),
@@ -152,7 +152,7 @@ impl World {
         }
         self.coverage.hit("panic-inside-run", is_inner(entry.position).into());
         self.end(node, "panicked");
-        let until = self.now.plus(self.fault_random.below(2 * SUPERVISOR_NS));
+        let until = self.now.plus(self.nemesis.random.below(2 * SUPERVISOR_NS));
         let stage = &mut self.skipping().stage;
         match stage {
             Stage::Serving => *stage = Stage::Panicking { entry, until },
@@ -231,9 +231,9 @@ impl World {
             }
             self.wake_soon(leader, Part::Control);
         }
-        if self.skipping().crashes_left > 0 && self.fault_random.below(4) == 0 {
+        if self.skipping().crashes_left > 0 && self.nemesis.random.below(4) == 0 {
             self.skipping().crashes_left -= 1;
-            let node = self.fault_random.below(self.plan.nodes as u64) as usize;
+            let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
             self.end(node, "killed");
         }
         self.skipping().stage = Stage::Paused { entry, ask_at: self.now.plus(ASK_NS), cancel_at };
@@ -242,7 +242,7 @@ impl World {
     /// Replaces a disk if the cluster can spare one, and lets the clients go on.
     fn add_late_joiner(&mut self) {
         self.skipping().stage = Stage::Resolved;
-        let node = self.fault_random.below(self.plan.nodes as u64) as usize;
+        let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
         let can_lead = |other: usize| {
             self.plan.is_electable(other)
                 && !self.is_blank(other)
@@ -252,7 +252,7 @@ impl World {
             self.wipe(node);
             self.schedule(self.now.plus(1), Event::Start(node));
         }
-        self.answered_before = self.clients.iter().map(|client| client.answered).collect();
+        self.nemesis.answered_before = self.clients.iter().map(|client| client.answered).collect();
         self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
     }
 

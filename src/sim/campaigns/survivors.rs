@@ -196,21 +196,21 @@ impl World {
         };
         let mut able: Vec<usize> = self.plan.voters().filter(able).collect();
         if let Some(observer) = self.plan.observers.iter().position(|observes| *observes)
-            && self.fault_random.below(2) == 0
+            && self.nemesis.random.below(2) == 0
         {
             able = vec![observer]; // the site of all voters is lost
         }
         // Exclude nodes that would refuse to start because of corruption.
-        able.retain(|node| self.rotten[*node].is_none());
+        able.retain(|node| self.faults.corruption.since[*node].is_none());
         if able.is_empty() {
             return Ok(());
         }
-        let survivor = able[self.fault_random.below(able.len() as u64) as usize];
-        let overwrites = self.fault_random.below(2) == 0;
-        let online = !self.plan.observers[survivor] && self.fault_random.below(2) == 0;
+        let survivor = able[self.nemesis.random.below(able.len() as u64) as usize];
+        let overwrites = self.nemesis.random.below(2) == 0;
+        let online = !self.plan.observers[survivor] && self.nemesis.random.below(2) == 0;
         self.lost = Some(Lost { online, overwrites, ..Lost::new(survivor, &self.plan, self.now) });
-        self.interruptions.when = Interrupt::AtRandom;
-        if !(online && self.fault_random.below(2) == 0 && self.begin_doubt()?) {
+        self.faults.interruptions.when = Interrupt::AtRandom;
+        if !(online && self.nemesis.random.below(2) == 0 && self.begin_doubt()?) {
             self.approach_loss();
         }
         Ok(())
@@ -231,12 +231,12 @@ impl World {
         let survivor = self.lost.as_ref().expect("it is being lost").survivor;
         self.phase = Phase::Lost(Stage::Loss);
         self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
-        if self.fault_random.below(2) == 0 {
+        if self.nemesis.random.below(2) == 0 {
             let (fault, node) = (Fault::Isolate, survivor);
             let strike = Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 };
             self.cut(&strike, true);
         }
-        let at = self.now.plus(self.fault_random.below(SOON_NS / self.plan.pace));
+        let at = self.now.plus(self.nemesis.random.below(SOON_NS / self.plan.pace));
         self.schedule(at, Event::Next(Phase::Lost(Stage::Loss)));
     }
 
@@ -253,7 +253,7 @@ impl World {
                 self.lost.as_mut().expect("it was lost").down = 0;
                 self.ask_for_overwrite();
                 for node in 0..self.plan.nodes {
-                    let at = self.now.plus(self.fault_random.below(SOON_NS / self.plan.pace) + 1);
+                    let at = self.now.plus(self.nemesis.random.below(SOON_NS / self.plan.pace) + 1);
                     self.schedule(at, Event::Start(node));
                 }
                 let until = self.now.plus(2 * AGREE_NS);
@@ -277,7 +277,7 @@ impl World {
         self.paths.heal();
         let Lost { survivor, online, .. } = *self.lost.as_ref().expect("it is being lost");
         for node in (0..self.plan.nodes).filter(|&node| node != survivor) {
-            if self.fault_random.below(3) == 0 {
+            if self.nemesis.random.below(3) == 0 {
                 self.wipe(node);
             }
         }
@@ -309,7 +309,7 @@ impl World {
     fn ask_for_overwrite(&mut self) {
         let lost = self.lost.as_mut().expect("it was lost");
         let node = self.plan.voters().find(|node| lost.know_more >> node & 1 == 1);
-        if let Some(node) = node.filter(|_| lost.overwrites && self.fault_random.below(2) == 0) {
+        if let Some(node) = node.filter(|_| lost.overwrites && self.nemesis.random.below(2) == 0) {
             (lost.overwrites, lost.overwriting) = (false, Overwriting::Armed(node));
             self.machines[node].wants_overwrite = true;
         }
@@ -341,10 +341,10 @@ impl World {
         lost.answered.clear();
         lost.since = self.now;
         lost.keep.fill(None);
-        self.answered_before = self.clients.iter().map(|client| client.answered).collect();
+        self.nemesis.answered_before = self.clients.iter().map(|client| client.answered).collect();
         self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
         self.trace.line(self.now, || format!("node {survivor} is all that is left"));
-        let at = self.now.plus(self.fault_random.below(SOON_NS) + 1);
+        let at = self.now.plus(self.nemesis.random.below(SOON_NS) + 1);
         self.schedule(at, Event::Start(survivor));
         let until = at.plus(PROGRESS_NS);
         self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
@@ -389,7 +389,7 @@ impl World {
             }
             lost.forgets(node);
             let at = match parts {
-                Parts::Behind(from) if self.fault_random.below(3) > 0 => {
+                Parts::Behind(from) if self.nemesis.random.below(3) > 0 => {
                     self.checks.end_at(node, from)
                 }
                 Parts::Behind(_) | Parts::Somewhere => None,

@@ -51,17 +51,17 @@ impl World {
         self.next_story(Nanos::SECOND / self.plan.pace);
         if self.plan.stories.contains(&Story::Founders) {
             for _ in 0..4 * self.plan.nodes {
-                let at = Nanos(self.fault_random.below(300 * Nanos::MILLISECOND));
-                let node = self.fault_random.below(self.plan.nodes as u64) as usize;
-                let other = self.fault_random.below(self.plan.nodes as u64) as usize;
-                let lasts_ns = self.fault_random.below(80 * Nanos::MILLISECOND);
+                let at = Nanos(self.nemesis.random.below(300 * Nanos::MILLISECOND));
+                let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
+                let other = self.nemesis.random.below(self.plan.nodes as u64) as usize;
+                let lasts_ns = self.nemesis.random.below(80 * Nanos::MILLISECOND);
                 let (fault, aimed) = (Fault::OneWay, false);
                 let strike = Strike { fault, aimed, node, other, sides: 0, lasts_ns };
                 self.schedule(at, Event::Strike(strike));
             }
         }
         if self.plan.stories.contains(&Story::NeverLeads) && self.plan.nodes > 1 {
-            let before = self.fault_random.below(LAST_STORY_NS / self.plan.pace);
+            let before = self.nemesis.random.below(LAST_STORY_NS / self.plan.pace);
             let at = Nanos(self.plan.chaos_ns.saturating_sub(before));
             self.schedule(at, Event::LastStory);
         }
@@ -89,9 +89,9 @@ impl World {
     /// Schedules the faults of a story, and the next story after it.
     pub(crate) fn schedule_story(&mut self) {
         let stories = self.plan.stories.len() as u64;
-        let story = self.plan.stories[self.fault_random.below(stories) as usize];
+        let story = self.plan.stories[self.nemesis.random.below(stories) as usize];
         let pace = self.plan.pace;
-        let mut strikes = story.strikes(&mut self.fault_random, self.plan.nodes);
+        let mut strikes = story.strikes(&mut self.nemesis.random, self.plan.nodes);
         for (at, strike) in &mut strikes {
             (*at, strike.lasts_ns) = (*at / pace, strike.lasts_ns / pace);
         }
@@ -104,13 +104,13 @@ impl World {
             let strike = if story.follows_the_lead() { strike } else { self.aim(&strike) };
             self.schedule(self.now.plus(at), Event::Strike(strike));
         }
-        let gap = self.fault_random.below(STORY_GAP_NS) / pace;
+        let gap = self.nemesis.random.below(STORY_GAP_NS) / pace;
         self.next_story(end + gap);
     }
 
     /// Records that a crash or power loss of `node` is scheduled for `at`.
     pub(crate) fn doom(&mut self, node: usize, at: Nanos) {
-        self.doomed_until[node] = self.doomed_until[node].max(at);
+        self.nemesis.doomed_until[node] = self.nemesis.doomed_until[node].max(at);
     }
 
     /// Crashes a node's process.
@@ -122,17 +122,17 @@ impl World {
 
     /// Whether the node is stateless, will be at its next start, or has damaged files.
     pub(crate) fn is_blank(&self, node: usize) -> bool {
-        self.blank & 1 << node != 0 || self.rotten[node].is_some()
+        self.nemesis.blank & 1 << node != 0 || self.faults.corruption.since[node].is_some()
     }
 
     /// Gives a node an empty disk.
     pub(crate) fn wipe(&mut self, node: usize) {
         self.count_process(node);
         self.machines[node].replace_disk();
-        self.rotten[node] = None;
+        self.faults.corruption.since[node] = None;
         self.checks.wiped(node);
-        self.blank |= 1 << node;
-        self.foreign_disks &= !(1 << node);
+        self.nemesis.blank |= 1 << node;
+        self.faults.foreign_disks &= !(1 << node);
         if !self.plan.observers[node] {
             self.founders |= 1 << node;
         }
@@ -147,7 +147,7 @@ impl World {
         let process = self.machines[node].process.as_ref();
         let written = process.map_or(0, |process| process.core.observe().tail.position.0);
         self.crash(node);
-        self.blank |= 1 << node;
+        self.nemesis.blank |= 1 << node;
         if (draw >> 58).is_multiple_of(4) {
             return self.rot_state(node, draw);
         }

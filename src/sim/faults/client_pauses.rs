@@ -14,6 +14,16 @@ const LASTS_NS: u64 = 3 * Nanos::SECOND;
 /// The session timeout of these runs, ns: the shortest that the nodes allow.
 const SESSION_TIMEOUT_NS: u64 = Nanos::SECOND;
 
+pub(crate) struct ClientPauses {
+    random: Prng,
+}
+
+impl ClientPauses {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Prng::new(seed ^ 0x4E41_5020) }
+    }
+}
+
 impl Plan {
     /// Enables client pauses in a quarter of the runs, using a separate random generator.
     pub(crate) fn draw_client_pauses(&mut self) {
@@ -31,7 +41,7 @@ impl World {
         if !self.plan.has(Fault::Nap) {
             return;
         }
-        let random = &mut self.client_pause_random;
+        let random = &mut self.faults.client_pauses.random;
         let at = self.now.plus(random.below(2 * GAP_NS) + 1);
         let strike = Strike {
             fault: Fault::Nap,

@@ -22,7 +22,7 @@ impl World {
         let generation = Generation { random, ..of.generation };
         self.wipe(node);
         self.machines[node].found_apart(Leadership { generation, ..of });
-        self.foreign_disks |= 1 << node;
+        self.faults.foreign_disks |= 1 << node;
         self.trace.line(self.now, || format!("node {node}: a disk of {generation:?}"));
         let at = self.now.plus(1 + draw % START_NS);
         self.schedule(at, Event::Start(node));
@@ -39,7 +39,7 @@ impl World {
 
     /// Whether the node's disk is from another bootstrap.
     pub(crate) fn has_foreign_disk(&self, node: usize) -> bool {
-        self.foreign_disks & 1 << node != 0
+        self.faults.foreign_disks & 1 << node != 0
     }
 }
 

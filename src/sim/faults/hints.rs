@@ -57,7 +57,7 @@ impl World {
             return;
         }
         for node in 0..self.plan.nodes {
-            let random = &mut self.hints.random;
+            let random = &mut self.faults.hints.random;
             let at = self.now.plus(random.below(self.plan.heartbeat_ns));
             if node != about && random.below(LOST_ONE_IN) > 0 {
                 self.schedule(at, Event::Hint { node, about });
@@ -67,7 +67,7 @@ impl World {
 
     pub(crate) fn draw_false_hints(&mut self) {
         let gap_ns = GAP_TIMEOUTS * self.plan.leader_timeout_ns;
-        let at = self.now.plus(self.hints.random.below(2 * gap_ns) + 1);
+        let at = self.now.plus(self.faults.hints.random.below(2 * gap_ns) + 1);
         if self.has_hints() && at.0 < self.plan.chaos_ns {
             self.schedule(at, Event::FalseHints);
         }
@@ -79,7 +79,7 @@ impl World {
             let process = self.machines[node].process.as_ref();
             if let Some((leader, _)) =
                 process.and_then(|process| process.controller.watched_leader())
-                && self.hints.random.below(4) > 0
+                && self.faults.hints.random.below(4) > 0
             {
                 let about = usize::from(leader.0);
                 self.coverage.hit("false-hint", self.machines[about].process.is_some().into());
@@ -90,7 +90,7 @@ impl World {
 
     pub(crate) fn hint_arrives(&mut self, node: usize, about: usize) {
         if self.machines[node].process.is_some() {
-            self.hints.nodes[node].waiting.push(about);
+            self.faults.hints.nodes[node].waiting.push(about);
             self.wake(node, Part::Control, self.now);
         }
     }
@@ -104,7 +104,7 @@ impl World {
         glance: Glance,
     ) -> Result<(), Violation> {
         let control = &mut self.machines[node].process.as_mut().expect("it runs").controller;
-        let inbox = &mut self.hints.nodes[node];
+        let inbox = &mut self.faults.hints.nodes[node];
         let backed = control.watched_leader().filter(|_| control.election().backs_leader(local));
         for about in inbox.waiting.drain(..) {
             if control.crash_hint(local, NodeId(about as u16)) {

@@ -13,6 +13,7 @@ use crate::sim::check::Violation;
 use crate::sim::host::clock::Clock;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
 use crate::types::{Nanos, Position};
 
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
@@ -51,6 +52,18 @@ enum Damage {
     Corrupt(u64),
 }
 
+pub(crate) struct HostFaults {
+    random: Prng,
+    /// How far the one bad wall clock is off, ns.
+    clock_error_ns: i64,
+}
+
+impl HostFaults {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Prng::new(seed ^ 0x484F_5354), clock_error_ns: 0 }
+    }
+}
+
 impl Plan {
     /// Enables host faults. Long runs without stories or remote observers also get small segments.
     #[doc(hidden)]
@@ -77,17 +90,18 @@ impl World {
         if !self.plan.host_faults || self.plan.fault_gap_ns > self.plan.chaos_ns {
             return;
         }
-        let at =
-            self.now.plus(1 + self.host_random.below(2 * self.plan.chaos_ns / FAULTS_PER_WORLD));
+        let at = self
+            .now
+            .plus(1 + self.faults.host.random.below(2 * self.plan.chaos_ns / FAULTS_PER_WORLD));
         if at.0 < self.plan.chaos_ns {
             self.schedule(at, Event::HostFault);
         }
     }
 
     pub(crate) fn strike_host(&mut self) {
-        let drawn = self.host_random.below(self.plan.nodes as u64) as usize;
-        let node = self.leader().filter(|_| self.host_random.below(2) == 0).unwrap_or(drawn);
-        match self.host_random.below(4) {
+        let drawn = self.faults.host.random.below(self.plan.nodes as u64) as usize;
+        let node = self.leader().filter(|_| self.faults.host.random.below(2) == 0).unwrap_or(drawn);
+        match self.faults.host.random.below(4) {
             0 => self.step_clock_a_year(),
             1 => self.damage_without_leader(node),
             _ if self.may_damage(node) => {
@@ -100,20 +114,20 @@ impl World {
 
     /// The bad clock steps a year ahead or behind, or back to the right time.
     fn step_clock_a_year(&mut self) {
-        if self.clock_error_ns != 0 {
+        if self.faults.host.clock_error_ns != 0 {
             return self.correct_clock();
         }
         let (name, by_ns) = [("clock-year-ahead", YEAR_NS), ("clock-year-behind", -YEAR_NS)]
-            [self.host_random.below(2) as usize];
+            [self.faults.host.random.below(2) as usize];
         let node = self.plan.node_with_bad_clock();
         self.machines[node].clock.step_wall(by_ns);
-        self.clock_error_ns = by_ns;
+        self.faults.host.clock_error_ns = by_ns;
         self.coverage.hit(name, 1);
         self.trace.line(self.now, || format!("node {node}: {name}"));
     }
 
     pub(crate) fn correct_clock(&mut self) {
-        let error_ns = core::mem::take(&mut self.clock_error_ns);
+        let error_ns = core::mem::take(&mut self.faults.host.clock_error_ns);
         self.machines[self.plan.node_with_bad_clock()].clock.step_wall(-error_ns);
     }
 
@@ -153,7 +167,7 @@ impl World {
     }
 
     fn start_later(&mut self, node: usize, within_ns: u64) {
-        let at = self.now.plus(1 + self.host_random.below(within_ns / self.plan.pace));
+        let at = self.now.plus(1 + self.faults.host.random.below(within_ns / self.plan.pace));
         self.schedule(at, Event::Start(node));
     }
 
@@ -163,7 +177,7 @@ impl World {
         let at_risk = |node: usize| {
             self.is_blank(node)
                 || self.machines[node].may_have_forgotten()
-                || self.doomed_until[node] >= self.now
+                || self.nemesis.doomed_until[node] >= self.now
         };
         let count = (0..self.plan.nodes).filter(|&node| at_risk(node)).count();
         founded
@@ -175,15 +189,15 @@ impl World {
 
     /// Stops a node, mostly with the loss of its hot tier, and damages one of its segments.
     fn damage_any_segment(&mut self, node: usize) {
-        if self.host_random.below(4) == 0 {
+        if self.faults.host.random.below(4) == 0 {
             self.crash(node);
         } else {
-            let seed = self.host_random.next_u64();
+            let seed = self.faults.host.random.next_u64();
             self.power_off(node, seed);
         }
         let written = self.written_segments(node);
         let Some(newest) = written.len().checked_sub(1) else { return };
-        let random = &mut self.host_random;
+        let random = &mut self.faults.host.random;
         let index = [newest, random.below(written.len() as u64) as usize][random.below(2) as usize];
         let (base, length) = written[index];
         let page = SEGMENT_HEADER_BYTES as u64;
@@ -232,7 +246,7 @@ impl World {
                 "segment-corrupted"
             }
         };
-        self.blank |= 1 << node;
+        self.nemesis.blank |= 1 << node;
         self.coverage.hit(fault, 1);
         self.trace.line(self.now, || format!("node {node}: {name}: {damage:?}"));
     }

@@ -135,7 +135,7 @@ impl World {
             return;
         }
         let (registry, known) =
-            (process.core.state().identities().registry(), &mut self.credentials);
+            (process.core.state().identities().registry(), &mut self.faults.credentials);
         // A deposed leader has an older registry.
         let is_newer = registry.changed() > known.changed;
         known.changed = known.changed.max(registry.changed());
@@ -167,7 +167,7 @@ impl World {
 
     /// The leader may drop the request, or lose it with its leadership.
     fn request_identity_change(&mut self, node: usize) {
-        let known = &mut self.credentials;
+        let known = &mut self.faults.credentials;
         known.requests += 1;
         known.request_at = self.now.plus(known.random.below(2 * self.plan.chaos_ns / CHANGES_MAX));
         let client = known.random.below(self.plan.clients as u64) as usize;

@@ -73,7 +73,7 @@ impl World {
     /// Precedes a start that would force a generation, and may replace it by an interrupted one.
     pub(crate) fn interrupt_opening(&mut self, node: usize) -> Result<(), Violation> {
         if let Some(Alone::Survivor | Alone::Confirmed { .. }) = self.machines[node].alone
-            && let Some(changes) = self.interruptions.draw(node)
+            && let Some(changes) = self.faults.interruptions.draw(node)
             && !self.crash_while_opening(node, changes)?
         {
             self.machines[node].alone = Some(Alone::Survivor);
@@ -123,7 +123,7 @@ impl World {
         node: usize,
         at: Option<Predecessor>,
     ) -> Result<(), Violation> {
-        let Some(changes) = self.interruptions.draw(node) else {
+        let Some(changes) = self.faults.interruptions.draw(node) else {
             let discarded = self.machines[node].give_up(&self.plan, at);
             return discarded.map_err(|error| failed(node, &error));
         };
@@ -150,8 +150,8 @@ impl World {
     }
 
     fn maybe_lose_power(&mut self, node: usize) {
-        if self.interruptions.random.below(2) == 0 {
-            let seed = self.interruptions.random.next_u64();
+        if self.faults.interruptions.random.below(2) == 0 {
+            let seed = self.faults.interruptions.random.next_u64();
             self.power_off(node, seed);
         }
     }

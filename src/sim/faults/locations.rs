@@ -6,9 +6,12 @@
 //! * `in_charge`: only one node ever drives a location with a given fencing token, and only after
 //!   it has applied that token's epoch.
 
+use std::collections::BTreeMap;
+
 use zerocopy::FromZeros;
 
 use crate::edge::MastersOutput;
+use crate::edge::Token;
 use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
 use crate::link::mail;
 use crate::sim::check::Violation;
@@ -18,6 +21,12 @@ use crate::types::{Leadership, Nanos, Sequence};
 
 /// Few ids, so that each location is created, changed and removed many times.
 const IDS: [&str; 3] = ["london", "paris", "tokyo"];
+
+#[derive(Default)]
+pub(crate) struct LocationChanges {
+    /// The node that acted at each location (by index) with each fencing token.
+    acted: BTreeMap<(usize, Token), usize>,
+}
 
 impl World {
     /// Asks the leader to change a location. `bits` selects the location and the change.
@@ -98,7 +107,7 @@ impl World {
                     process.masters.drives(local, place, token);
                     let Some(token) = token else { continue };
                     self.coverage.hit("location-taken", 1);
-                    let first = *self.acted.entry((place, token)).or_insert(node);
+                    let first = *self.faults.locations.acted.entry((place, token)).or_insert(node);
                     // Use control's copy, which is checked against the core's: the core may already have
                     // removed the location.
                     let applied = process.locations.at(place);

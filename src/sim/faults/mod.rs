@@ -1,4 +1,4 @@
-//! The kinds of fault, and how random faults are drawn.
+//! The kinds of fault, their state, and how random faults are drawn.
 
 pub(super) mod acts;
 pub(super) mod client_pauses;
@@ -17,9 +17,46 @@ pub(super) mod restricted_clients;
 pub(super) mod stories;
 pub(super) mod takeovers;
 
+use self::interruptions::Interruptions;
 use crate::sim::world::plan::Plan;
 use crate::stream::prng::Prng;
 use crate::types::Nanos;
+
+/// The state of each kind of fault that has any. Most have their own random numbers, so that one
+/// kind does not change which others a seed draws.
+pub(crate) struct Faults {
+    pub(crate) corruption: repair::Corruption,
+    pub(crate) hints: hints::Hints,
+    pub(crate) credentials: identities::Credentials,
+    pub(crate) interruptions: Interruptions,
+    /// By node: the datagrams that it received, to replay them.
+    pub(crate) captured: Vec<replay::Captured>,
+    host: host_faults::HostFaults,
+    restrictions: restricted_clients::Restrictions,
+    client_pauses: client_pauses::ClientPauses,
+    takeovers: takeovers::Takeovers,
+    locations: locations::LocationChanges,
+    /// Bit mask of the nodes whose disk is from another bootstrap.
+    foreign_disks: u32,
+}
+
+impl Faults {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        Self {
+            corruption: repair::Corruption::new(plan.seed, plan.nodes),
+            hints: hints::Hints::new(plan.seed, plan.nodes),
+            credentials: identities::Credentials::new(plan),
+            interruptions: Interruptions::new(plan.seed),
+            captured: (0..plan.nodes).map(|_| replay::Captured::default()).collect(),
+            host: host_faults::HostFaults::new(plan.seed),
+            restrictions: restricted_clients::Restrictions::new(plan.seed),
+            client_pauses: client_pauses::ClientPauses::new(plan.seed),
+            takeovers: takeovers::Takeovers::new(plan.seed),
+            locations: locations::LocationChanges::default(),
+            foreign_disks: 0,
+        }
+    }
+}
 
 macro_rules! faults {
     ($($(#[$doc:meta])* $name:ident = $text:literal),* $(,)?) => {

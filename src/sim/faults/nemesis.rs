@@ -19,7 +19,9 @@ use crate::sim::faults::{self, Fault, Strike};
 use crate::sim::host::machine::{Part, SESSIONS_MAX};
 use crate::sim::workload::client::SimClient;
 use crate::sim::world::paths::Traffic;
+use crate::sim::world::plan::Plan;
 use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
 use crate::types::{Nanos, NodeId, Position};
 
 /// Time in which a healed quorum must answer every client, ns.
@@ -56,6 +58,42 @@ pub(crate) enum Phase {
     Over,
 }
 
+/// The state of the fault injector.
+pub(crate) struct Nemesis {
+    pub(crate) random: Prng,
+    hand_over_random: Prng,
+    /// The durability changes in this run, so committed entries may exist only in memory.
+    memory_may_count: bool,
+    /// By node: crash at the next vote before this time, and stay down for this many nanoseconds.
+    pub(crate) dies_voting: Vec<Option<(Nanos, u64)>>,
+    /// By node: the time of its latest scheduled crash or power loss.
+    pub(crate) doomed_until: Vec<Nanos>,
+    /// Bit mask of the nodes that are stateless or damaged.
+    pub(crate) blank: u32,
+    /// Stall the next core that receives log sync data before this time, for this many nanoseconds.
+    pub(crate) stalls_pulling: Option<(Nanos, u64)>,
+    /// Each client's reply count when the faults ended.
+    pub(crate) answered_before: Vec<u64>,
+    /// When a start-up repair last ran a step. Convergence waits for it.
+    pub(crate) repair_seen_at: Nanos,
+}
+
+impl Nemesis {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        Self {
+            random: Prng::new(plan.seed ^ 0x4641_554C),
+            hand_over_random: Prng::new(plan.seed ^ 0x4F56_4552),
+            memory_may_count: false,
+            dies_voting: vec![None; plan.nodes],
+            doomed_until: vec![Nanos(0); plan.nodes],
+            blank: 0,
+            stalls_pulling: None,
+            answered_before: Vec::new(),
+            repair_seen_at: Nanos(0),
+        }
+    }
+}
+
 impl World {
     /// Schedules the first events.
     pub(crate) fn begin(&mut self) {
@@ -76,7 +114,7 @@ impl World {
         self.draw_host_fault();
         self.draw_false_hints();
         for (at, strike) in faults::draw_durability_policy(&self.plan) {
-            self.memory_may_count = true;
+            self.nemesis.memory_may_count = true;
             self.schedule(Nanos(at), Event::Strike(strike));
         }
         for (at, strike) in faults::draw_members(&self.plan) {
@@ -94,7 +132,7 @@ impl World {
     }
 
     pub(crate) fn draw_strike(&mut self) {
-        let (wait, strike) = faults::draw(&mut self.fault_random, &self.plan);
+        let (wait, strike) = faults::draw(&mut self.nemesis.random, &self.plan);
         let at = self.now.plus(wait);
         if at.0 < self.plan.chaos_ns {
             self.schedule(at, Event::Drawn(strike));
@@ -105,7 +143,7 @@ impl World {
         if !self.plan.has(Fault::HandOver) {
             return;
         }
-        let (wait, strike) = faults::draw_hand_over(&mut self.hand_over_random, &self.plan);
+        let (wait, strike) = faults::draw_hand_over(&mut self.nemesis.hand_over_random, &self.plan);
         let at = self.now.plus(wait);
         if at.0 < self.plan.chaos_ns {
             self.schedule(at, Event::HandOver(strike));
@@ -128,7 +166,8 @@ impl World {
                 self.schedule(until, Event::Start(node));
             }
             Fault::VoteCrash => {
-                self.dies_voting[node] = Some((self.now.plus(500 * Nanos::MILLISECOND), lasts_ns));
+                self.nemesis.dies_voting[node] =
+                    Some((self.now.plus(500 * Nanos::MILLISECOND), lasts_ns));
             }
             Fault::Replay => self.replay(node, sides),
             Fault::OldWords => self.replay_old_acknowledgements(node),
@@ -204,7 +243,8 @@ impl World {
     /// The fault budget: one good copy of everything acknowledged must remain, so that a stalled
     /// cluster is always a bug.
     fn may_strike(&self, strike: &Strike) -> bool {
-        let memory_counts = self.plan.durability.leader == Rung::Memory || self.memory_may_count;
+        let memory_counts =
+            self.plan.durability.leader == Rung::Memory || self.nemesis.memory_may_count;
         // A power loss during bootstrap can leave a stateless node beside nodes with state. That is a
         // known limit, which an operator must resolve.
         let founded = self.founders.count_ones() as usize == self.plan.voters().count();
@@ -212,10 +252,10 @@ impl World {
             return false;
         }
         // A damaged node may have held the only durable copy of what the others have in memory.
-        let damaged = self.plan.host_faults && self.blank != 0;
+        let damaged = self.plan.host_faults && self.nemesis.blank != 0;
         match strike.fault {
             Fault::Blackout if damaged => false,
-            Fault::PowerLoss if damaged && self.blank != 1 << strike.node => false,
+            Fault::PowerLoss if damaged && self.nemesis.blank != 1 << strike.node => false,
             // Committed entries may exist only in memory, so only a minority may lose power.
             Fault::Blackout => !memory_counts,
             Fault::PowerLoss if self.plan.observers[strike.node] => true,
@@ -429,7 +469,7 @@ impl World {
     pub(crate) fn look_again(&mut self, until: Nanos, phase: Phase) -> Result<(), Violation> {
         // A start-up repair that cannot succeed takes longer than a phase, and then needs time to rejoin.
         let repairing = self.machines.iter().any(|machine| machine.repairing.is_some());
-        if !repairing && self.now >= until.max(self.repair_seen_at.plus(AGREE_NS)) {
+        if !repairing && self.now >= until.max(self.nemesis.repair_seen_at.plus(AGREE_NS)) {
             return Err(Violation::liveness(format!("{phase:?}: {}", self.describe())));
         }
         self.schedule(self.now.plus(LOOK_NS), Event::Next(phase));
@@ -444,7 +484,7 @@ impl World {
             self.machines[node].disk.syncs_succeed();
             self.machines[node].paused_until = [Nanos(0); 4];
             self.machines[node].disk_stalls_until = Nanos(0);
-            self.dies_voting[node] = None;
+            self.nemesis.dies_voting[node] = None;
             self.end_estrangement(node);
             if self.machines[node].process.is_none() {
                 self.schedule(self.now.plus(1), Event::Start(node));
@@ -453,7 +493,7 @@ impl World {
                 self.wake_soon(node, part);
             }
         }
-        self.answered_before = self.clients.iter().map(|client| client.answered).collect();
+        self.nemesis.answered_before = self.clients.iter().map(|client| client.answered).collect();
         for client in &mut self.clients {
             client.budget += AFTERWARDS;
         }
@@ -462,11 +502,13 @@ impl World {
     /// In half of the runs, isolates all nodes but a majority. The majority excludes provisional and
     /// corrupt nodes, and nodes with a crash still pending from the fault phase.
     fn cut_off_the_rest(&mut self) {
-        let sides = self.fault_random.next_u64();
+        let sides = self.nemesis.random.next_u64();
         let whole = |node: usize| {
             let process = self.machines[node].process.as_ref();
             let whole = process.is_some_and(|process| !process.core.observe().provisional);
-            whole && self.doomed_until[node] < self.now && self.rotten[node].is_none()
+            whole
+                && self.nemesis.doomed_until[node] < self.now
+                && self.faults.corruption.since[node].is_none()
         };
         let electable = |node: &usize| self.plan.is_electable(*node);
         let mut order: Vec<usize> = self.plan.voters().filter(|&node| whole(node)).collect();
@@ -500,7 +542,7 @@ impl World {
     }
 
     pub(crate) fn clients_are_answered(&self) -> bool {
-        let mut clients = self.clients.iter().zip(&self.answered_before);
+        let mut clients = self.clients.iter().zip(&self.nemesis.answered_before);
         clients.all(|(client, before)| client.is_satisfied() && client.answered > *before)
     }
 
@@ -546,7 +588,7 @@ impl World {
                 process.map(|process| process.controller.election().standing())
             );
         }
-        for (client, before) in self.clients.iter().zip(&self.answered_before) {
+        for (client, before) in self.clients.iter().zip(&self.nemesis.answered_before) {
             let (state, more) = (client.state(), client.answered - before);
             let _ = write!(text, "\n    client: {state:?}, {more} answers since, ");
             text += if client.is_satisfied() { "nothing open" } else { "waits" };

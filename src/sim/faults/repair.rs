@@ -7,6 +7,7 @@ use crate::journal::segment::files::first_segment;
 use crate::journal::snapshot::snapshots;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::sim::world::{Event, World};
+use crate::stream::prng::Prng;
 use crate::types::{Nanos, Position};
 
 /// Repair worker steps per step of the segment allocator thread.
@@ -18,6 +19,21 @@ const BURST_BYTES: u64 = 600;
 /// The size of the part of a segment header that holds its fields, in bytes.
 const FIELDS_BYTES: u64 = 512;
 
+pub(crate) struct Corruption {
+    pub(crate) random: Prng,
+    /// By node: since when, on its own clock, its files have been corrupt.
+    pub(crate) since: Vec<Option<Nanos>>,
+    /// By node: its latest corruption hit a segment header.
+    in_header: Vec<bool>,
+}
+
+impl Corruption {
+    pub(super) fn new(seed: u64, nodes: usize) -> Self {
+        let random = Prng::new(seed ^ 0x524F_5421);
+        Self { random, since: vec![None; nodes], in_header: vec![false; nodes] }
+    }
+}
+
 impl World {
     /// Schedules the next corruption, in runs whose logs span many files.
     pub(crate) fn draw_rot(&mut self) {
@@ -25,7 +41,7 @@ impl World {
         if !self.plan.rots() || self.plan.fault_gap_ns > self.plan.chaos_ns {
             return;
         }
-        let at = self.now.plus(1 + self.rot_random.below(ROT_GAP_NS));
+        let at = self.now.plus(1 + self.faults.corruption.random.below(ROT_GAP_NS));
         if at.0 < self.plan.chaos_ns {
             self.schedule(at, Event::Rot);
         }
@@ -33,8 +49,8 @@ impl World {
 
     /// Silently corrupts some synced bytes on the disk of a running node.
     pub(crate) fn rot_running(&mut self) {
-        let node = self.rot_random.below(self.plan.nodes as u64) as usize;
-        let draw = self.rot_random.next_u64();
+        let node = self.faults.corruption.random.below(self.plan.nodes as u64) as usize;
+        let draw = self.faults.corruption.random.next_u64();
         if !self.may_rot(node) {
             return;
         }
@@ -62,8 +78,8 @@ impl World {
         machine.disk.rot(name, offset, |bytes| {
             bytes.iter_mut().take(length as usize).for_each(|byte| *byte ^= change);
         });
-        self.rotten[node] = Some(machine.clock.local(self.now));
-        self.page_rotted[node] = offset < page;
+        self.faults.corruption.since[node] = Some(machine.clock.local(self.now));
+        self.faults.corruption.in_header[node] = offset < page;
         self.coverage.hit("rot-while-running", 1);
         self.coverage.hit("rot-where-it-writes", u64::from(written));
         self.trace
@@ -94,9 +110,11 @@ impl World {
             })
         };
         let mut damaged = process.repairs.damaged_segments().peekable();
-        let waits = |base| self.page_rotted[node] && Some(base) == first && !covered(base);
+        let waits =
+            |base| self.faults.corruption.in_header[node] && Some(base) == first && !covered(base);
         let alone = || !(0..self.plan.nodes).any(|other| other != node && self.belongs(other));
-        self.rotten[node].is_none() || (damaged.peek().is_some() && (damaged.all(waits) || alone()))
+        self.faults.corruption.since[node].is_none()
+            || (damaged.peek().is_some() && (damaged.all(waits) || alone()))
     }
 
     /// Runs a node's scrub and repair worker for a few steps.
@@ -110,9 +128,9 @@ impl World {
                 // A whole scrub round that began after the corruption has found no damage.
                 if let ScrubEvent::Round(round) = &event
                     && round.flaws == 0
-                    && self.rotten[node].is_some_and(|since| round.began >= since)
+                    && self.faults.corruption.since[node].is_some_and(|since| round.began >= since)
                 {
-                    self.rotten[node] = None;
+                    self.faults.corruption.since[node] = None;
                 }
                 self.trace.line(self.now, || format!("node {node}: scrub: {event:?}"));
             }

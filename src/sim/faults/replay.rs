@@ -92,7 +92,7 @@ impl Captured {
 impl World {
     /// Redelivers a random window of the datagrams sent to `node`, in their original order.
     pub(crate) fn replay(&mut self, node: usize, draw: u64) {
-        let captured = &self.captured[node];
+        let captured = &self.faults.captured[node];
         let window = |kept: usize, draw: u64| {
             let first = draw as usize % kept.max(1);
             first..kept.min(first + BURST_MAX)
@@ -119,7 +119,8 @@ impl World {
     pub(crate) fn replay_old_acknowledgements(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         let fence = process.core.observe().fence;
-        let leaderships = self.captured[node].leaderships.iter().filter(|(of, _)| *of < fence);
+        let leaderships =
+            self.faults.captured[node].leaderships.iter().filter(|(of, _)| *of < fence);
         let acknowledgements: Vec<_> = leaderships
             .flat_map(|(_, acknowledgements)| acknowledgements.iter().cloned())
             .collect();

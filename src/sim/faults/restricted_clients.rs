@@ -16,6 +16,18 @@ const LASTS_NS: u64 = 2 * Nanos::SECOND;
 /// Replies that a restricted client must get in the convergence phase.
 const THROUGH: u64 = 3;
 
+pub(crate) struct Restrictions {
+    random: Prng,
+    /// The client that is restricted in the last phase, and the reply count that it must reach.
+    last: Option<(usize, u64)>,
+}
+
+impl Restrictions {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Prng::new(seed ^ 0x4F50_454E), last: None }
+    }
+}
+
 impl Plan {
     /// Enables the restrictions in a third of the runs, using a separate random generator.
     pub(crate) fn draw_restrictions(&mut self) {
@@ -30,7 +42,7 @@ impl World {
         if !self.plan.has(Fault::OneDoor) {
             return;
         }
-        let random = &mut self.restriction_random;
+        let random = &mut self.faults.restrictions.random;
         let at = self.now.plus(random.below(2 * GAP_NS) + 1);
         let strike = Strike {
             fault: Fault::OneDoor,
@@ -57,19 +69,21 @@ impl World {
         if !self.plan.has(Fault::OneDoor) || self.plan.far.0 > 0 {
             return;
         }
-        let client = self.restriction_random.below(self.plan.clients as u64) as usize;
-        let door = self.restriction_random.below(self.plan.nodes as u64) as usize;
+        let client = self.faults.restrictions.random.below(self.plan.clients as u64) as usize;
+        let door = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
         self.trace.line(self.now, || format!("client {client} reaches node {door} alone"));
         self.shut(client, door, true);
         let behind = &mut self.clients[client];
         behind.budget += 2 * THROUGH;
-        self.restricted_client = Some((client, behind.answered + THROUGH));
+        self.faults.restrictions.last = Some((client, behind.answered + THROUGH));
     }
 
     /// Whether the restricted client, if there is one, has had enough replies.
     pub(crate) fn restricted_client_is_served(&self) -> bool {
         assert!(matches!(self.phase, Phase::Whole { .. }), "there is none before");
-        self.restricted_client
+        self.faults
+            .restrictions
+            .last
             .is_none_or(|(client, enough)| self.clients[client].answered >= enough)
     }
 }

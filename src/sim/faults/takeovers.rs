@@ -17,6 +17,16 @@ use crate::types::Nanos;
 /// The mean number of claims in a run, apart from those that follow another at once.
 const CLAIMS: u64 = 10;
 
+pub(crate) struct Takeovers {
+    random: Prng,
+}
+
+impl Takeovers {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Prng::new(seed ^ 0x434C_4149) }
+    }
+}
+
 impl Plan {
     /// Whether clients claim each other's sessions, which needs feature level 5.
     pub(crate) fn has_takeovers(&self) -> bool {
@@ -38,7 +48,9 @@ impl Plan {
 impl World {
     pub(crate) fn draw_takeover(&mut self) {
         if self.plan.has_takeovers() {
-            let at = self.now.plus(self.takeover_random.below(2 * self.plan.chaos_ns / CLAIMS) + 1);
+            let at = self
+                .now
+                .plus(self.faults.takeovers.random.below(2 * self.plan.chaos_ns / CLAIMS) + 1);
             self.schedule(at, Event::Takeover(None));
         }
     }
@@ -51,7 +63,7 @@ impl World {
         if owner.is_none() {
             self.draw_takeover();
         }
-        let random = &mut self.takeover_random;
+        let random = &mut self.faults.takeovers.random;
         let [other, mut claimer] =
             [(); 2].map(|()| random.below(self.clients.len() as u64) as usize);
         let owner = owner.unwrap_or(other);
@@ -73,7 +85,7 @@ impl World {
 
     /// Schedules a fault at some step of the claim that has just begun.
     fn disturb_claim(&mut self, owner: usize, claimer: usize) {
-        let random = &mut self.takeover_random;
+        let random = &mut self.faults.takeovers.random;
         let steps_ns = 6 * (self.plan.delay_ns.0 + self.plan.delay_ns.1) + self.plan.sync_ns;
         let soon = self.now.plus(random.below(steps_ns));
         let lasts_ns = random.below(Nanos::SECOND / self.plan.pace) + 1;

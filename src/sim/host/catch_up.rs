@@ -95,15 +95,16 @@ impl World {
 
     /// Arms a stall for the core of the next node that starts a log sync within `LOG_SYNC_SOON_NS`.
     pub(crate) fn stall_next_log_sync(&mut self, lasts_ns: u64) {
-        self.stalls_pulling = Some((self.now.plus(LOG_SYNC_SOON_NS), lasts_ns));
+        self.nemesis.stalls_pulling = Some((self.now.plus(LOG_SYNC_SOON_NS), lasts_ns));
     }
 
     /// Applies an armed stall when a core without a role receives log sync data.
     fn stall_pulling(&mut self, node: usize) {
         let without_role = self.process(node).core.observe().doing == Doing::Idle;
-        let armed = self.stalls_pulling.filter(|_| without_role && self.phase == Phase::Chaos);
+        let armed =
+            self.nemesis.stalls_pulling.filter(|_| without_role && self.phase == Phase::Chaos);
         if let Some((before, lasts_ns)) = armed {
-            self.stalls_pulling = None;
+            self.nemesis.stalls_pulling = None;
             if self.now < before {
                 let core = super::machine::Part::Core as usize;
                 self.machines[node].paused_until[core] = self.now.plus(lasts_ns);

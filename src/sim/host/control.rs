@@ -52,7 +52,7 @@ impl World {
     /// Queues a control datagram in the node's socket, or drops it if the node is down or the queue full.
     pub(crate) fn control_arrives(&mut self, to: usize, bytes: Rc<[u8]>) {
         const WAITING_MAX: usize = 512;
-        self.captured[to].control(&bytes);
+        self.faults.captured[to].control(&bytes);
         if self.machines[to].process.is_none()
             || self.machines[to].control_datagrams.len() >= WAITING_MAX
         {
@@ -180,7 +180,7 @@ impl World {
             return Ok(());
         };
         self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
-        self.hints.heard(node, from, local);
+        self.faults.hints.heard(node, from, local);
         if let Message::StateHash { sequence, hash } = envelope.message {
             self.checks.hash_received(node, from, sequence, hash);
         }
@@ -381,7 +381,8 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: persists {state:?}"));
         let took = 1_000 + self.plan.slow_state_ns + self.random.below(self.plan.sync_ns);
         let until = self.now.max(self.machines[node].disk_stalls_until).plus(took);
-        if let Some((before, down_ns)) = self.dies_voting[node].take_if(|_| state.vote.is_some())
+        if let Some((before, down_ns)) =
+            self.nemesis.dies_voting[node].take_if(|_| state.vote.is_some())
             && self.now < before
             && self.phase == Phase::Chaos
         {
@@ -418,7 +419,7 @@ impl World {
             self.checks.promised(node, &promise, standing)?;
             if promise.admitted || promise.readmitted.is_some() {
                 self.check_release_of_voter(node)?;
-                self.blank &= !(1 << node);
+                self.nemesis.blank &= !(1 << node);
             }
         }
         Ok(update.is_ok())
@@ -479,7 +480,7 @@ impl World {
             }) => {
                 return match &mut self.lost {
                     Some(lost) => lost.is_cut_off(node),
-                    None => self.stranded[node] = self.plan.solo,
+                    None => self.machines[node].stranded = self.plan.solo,
                 };
             }
             _ => return,

@@ -286,6 +286,8 @@ pub(crate) struct Machine {
     pub(crate) is_fixed: bool,
     /// The entry on which the start-up replay panicked.
     pub(crate) panicked: Option<EntryId>,
+    /// It reported that retention has deleted the point where its log diverges from the leader's.
+    pub(crate) stranded: bool,
 }
 
 impl Machine {
@@ -321,6 +323,7 @@ impl Machine {
             poison: Arc::clone(poison),
             is_fixed: false,
             panicked: None,
+            stranded: false,
         }
     }
 

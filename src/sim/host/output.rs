@@ -159,15 +159,16 @@ impl World {
             self.coverage.hit("output-filled", matches!(event, OutputEvent::Filled { .. }).into());
             self.coverage.hit("output-purged", matches!(event, OutputEvent::Purged { .. }).into());
         }
-        if wrote && self.plan.rots() && self.rot_random.below(ROTS_EVERY) == 0 {
+        if wrote && self.plan.rots() && self.faults.corruption.random.below(ROTS_EVERY) == 0 {
             let mut names = machine.disk.list().unwrap_or_default();
             names.retain(|name| name.starts_with(OUTPUT_FOLDER));
-            let Some(name) = names.get(self.rot_random.below(names.len().max(1) as u64) as usize)
+            let Some(name) =
+                names.get(self.faults.corruption.random.below(names.len().max(1) as u64) as usize)
             else {
                 return;
             };
             machine.output_lost = true;
-            let at = self.rot_random.next_u64() as usize;
+            let at = self.faults.corruption.random.next_u64() as usize;
             if (at as u64).is_multiple_of(DELETES_EVERY) {
                 let _ = machine.disk.remove(name); // a stopped disk keeps it
                 return;

@@ -110,7 +110,7 @@ impl World {
                 RepairOutput::Event(event) => self.note_repair(node, &event),
             }
         }
-        self.repair_seen_at = now;
+        self.nemesis.repair_seen_at = now;
         match progress {
             Progress::Repairing => {
                 let deadline = clock.world(machine.deadline()).max(now.plus(1));
@@ -196,7 +196,7 @@ impl World {
             let disk = &self.machines[*peer].disk;
             let files = LogFiles::new(disk, self.plan.segment_bytes);
             !self.machines[*peer].is_down()
-                && self.rotten[*peer].is_none()
+                && self.faults.corruption.since[*peer].is_none()
                 && first_segment(disk).is_ok_and(|first| first == Some(Position(0)))
                 && files.predecessor_at(GROUP, certain.position).is_ok_and(|at| at == Some(certain))
         };

@@ -280,12 +280,12 @@ impl World {
                 self.coverage.hit("went-on-alone", u64::from(started.opened.is_some()));
                 self.checks.started(node, &started)?;
                 self.group_end.as_ref().map_or(Ok(()), |end| end.starts(node, &started))?;
-                self.rotten[node] = None; // recovery found no corruption
+                self.faults.corruption.since[node] = None; // recovery found no corruption
                 self.coverage.hit("lost-segment-noticed", started.rolled_back.into());
                 // What a damaged node has lost counts against the fault budget until it is readmitted.
                 let lacks_entries = self.plan.host_faults && started.rotted && provisional;
                 if !started.stateless && !lacks_entries {
-                    self.blank &= !(1 << node);
+                    self.nemesis.blank &= !(1 << node);
                 }
                 for part in Part::ALL {
                     self.wake_soon(node, part);
@@ -360,7 +360,7 @@ impl World {
             self.pace.waited_ns += waited_ns;
             self.pace.longest_wait_ns = self.pace.longest_wait_ns.max(waited_ns);
             self.checks.ended(self.now, ended)?;
-            self.credentials.check(self.clients[client].credential, ended)?;
+            self.faults.credentials.check(self.clients[client].credential, ended)?;
             if let Some(lost) = &mut self.lost {
                 lost.record_reply(ended);
             }

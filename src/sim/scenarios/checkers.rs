@@ -142,7 +142,7 @@ fn provisional_node_may_lose_a_corrupt_frame_that_looks_torn() -> Result<(), Vio
     let offset = SEGMENT_HEADER_BYTES as u64 + frame.since(base) + 8;
     world.power_off(1, 0);
     world.machines[1].disk.rot(&segment_name(base), offset, |bytes| bytes[0] ^= 1);
-    world.blank |= 1 << 1;
+    world.nemesis.blank |= 1 << 1;
     world.start(1)?;
     assert_eq!(stage.seen(1).tail.position, frame);
     stage.end().map(drop)

@@ -65,7 +65,7 @@ fn old_votes(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut stage = script.stage();
     stage.until(1950)?;
     assert!(stage.serves(1));
-    let control_datagrams = stage.world.captured[1].control_datagrams();
+    let control_datagrams = stage.world.faults.captured[1].control_datagrams();
     let is_vote = |bytes: &Rc<[u8]>| {
         let datagram = Envelope::decode(bytes, GROUP).map(|(datagram, _)| datagram.message);
         matches!(datagram, Ok(Message::Vote { granted: true, standing: Standing::Clean, .. }))

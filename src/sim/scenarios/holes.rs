@@ -20,7 +20,7 @@ fn said_in_an_older_term(rule: Option<Mutant>) -> Result<Played, Violation> {
     stage.until(1100)?;
     let old = stage.seen(0);
     assert!(old.commit.0 < old.tail.position, "two of five have it");
-    let said = stage.world.captured[0].data_of(1);
+    let said = stage.world.faults.captured[0].data_of(1);
     stage.until(1320)?;
     stage.until_so(|stage| stage.seen(0).tail.position > old.tail.position)?;
     let now = stage.seen(0);

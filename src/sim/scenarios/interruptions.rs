@@ -13,10 +13,10 @@ fn recover_and_discard(changes: u64) -> Result<Coverage, Violation> {
     let mut stage = script.serving();
     stage.isolate(2);
     stage.run(50)?;
-    stage.world.interruptions = Interruptions::new(changes);
-    stage.world.interruptions.when = Interrupt::After(changes);
+    stage.world.faults.interruptions = Interruptions::new(changes);
+    stage.world.faults.interruptions.when = Interrupt::After(changes);
     // This varies the order of the returns, and whether a node discards its whole log.
-    stage.world.fault_random = Prng::new(changes);
+    stage.world.nemesis.random = Prng::new(changes);
     stage.world.lose_all_but(2);
     Ok(stage.end()?.outcome.coverage)
 }

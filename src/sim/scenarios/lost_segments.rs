@@ -25,7 +25,7 @@ fn play(at_ms: u64, lose: fn(&MemoryDisk, &str)) {
     world.power_off(0, at_ms);
     world.power_off(2, at_ms);
     lose(&world.machines[0].disk, &segment_name(base));
-    world.blank |= 1;
+    world.nemesis.blank |= 1;
     world.schedule(world.now.plus(MS), Event::Start(0));
     stage.until(at_ms + 1_500).unwrap();
     assert!(stage.seen(0).provisional && !stage.serves(0) && !stage.serves(1));

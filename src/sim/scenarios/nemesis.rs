@@ -28,7 +28,7 @@ pub(super) fn corrupt_first_segment(stage: &mut Stage, node: usize) -> Result<()
     let machine = &world.machines[node];
     let offset = SEGMENT_HEADER_BYTES as u64 + 8;
     machine.disk.rot(&segment_name(Position(0)), offset, |bytes| bytes[0] ^= 1);
-    world.rotten[node] = Some(machine.clock.local(world.now));
+    world.faults.corruption.since[node] = Some(machine.clock.local(world.now));
     stage.until_so(|stage| stage.process(node).repairs.damaged_segments().next().is_some())
 }
 
@@ -122,7 +122,7 @@ fn node_in_a_newer_term_counts_as_a_fault_of_a_group_stop() {
             stage.world.step(2, Part::Core).unwrap();
         }
         let world = &mut stage.world;
-        world.fault_random = Prng::new(seed);
+        world.nemesis.random = Prng::new(seed);
         world.begin_closing().unwrap();
         world.see_closing(world.now).unwrap();
         world.group_end.as_ref().unwrap().has_ended(2)

@@ -77,7 +77,7 @@ fn rot(world: &mut World, rotten: &mut bool) {
         *rotten = true;
         let machine = &world.machines[1];
         machine.disk.rot("0000000000000000.qlog", 4096 + 30_000, |bytes| bytes[0] ^= 1);
-        world.rotten[1] = Some(machine.clock.local(world.now));
+        world.faults.corruption.since[1] = Some(machine.clock.local(world.now));
     }
 }
 

@@ -62,7 +62,7 @@ fn old_bytes_are_applied(rule: Option<Mutant>) -> Result<Played, Violation> {
     stage.until(1780)?;
     let (old, leader) = (stage.seen(1), stage.seen(2));
     assert!(leader.commit.0 > old.commit.0 && leader.fence == old.fence, "{old:?} {leader:?}");
-    for bytes in stage.world.captured[4].data_of(2) {
+    for bytes in stage.world.faults.captured[4].data_of(2) {
         stage.arrives(2, 1, &bytes);
     }
     stage.until(1790)?;
@@ -104,7 +104,7 @@ fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Vi
         there.until(1130 + 30 * round)?;
         here.until(1100 + 30 * round)?;
         for node in 0..3 {
-            let said = &there.world.captured[node];
+            let said = &there.world.faults.captured[node];
             for (from, bytes) in said.datagrams() {
                 here.arrives(from, node, &bytes);
             }
@@ -187,7 +187,7 @@ fn asleep(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut stage = script.stage();
     stage.until(1500)?;
     // Old datagrams from a follower are waiting in its socket too.
-    for bytes in stage.world.captured[0].data_of(1) {
+    for bytes in stage.world.faults.captured[0].data_of(1) {
         stage.arrives(1, 0, &bytes);
     }
     stage.until(1598)?;

@@ -9,7 +9,6 @@ pub(super) mod plan;
 pub(super) mod trace;
 pub(super) mod wire;
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -22,17 +21,12 @@ use self::paths::Paths;
 use self::plan::Plan;
 use self::trace::Trace;
 use self::wire::{Endpoint, Sent};
-use crate::edge::Token;
 use crate::sim::campaigns::closing::GroupEnd;
 use crate::sim::campaigns::skipping::Skipping;
 use crate::sim::campaigns::survivors::Lost;
 use crate::sim::check::{Checks, Subscribers, Violation};
-use crate::sim::faults::Strike;
-use crate::sim::faults::hints::Hints;
-use crate::sim::faults::identities::Credentials;
-use crate::sim::faults::interruptions::Interruptions;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::faults::replay::Captured;
+use crate::sim::faults::nemesis::{Nemesis, Phase};
+use crate::sim::faults::{Faults, Strike};
 use crate::sim::host::catch_up::CatchUpMessage;
 use crate::sim::host::clock::Clock;
 use crate::sim::host::machine::{GROUP, Machine, Part};
@@ -138,29 +132,8 @@ pub(crate) struct World {
     /// Drives scheduling and the network. Faults have separate generators, so a change in scheduling
     /// does not change which faults are drawn.
     pub(crate) random: Prng,
-    pub(crate) fault_random: Prng,
-    pub(crate) hand_over_random: Prng,
-    pub(crate) rot_random: Prng,
-    pub(crate) host_random: Prng,
-    pub(crate) hints: Hints,
-    pub(crate) interruptions: Interruptions,
-    /// How far the one bad wall clock is off, ns.
-    pub(crate) clock_error_ns: i64,
-    /// When a start-up repair last ran a step.
-    pub(crate) repair_seen_at: Nanos,
-    /// By node: since when, on its own clock, its files have been corrupt.
-    pub(crate) rotten: Vec<Option<Nanos>>,
-    /// By node: it reported that retention has deleted the point where its log diverges from the leader's.
-    pub(crate) stranded: Vec<bool>,
-    /// By node: its latest corruption hit a segment header.
-    pub(crate) page_rotted: Vec<bool>,
-    /// The durability changes in this run, so committed entries may exist only in memory.
-    pub(crate) memory_may_count: bool,
-    pub(crate) restriction_random: Prng,
-    pub(crate) client_pause_random: Prng,
-    pub(crate) takeover_random: Prng,
-    /// The client that is restricted to one node in the last phase, and the reply count it must reach.
-    pub(crate) restricted_client: Option<(usize, u64)>,
+    pub(crate) nemesis: Nemesis,
+    pub(crate) faults: Faults,
     pub(crate) machines: Vec<Machine>,
     pub(crate) clients: Vec<SimClient>,
     pub(crate) readers: Vec<SimReader>,
@@ -173,28 +146,12 @@ pub(crate) struct World {
     pub(crate) phase: Phase,
     /// Bit mask of the nodes that know that the cluster is bootstrapped.
     pub(crate) founders: u32,
-    /// By node: crash at the next vote before this time, and stay down for this many nanoseconds.
-    pub(crate) dies_voting: Vec<Option<(Nanos, u64)>>,
-    /// By node: the time of its latest scheduled crash or power loss.
-    pub(crate) doomed_until: Vec<Nanos>,
-    pub(crate) captured: Vec<Captured>,
-    /// Bit mask of the nodes that are stateless or damaged.
-    pub(crate) blank: u32,
-    /// Bit mask of the nodes whose disk is from another bootstrap.
-    pub(crate) foreign_disks: u32,
-    /// Stall the next core that receives log sync data before this time, for this many nanoseconds.
-    pub(crate) stalls_pulling: Option<(Nanos, u64)>,
-    /// The node that acted at each location (by index) with each fencing token.
-    pub(crate) acted: BTreeMap<(usize, Token), usize>,
-    /// Each client's reply count when the faults ended.
-    pub(crate) answered_before: Vec<u64>,
     /// The state of the forced-recovery phase, after a permanent quorum loss.
     pub(crate) lost: Option<Lost>,
     /// The state of the group stop phase, once it has begun.
     pub(crate) group_end: Option<GroupEnd>,
     /// The state of the skip phase, once it has begun.
     pub(crate) skipping: Option<Skipping>,
-    pub(crate) credentials: Credentials,
     agenda: Agenda,
     played: u64,
 }
@@ -270,22 +227,8 @@ impl World {
         Self {
             plan: plan.clone(),
             now: Nanos(0),
-            fault_random: Prng::new(plan.seed ^ 0x4641_554C),
-            hand_over_random: Prng::new(plan.seed ^ 0x4F56_4552),
-            rot_random: Prng::new(plan.seed ^ 0x524F_5421),
-            host_random: Prng::new(plan.seed ^ 0x484F_5354),
-            hints: Hints::new(plan.seed, plan.nodes),
-            interruptions: Interruptions::new(plan.seed),
-            clock_error_ns: 0,
-            repair_seen_at: Nanos(0),
-            rotten: vec![None; plan.nodes],
-            stranded: vec![false; plan.nodes],
-            page_rotted: vec![false; plan.nodes],
-            memory_may_count: false,
-            restriction_random: Prng::new(plan.seed ^ 0x4F50_454E),
-            client_pause_random: Prng::new(plan.seed ^ 0x4E41_5020),
-            takeover_random: Prng::new(plan.seed ^ 0x434C_4149),
-            restricted_client: None,
+            nemesis: Nemesis::new(plan),
+            faults: Faults::new(plan),
             random,
             machines,
             clients,
@@ -298,18 +241,9 @@ impl World {
             trace: Trace::new(text),
             phase: Phase::Chaos,
             founders: 0,
-            dies_voting: vec![None; plan.nodes],
-            doomed_until: vec![Nanos(0); plan.nodes],
-            blank: 0,
-            foreign_disks: 0,
-            stalls_pulling: None,
-            captured: (0..plan.nodes).map(|_| Captured::default()).collect(),
-            acted: BTreeMap::new(),
-            answered_before: Vec::new(),
             lost: None,
             group_end: None,
             skipping: None,
-            credentials: Credentials::new(plan),
             agenda: Agenda::new(plan.nodes, plan.clients, plan.askers),
             played: 0,
         }
@@ -501,7 +435,7 @@ impl World {
                 if self.machines.get(node).is_some_and(|m| m.process.is_some()) =>
             {
                 if let Endpoint::Node(from) = from {
-                    self.captured[node].data(from, &bytes);
+                    self.faults.captured[node].data(from, &bytes);
                 }
                 self.machines[node].port.borrow_mut().arrive(from, Rc::clone(&bytes));
                 if let (Endpoint::Node(from), Some(stamp)) = (from, echo(&bytes))

@@ -92,7 +92,7 @@ impl Cluster {
             // The phase ends when no client waits, which busy clients would rarely allow.
             Phase::Quorum { .. } => {
                 for (client, before) in
-                    self.world.clients.iter_mut().zip(&self.world.answered_before)
+                    self.world.clients.iter_mut().zip(&self.world.nemesis.answered_before)
                 {
                     if client.answered > *before {
                         client.budget = 0;
