@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use quorate::runtime::Host;
 use quorate::runtime::config::GroupSettings;
 use quorate::runtime::erased::AnyService;
-use quorate::runtime::node::application::Application;
+use quorate::runtime::node::start::application::Application;
 use quorate::service::Service;
 
 use super::data::codec::Codec;

@@ -3,7 +3,7 @@
 use quorate::runtime::ClientConfig;
 use quorate::runtime::config::Settings;
 use quorate::runtime::config::inherit::data_addresses;
-use quorate::runtime::node::stored_members::stored_members;
+use quorate::runtime::node::recovery::stored_members::stored_members;
 use quorate::runtime::terminal::complain;
 use serde_json::{Value, json};
 

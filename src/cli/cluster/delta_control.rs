@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate::runtime::config::Settings;
-use quorate::runtime::node::stored_members::stored_members;
+use quorate::runtime::node::recovery::stored_members::stored_members;
 use quorate::runtime::terminal::complain;
 use quorate::text::{escape, read_to_string_lossy};
 

@@ -4,7 +4,7 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::io::disk::files::HostDisk;
 use quorate::io::net::peer::Peer;
 use quorate::runtime::config::Settings;
-use quorate::runtime::node::divergence;
+use quorate::runtime::node::recovery::divergence;
 use quorate::runtime::node::recovery::rebuild::Base;
 use quorate::runtime::terminal::with_stdout;
 use serde_json::json;

@@ -11,7 +11,7 @@ use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
 use quorate::runtime::admin::members::Member;
 use quorate::runtime::config::Settings;
-use quorate::runtime::node::stored_members::stored_members;
+use quorate::runtime::node::recovery::stored_members::stored_members;
 use quorate::runtime::terminal::complain;
 use quorate::types::GroupId;
 

@@ -11,7 +11,7 @@ use crossbeam_channel::{Receiver, bounded};
 use crate::link::Shared;
 use crate::runtime::erased::AnyEnvironment;
 use crate::runtime::node::control::Ended;
-use crate::runtime::node::restart_loop::Launcher;
+use crate::runtime::node::start::restart_loop::Launcher;
 use crate::runtime::node::{Node, NodeError};
 use crate::runtime::telemetry::event_sink::NodeEvent;
 

@@ -35,7 +35,7 @@ use crate::io::wake::Waker;
 use crate::journal::state::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl, ThreadOf};
 use crate::runtime::admin::vitals::Phase;
-use crate::runtime::node::cycle_timer::Cycles;
+use crate::runtime::node::threads::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::{EventCode, Severity};
 use crate::types::{Commit, Nanos, Timestamp};
 

@@ -15,7 +15,7 @@ use crate::io::wake::Waker;
 use crate::link::Shared;
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::node::catch_up::CatchUpHandler;
-use crate::runtime::node::panic_guard::PanicGuard;
+use crate::runtime::node::threads::panic_guard::PanicGuard;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::GroupId;
 

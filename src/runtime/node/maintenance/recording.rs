@@ -9,7 +9,7 @@ use crate::control::event::Event;
 use crate::journal::Disk;
 use crate::replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
 use crate::replica::snapshotter::Snapshotter;
-use crate::runtime::node::divergence;
+use crate::runtime::node::recovery::divergence;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::Checkpoint;

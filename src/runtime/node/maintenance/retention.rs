@@ -17,7 +17,7 @@ use crate::replica::maintenance::retainer::{
 };
 use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
 use crate::runtime::config::Settings;
-use crate::runtime::node::checked_time::CheckedTime;
+use crate::runtime::node::threads::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::text::counted;
 use crate::types::{Nanos, NodeId};

@@ -17,7 +17,7 @@ use crate::link::{RepairOrder, RepairReport, Shared, Wake};
 use crate::runtime::admin::status::{Scrub, ScrubRound};
 use crate::runtime::config::Settings;
 use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::runtime::node::settings::{mender, repairs_machine};
+use crate::runtime::node::start::settings::{mender, repairs_machine};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Position};
 

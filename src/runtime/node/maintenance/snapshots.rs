@@ -26,8 +26,8 @@ use crate::runtime::admin::commands::answer;
 use crate::runtime::admin::status::{Snapshot, Snapshots};
 use crate::runtime::config::SnapshotSettings;
 use crate::runtime::erased::{AnyDisk, AnyService};
-use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::node::threads::Common;
+use crate::runtime::node::threads::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Position};
 

@@ -8,15 +8,12 @@ use crate::journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
 use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Storage;
-use crate::runtime::node::open::{boot, recovery};
+use crate::runtime::node::start::open::{boot, recovery};
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::subscription::history::may_be_recovery_of;
 
-pub(in crate::runtime::node) fn voter_hints(
-    settings: &Settings,
-    state: Option<&NodeState>,
-) -> VoterHints {
+pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> VoterHints {
     let own = settings.node.id;
     let voters = settings.members.iter().filter(|member| !member.observer);
     let opened = |state: &NodeState| {

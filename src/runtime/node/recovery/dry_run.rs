@@ -18,7 +18,7 @@ use crate::runtime::node::{NodeError, host};
 
 /// A copy-on-write view of the data directory, and a copy of the hot tier on the heap.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::runtime::node) struct DryRun;
+pub(crate) struct DryRun;
 
 impl Storage for DryRun {
     type Disk = Overlay<BesideDisk>;

@@ -30,9 +30,10 @@ use crate::runtime::environment::Host;
 use crate::runtime::erased::{AnyEnvironment, AnyMemory};
 use crate::runtime::node::control::cluster::feature_level::level_markers;
 use crate::runtime::node::control::cluster::membership::configured;
-use crate::runtime::node::open::{Handles, Opened, Opener, boot, recovery};
-use crate::runtime::node::settings::{node_settings, state_limits};
-use crate::runtime::node::{NodeError, NodeOptions, bring_up, host};
+use crate::runtime::node::start::bring_up;
+use crate::runtime::node::start::open::{Handles, Opened, Opener, boot, recovery};
+use crate::runtime::node::start::settings::{node_settings, state_limits};
+use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
@@ -202,7 +203,7 @@ pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bo
 }
 
 /// [`go_on_as_agreed`] in any environment.
-pub(in crate::runtime::node) fn take_over<S: Service>(
+pub(crate) fn take_over<S: Service>(
     environment: &dyn AnyEnvironment,
     settings: &Settings,
     service: S,
@@ -244,11 +245,11 @@ fn next_leadership(own: NodeId, state: &NodeState, written: Leadership) -> Leade
 }
 
 /// A node whose log is recovered and whose threads do not run.
-pub(in crate::runtime::node) struct StoppedNode {
-    pub(in crate::runtime::node) opened: Opened,
+pub(crate) struct StoppedNode {
+    pub(crate) opened: Opened,
     log: HotLog<AnyMemory>,
     /// The member list that holds.
-    pub(in crate::runtime::node) list: MemberList,
+    pub(crate) list: MemberList,
     /// The one with which it goes on alone, if that is agreed.
     agreed: Option<MemberList>,
     /// When the last entry was written.
@@ -261,14 +262,14 @@ pub(in crate::runtime::node) struct StoppedNode {
 
 impl StoppedNode {
     /// Recovers and replays the log as a start would, but keeps every change in memory.
-    pub(in crate::runtime::node) fn inspect<S: Service>(
+    pub(crate) fn inspect<S: Service>(
         settings: &Settings,
         service: S,
     ) -> Result<Self, SurvivorError> {
         Self::open(&(Host, DryRun), settings, service, &Handles::new(), true)
     }
 
-    pub(in crate::runtime::node) fn open<S: Service>(
+    pub(crate) fn open<S: Service>(
         environment: &dyn AnyEnvironment,
         settings: &Settings,
         service: S,
@@ -353,7 +354,7 @@ impl StoppedNode {
     }
 
     /// An orderly stop.
-    pub(in crate::runtime::node) fn close(self) -> Result<(), NodeError> {
+    pub(crate) fn close(self) -> Result<(), NodeError> {
         let recovered = &self.opened.recovered;
         let mark = CleanMark { tail: recovered.tail, commit: recovered.known_commit };
         let marked = self.opened.store.update(|state| state.stop(mark, recovered.durable));

@@ -12,7 +12,7 @@ use crate::frame::members::MemberList;
 use crate::runtime::admin::recovery::Progress;
 use crate::runtime::config::Settings;
 use crate::runtime::erased::{AnyEnvironment, AnyService};
-use crate::runtime::node::open::Handles;
+use crate::runtime::node::start::open::Handles;
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
@@ -29,18 +29,18 @@ enum OrderError {
 }
 
 /// The parts of a stopped node.
-pub(in crate::runtime::node) struct Stopped<'a> {
-    pub(in crate::runtime::node) environment: &'a dyn AnyEnvironment,
-    pub(in crate::runtime::node) settings: &'a Settings,
+pub(crate) struct Stopped<'a> {
+    pub(crate) environment: &'a dyn AnyEnvironment,
+    pub(crate) settings: &'a Settings,
     /// In its initial state.
-    pub(in crate::runtime::node) service: &'a AnyService,
-    pub(in crate::runtime::node) handles: &'a Handles,
-    pub(in crate::runtime::node) quiet: bool,
+    pub(crate) service: &'a AnyService,
+    pub(crate) handles: &'a Handles,
+    pub(crate) quiet: bool,
 }
 
 impl Stopped<'_> {
     /// A failure is reported, and the node then starts with the log that it has.
-    pub(in crate::runtime::node) fn carry_out(&self, order: &Order) {
+    pub(crate) fn carry_out(&self, order: &Order) {
         let (action, result) = match order {
             Order::Recover { by, request, tail } => {
                 let result = self.force(by, |node| self.confirm(node, *request, *tail));

@@ -25,8 +25,9 @@ use crate::runtime::names::Names;
 use crate::runtime::node::control::Bell;
 use crate::runtime::node::control::cluster::address_book::reachable;
 use crate::runtime::node::control::security::keys::KeyHandler;
-use crate::runtime::node::settings::node_settings;
-use crate::runtime::node::{NodeError, NodeOptions, host, own_address};
+use crate::runtime::node::start::own_address;
+use crate::runtime::node::start::settings::node_settings;
+use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// How long to wait for answers from the other members.
@@ -87,7 +88,7 @@ pub(super) fn ask_peers(
 
 /// Fails if a silent member could not be asked. Otherwise starts to probe the members' ports, if
 /// the transport is the host's IP network. Does not block.
-pub(in crate::runtime::node) fn check_silent(
+pub(crate) fn check_silent(
     (list, names): (&MemberList, &Names),
     own: NodeId,
     silent: &[&ListedMember],
@@ -187,7 +188,7 @@ fn canvass(
 
 /// Connects to the catch-up ports of silent members, in the background. A member's kernel accepts
 /// the connection even if the process hangs or has other keys, or a firewall drops UDP.
-pub(in crate::runtime::node) struct PortProbe {
+pub(crate) struct PortProbe {
     results: Receiver<(NodeId, io::Result<bool>)>,
     deadline: Instant,
 }
@@ -209,7 +210,7 @@ impl PortProbe {
     }
 
     /// Whether all ports have proved closed. Fails if one is open or cannot be checked.
-    pub(in crate::runtime::node) fn has_passed(&self) -> Result<bool, SurvivorError> {
+    pub(crate) fn has_passed(&self) -> Result<bool, SurvivorError> {
         let error = loop {
             match self.results.try_recv() {
                 Ok((_, Ok(false))) => {}

@@ -11,7 +11,7 @@ use crate::journal::segment::files::gone_below;
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
 use crate::link::NoWake;
 use crate::runtime::config::Settings;
-use crate::runtime::node::divergence;
+use crate::runtime::node::recovery::divergence;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Position, Sequence};
 

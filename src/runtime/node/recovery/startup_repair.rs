@@ -29,8 +29,8 @@ use crate::runtime::node::catch_up::transport::{
     CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
 };
 use crate::runtime::node::control::cluster::address_book::reachable;
-use crate::runtime::node::open::recovery;
-use crate::runtime::node::settings::{carrier_settings, mender, repairs_machine};
+use crate::runtime::node::start::open::recovery;
+use crate::runtime::node::start::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Outputs};
 use crate::types::{Generation, NodeId};

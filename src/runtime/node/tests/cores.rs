@@ -4,7 +4,7 @@ use super::{Pair, settings};
 use crate::link::{CoreEvent, CoreToControl, Identity};
 use crate::node::settings::NodeSettings;
 use crate::replica::tests::{Faults, STEP_NS, World, address};
-use crate::runtime::node::settings::node_settings;
+use crate::runtime::node::start::settings::node_settings;
 use crate::types::{Generation, Incarnation, Nanos, NodeId, Term};
 
 /// A group of three, with a leader, and with all of its log applied everywhere.

@@ -8,7 +8,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-use super::settings::node_settings;
+use super::start::settings::node_settings;
 use super::threads::group_delay;
 use crate::control::constants::Constant;
 use crate::control::election::tests::rig;

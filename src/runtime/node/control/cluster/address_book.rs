@@ -37,8 +37,8 @@ pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     crate::journal::output::OUTPUT_FOLDER,
-    crate::runtime::node::divergence::DIVERGED_MARKER,
-    crate::runtime::node::forced_state::OVERWRITE_MARKER,
+    crate::runtime::node::recovery::divergence::DIVERGED_MARKER,
+    crate::runtime::node::recovery::forced_state::OVERWRITE_MARKER,
     READDRESS_MARKER,
     LEVEL_MARKERS[0],
     LEVEL_MARKERS[1],

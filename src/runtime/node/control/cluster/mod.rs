@@ -25,7 +25,7 @@ use self::settings::ClusterSettings;
 use self::shutdown::GroupStop;
 use self::skip::SkipHandler;
 use crate::runtime::config::Settings;
-use crate::runtime::node::forced_state::SharedForced;
+use crate::runtime::node::recovery::forced_state::SharedForced;
 
 pub(crate) struct Cluster {
     pub(super) members: Membership,

@@ -12,7 +12,7 @@ use crate::control::forced_recovery::online::{Startup, startup};
 use crate::control::forced_recovery::overwrite::Modes;
 use crate::frame::members::MemberList;
 use crate::runtime::config::Settings;
-use crate::runtime::node::forced_state::{OVERWRITE_MARKER, SharedForced};
+use crate::runtime::node::recovery::forced_state::{OVERWRITE_MARKER, SharedForced};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
 pub(crate) const VARIABLE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";

@@ -10,7 +10,7 @@ use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
 use crate::frame::skip::{Resolution, Skipped};
 use crate::runtime::admin::commands::{NOT_LEADER, invalid, refused};
-use crate::runtime::node::panic_guard::PanicGuard;
+use crate::runtime::node::threads::panic_guard::PanicGuard;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Position;
 

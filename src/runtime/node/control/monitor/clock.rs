@@ -6,7 +6,7 @@ use crate::control::election::Member;
 use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
 use crate::runtime::admin::status::Clock;
-use crate::runtime::node::checked_time::CheckedTime;
+use crate::runtime::node::threads::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Timestamp};
 

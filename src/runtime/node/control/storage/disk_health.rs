@@ -8,7 +8,7 @@ use crate::control::disk::{DiskFacts, DiskWatch};
 use crate::journal::segment::allocator::{KeeperEvent, KeeperStep};
 use crate::link::SharedWords;
 use crate::runtime::admin::status;
-use crate::runtime::node::disk_activity::DiskActivity;
+use crate::runtime::node::threads::disk_activity::DiskActivity;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
 pub(crate) fn status(

@@ -12,11 +12,11 @@ use serde_json::json;
 use self::disk::ControlDisk;
 use self::restart::DivergenceRecord;
 use crate::journal::segment::allocator::KeeperEvent;
-use crate::runtime::node::disk_activity::DiskActivity;
 use crate::runtime::node::maintenance::recording::RecordingHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
-use crate::runtime::node::output::OutputHandler;
+use crate::runtime::node::threads::disk_activity::DiskActivity;
+use crate::runtime::node::threads::output::OutputHandler;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
 

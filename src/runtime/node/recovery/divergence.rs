@@ -13,7 +13,7 @@ use crate::types::Sequence;
 /// because a full disk may allow no more.
 pub(crate) const DIVERGED_MARKER: &str = "state-diverged";
 
-pub(super) fn record(data_dir: &Path, agreed: Sequence) -> io::Result<()> {
+pub(crate) fn record(data_dir: &Path, agreed: Sequence) -> io::Result<()> {
     skip_files(data_dir).0.append(DIVERGED_MARKER, &agreed.0.to_string())
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn recorded(data_dir: &Path) -> io::Result<Option<Sequence>> {
 }
 
 /// Removes the marker, if any, and first the replay hashes, which would refuse a correct replay.
-pub(super) fn clear(data_dir: &Path, disk: &impl Disk) -> io::Result<()> {
+pub(crate) fn clear(data_dir: &Path, disk: &impl Disk) -> io::Result<()> {
     if recorded(data_dir)?.is_none() {
         return Ok(());
     }

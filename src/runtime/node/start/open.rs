@@ -6,13 +6,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crossbeam_channel::Receiver;
 use serde_json::json;
 
-use super::control::{Bell, Sources};
-use super::forced_state::SharedForced;
-use super::monitoring::Monitoring;
-use super::recovery::accept_loss::voter_hints;
-use super::recovery::startup_repair::{Damaged, mend};
-use super::skip_files::skip_files;
-use super::{MARKER_NAMES, NodeError, NodeOptions, description, host};
 use crate::io::disk::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::disk::read_only::BesideDisk;
 use crate::io::memory::hot_tier::HOT_PATH_FILE;
@@ -32,6 +25,13 @@ use crate::runtime::erased::{
     AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView,
 };
 use crate::runtime::node::control::security::keys::KeyHandler;
+use crate::runtime::node::control::{Bell, Sources};
+use crate::runtime::node::recovery::accept_loss::voter_hints;
+use crate::runtime::node::recovery::forced_state::SharedForced;
+use crate::runtime::node::recovery::skip_files::skip_files;
+use crate::runtime::node::recovery::startup_repair::{Damaged, mend};
+use crate::runtime::node::threads::monitoring::Monitoring;
+use crate::runtime::node::{MARKER_NAMES, NodeError, NodeOptions, description, host};
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
@@ -54,12 +54,12 @@ pub const OWN_NAMES: [&str; 10] = [
     MODULES_FOLDER,
 ];
 /// In a data directory: tokens of locations, and what their modules say.
-pub(super) const MODULES_FOLDER: &str = "modules/";
+pub(crate) const MODULES_FOLDER: &str = "modules/";
 
 /// What outlives one start of a node, so that a program's handles survive a restart.
 pub(crate) struct Handles {
     queue: EventQueue,
-    pub(super) events: Receiver<NodeEvent>,
+    pub(crate) events: Receiver<NodeEvent>,
     /// The counters to use again, instead of new ones.
     pub(crate) shared: Option<Shared>,
     pub(crate) forced: SharedForced,
@@ -67,7 +67,7 @@ pub(crate) struct Handles {
 }
 
 impl Handles {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (queue, events) = EventQueue::new();
         Self {
             queue,
@@ -78,19 +78,19 @@ impl Handles {
         }
     }
 
-    pub(super) fn outputs(&self, quiet: bool) -> Outputs {
+    pub(crate) fn outputs(&self, quiet: bool) -> Outputs {
         Outputs { quiet, dry_run: false, queue: self.queue.clone() }
     }
 }
 
 /// Who opens a data directory, and how.
 #[derive(Clone, Copy)]
-pub(super) struct Opener<'a> {
-    pub(super) service: &'a str,
-    pub(super) options: &'a NodeOptions,
-    pub(super) handles: &'a Handles,
+pub(crate) struct Opener<'a> {
+    pub(crate) service: &'a str,
+    pub(crate) options: &'a NodeOptions,
+    pub(crate) handles: &'a Handles,
     /// Leave the lock file and the event file unchanged. The storage protects the other files.
-    pub(super) dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// Fails if `disk` holds the data of a service other than `service`, or a backup with other settings.
@@ -114,17 +114,17 @@ pub(crate) fn check_service<D: Disk>(
 }
 
 /// What a node owns, and the log in it.
-pub(super) struct Opened {
+pub(crate) struct Opened {
     /// Of the data directory, wherever the log is.
-    pub(super) lock: HostDisk,
-    pub(super) disk: AnyDisk,
-    pub(super) hot: AnyHotTier,
-    pub(super) store: Arc<NodeStateStore<AnyFile>>,
-    pub(super) recovered: Recovered<AnyMemory, AnyView>,
-    pub(super) shared: Shared,
-    pub(super) outputs: Outputs,
-    pub(super) forced: SharedForced,
-    pub(super) monitoring: Arc<Monitoring>,
+    pub(crate) lock: HostDisk,
+    pub(crate) disk: AnyDisk,
+    pub(crate) hot: AnyHotTier,
+    pub(crate) store: Arc<NodeStateStore<AnyFile>>,
+    pub(crate) recovered: Recovered<AnyMemory, AnyView>,
+    pub(crate) shared: Shared,
+    pub(crate) outputs: Outputs,
+    pub(crate) forced: SharedForced,
+    pub(crate) monitoring: Arc<Monitoring>,
     warnings: Vec<String>,
     /// It has never started before, as far as its data directory tells.
     created: bool,
@@ -133,13 +133,13 @@ pub(super) struct Opened {
     /// A snapshot of another node that has taken the place of the log.
     installed: Option<Position>,
     /// Recovery found that the data directory may have lost acknowledged entries.
-    pub(super) rollback: Option<Rollback>,
+    pub(crate) rollback: Option<Rollback>,
     /// The node is configured as an observer, and the log has not promoted it.
-    pub(super) is_observer: bool,
+    pub(crate) is_observer: bool,
 }
 
 impl Opened {
-    pub(super) fn open(
+    pub(crate) fn open(
         storage: &dyn AnyEnvironment,
         settings: &Settings,
         opener: Opener<'_>,
@@ -238,7 +238,7 @@ fn paused_bytes(disk: &impl Disk, hot: &impl HotTier, settings: &Settings) -> st
 const READ_BACK_SEGMENTS: u64 = 4;
 
 /// What recovery is told of the node.
-pub(super) fn recovery(settings: &Settings) -> RecoverySettings {
+pub(crate) fn recovery(settings: &Settings) -> RecoverySettings {
     let (group, node) = (&settings.group, settings.node.id);
     let mut recovery = RecoverySettings::new(group.id, node, group.segment_bytes);
     recovery.hot_bytes = 2 * group.window_bytes;
@@ -251,7 +251,7 @@ pub(super) fn recovery(settings: &Settings) -> RecoverySettings {
 }
 
 /// And of the host.
-pub(super) fn boot() -> Result<Boot, NodeError> {
+pub(crate) fn boot() -> Result<Boot, NodeError> {
     let boot_id = boot_id().map_err(host("reading the boot id"))?;
     Ok(Boot { boot_id, first_incarnation: first_incarnation() })
 }
@@ -264,20 +264,20 @@ fn first_incarnation() -> Incarnation {
 }
 
 /// How a node is reached: its networks, and where its events go.
-pub(super) struct Front {
-    pub(super) sources: Sources,
+pub(crate) struct Front {
+    pub(crate) sources: Sources,
     /// Ends a sleep of the control thread.
-    pub(super) control_waker: Arc<dyn Wake>,
-    pub(super) network: Box<dyn AnyNetwork>,
+    pub(crate) control_waker: Arc<dyn Wake>,
+    pub(crate) network: Box<dyn AnyNetwork>,
     /// Over which nodes take each other's files.
-    pub(super) catch_up: Option<Box<dyn LaneNet>>,
-    pub(super) keys: KeyHandler,
-    pub(super) events: EventSink,
+    pub(crate) catch_up: Option<Box<dyn LaneNet>>,
+    pub(crate) keys: KeyHandler,
+    pub(crate) events: EventSink,
 }
 
 impl Front {
     /// Opens them, and says how the node was found. The network may end sleeps of the core with `core_waker`.
-    pub(super) fn open(
+    pub(crate) fn open(
         environment: &dyn AnyEnvironment,
         settings: &Settings,
         options: &NodeOptions,

@@ -1,58 +1,15 @@
-//! Builds a node's threads, connects them with channels, and starts them on their CPUs.
+//! Gives each part of an assembled node its thread's state, and creates the control thread's handlers.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::AtomicBool;
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::bounded;
 
-use super::application::{Assemble, Assembled, Inputs, RunAllocator, RunCore};
-use super::catch_up::CatchUpHandler;
-use super::catch_up::transport::CatchUpTransport;
-use super::checked_time::CheckedTime;
-use super::control::admin::Admin;
-#[cfg(feature = "http")]
-use super::control::admin::http::HttpHandler;
-use super::control::cluster::Cluster;
-use super::control::cluster::feature_level::{LevelHandler, level_markers};
-use super::control::cluster::membership::Membership;
-use super::control::cluster::overwrite::OverwriteHandler;
-use super::control::cluster::settings::ClusterSettings;
-use super::control::cluster::skip::SkipHandler;
-use super::control::core_link::CoreLink;
-use super::control::monitor::Monitor;
-use super::control::monitor::clock::ClockMonitor;
-use super::control::monitor::network::NetworkMonitor;
-use super::control::security::Security;
-use super::control::security::identities::IdentityHandler;
-use super::control::storage::NodeStorage;
-use super::control::storage::disk::NodeDisk;
-use super::control::storage::restart::DivergenceRecord;
-use super::control::subscribers::SubscriberHandler;
-use super::control::{ControlThread, Ended, Sources};
-use super::maintenance::recording::recording;
-use super::maintenance::retention::{
-    RetentionHandler, RetentionWork, archive, release_below_bytes, retention,
-};
-use super::maintenance::run_search::RunSearch;
-use super::maintenance::scrub::{RepairHandler, scrubbing};
-use super::maintenance::snapshots::SnapshotThread;
+use super::application::{Assemble, Assembled, Inputs};
 use super::open::{Front, MODULES_FOLDER, Opened};
-use super::output::{KeeperThread, OutputBells, WriterThread, output_threads};
-use super::panic_guard::{Activity, PanicGuard};
-use super::placement::CorePlacement;
-use super::run_queue::RunQueueWatch;
 use super::settings::{carrier_settings, identity, node_settings, retainer_settings};
-use super::threads::{
-    Common, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
-};
-use super::{NodeError, NodeOptions, host, query_shield};
 use crate::io::clock::HostClock;
 use crate::io::disk::archive::ArchiveFolder;
-use crate::io::disk::files::HostDisk;
-use crate::io::process::background;
-use crate::io::process::cpu::{self, Refused};
-use crate::io::process::panic_shield::Shield;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::output::OutputFloor;
 use crate::journal::snapshot::Stamp;
@@ -63,7 +20,7 @@ use crate::replica::maintenance::output_start::StartedOutput;
 use crate::replica::maintenance::recorder::Records;
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
-use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
+use crate::runtime::config::{EdgeSettings, Settings};
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::edge::leader::log_server::LogServer;
 use crate::runtime::edge::net::listener::EdgeListener;
@@ -73,37 +30,73 @@ use crate::runtime::edge::supervisor::{
 use crate::runtime::environment::LaneNet;
 use crate::runtime::erased::{AnyDisk, AnyService};
 use crate::runtime::idle::Idler;
+use crate::runtime::node::catch_up::CatchUpHandler;
+use crate::runtime::node::catch_up::transport::CatchUpTransport;
+use crate::runtime::node::control::ControlThread;
+use crate::runtime::node::control::admin::Admin;
+#[cfg(feature = "http")]
+use crate::runtime::node::control::admin::http::HttpHandler;
+use crate::runtime::node::control::cluster::Cluster;
+use crate::runtime::node::control::cluster::feature_level::{LevelHandler, level_markers};
+use crate::runtime::node::control::cluster::membership::Membership;
+use crate::runtime::node::control::cluster::overwrite::OverwriteHandler;
+use crate::runtime::node::control::cluster::settings::ClusterSettings;
+use crate::runtime::node::control::cluster::skip::SkipHandler;
+use crate::runtime::node::control::core_link::CoreLink;
+use crate::runtime::node::control::monitor::Monitor;
+use crate::runtime::node::control::monitor::clock::ClockMonitor;
+use crate::runtime::node::control::monitor::network::NetworkMonitor;
+use crate::runtime::node::control::security::Security;
+use crate::runtime::node::control::security::identities::IdentityHandler;
+use crate::runtime::node::control::storage::NodeStorage;
+use crate::runtime::node::control::storage::disk::NodeDisk;
+use crate::runtime::node::control::storage::restart::DivergenceRecord;
+use crate::runtime::node::control::subscribers::SubscriberHandler;
+use crate::runtime::node::maintenance::recording::recording;
+use crate::runtime::node::maintenance::retention::{
+    RetentionHandler, RetentionWork, archive, release_below_bytes, retention,
+};
+use crate::runtime::node::maintenance::run_search::RunSearch;
+use crate::runtime::node::maintenance::scrub::{RepairHandler, scrubbing};
+use crate::runtime::node::maintenance::snapshots::SnapshotThread;
+use crate::runtime::node::threads::checked_time::CheckedTime;
+use crate::runtime::node::threads::output::{OutputBells, output_threads};
+use crate::runtime::node::threads::panic_guard::PanicGuard;
+use crate::runtime::node::threads::run_queue::RunQueueWatch;
+use crate::runtime::node::threads::spawn::Threads;
+use crate::runtime::node::threads::{
+    Common, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
+};
+use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::server::{Links, Server};
+use crate::service::Service;
 use crate::service::schema::BuildSchema;
-use crate::service::{Service, ServiceKind};
 use crate::session::State;
 use crate::types::Nanos;
 
-/// Priority of a core thread of class fifo: above everything ordinary, below the kernel's own.
-const FIFO_PRIORITY: u8 = 10;
 /// How often the designated primary's wait is doubled after failed attempts to continue alone.
 const SOLO_DOUBLINGS_MAX: u32 = 7;
 
 /// A node whose log is recovered, whose sockets are open and whose state is replayed.
-pub(super) struct Ready {
-    pub(super) opened: Opened,
-    pub(super) front: Front,
-    pub(super) bells: Wakers,
-    pub(super) assemble: Assemble,
-    pub(super) replayed: ReplayedState<AnyService>,
-    pub(super) snapshotter: Snapshotter<AnyDisk, AnyService>,
+pub(crate) struct Ready {
+    pub(crate) opened: Opened,
+    pub(crate) front: Front,
+    pub(crate) bells: Wakers,
+    pub(crate) assemble: Assemble,
+    pub(crate) replayed: ReplayedState<AnyService>,
+    pub(crate) snapshotter: Snapshotter<AnyDisk, AnyService>,
     /// The snapshot that the state begins with.
-    pub(super) newest: Option<Stamp>,
+    pub(crate) newest: Option<Stamp>,
     /// The replay hashes that earlier runs recorded.
-    pub(super) records: Records,
-    pub(super) guard: Arc<PanicGuard>,
-    pub(super) skips: SkipHandler,
-    pub(super) output: StartedOutput<AnyDisk>,
+    pub(crate) records: Records,
+    pub(crate) guard: Arc<PanicGuard>,
+    pub(crate) skips: SkipHandler,
+    pub(crate) output: StartedOutput<AnyDisk>,
 }
 
 /// Builds every thread's machine and shell; nothing runs yet.
-pub(super) fn wire(
+pub(crate) fn wire(
     settings: &Settings,
     options: &NodeOptions,
     ready: Ready,
@@ -311,13 +304,13 @@ fn lane(
 }
 
 /// What a node has for the locations of its group.
-struct Edges {
+pub(crate) struct Edges {
     /// Where their edges connect.
-    door: Option<EdgeListener>,
+    pub(crate) door: Option<EdgeListener>,
     /// What keeps their modules going.
-    crew: Option<SupervisorRunner>,
+    pub(crate) crew: Option<SupervisorRunner>,
     /// What reads the group's log for them.
-    log: Option<LogServer<AnyDisk>>,
+    pub(crate) log: Option<LogServer<AnyDisk>>,
 }
 
 impl Edges {
@@ -378,17 +371,17 @@ fn crew_keeper(
 }
 
 /// How the threads sleep, and who wakes them.
-pub(super) struct Wakers {
+pub(crate) struct Wakers {
     core: (Parker, Waker),
     sync: (Parker, Waker),
     gathering: (Parker, Waker),
     keeper: (Parker, Waker),
     snapshot: (Parker, Waker),
-    pub(super) output: OutputBells,
+    pub(crate) output: OutputBells,
 }
 
 impl Wakers {
-    pub(super) fn new() -> Result<Self, NodeError> {
+    pub(crate) fn new() -> Result<Self, NodeError> {
         let bell = || parking().map_err(host("creating an eventfd"));
         Ok(Self {
             core: bell()?,
@@ -410,147 +403,7 @@ impl Wakers {
     }
 
     /// What ends a sleep of the core.
-    pub(super) fn core_waker(&self) -> Arc<dyn Wake> {
+    pub(crate) fn core_waker(&self) -> Arc<dyn Wake> {
         Arc::new(self.core.1.clone())
-    }
-}
-
-/// Everything that is about to run.
-pub(super) struct Threads {
-    core: RunCore,
-    allocator: RunAllocator,
-    core_thread: CoreThread,
-    sync_thread: SyncThread,
-    keeper_thread: SegmentAllocatorThread,
-    snapshot_thread: SnapshotThread,
-    output: (WriterThread<AnyDisk>, KeeperThread<AnyDisk>),
-    carrier: Option<CatchUpTransport<AnyDisk>>,
-    server: Option<Server>,
-    edges: Edges,
-    control_thread: ControlThread,
-    sources: Sources,
-    core_number: Arc<AtomicU32>,
-    /// Locked until those are gone who write the log.
-    lock: HostDisk,
-}
-
-/// The control thread, whose end is the node's, and the others.
-pub(super) type Running = (JoinHandle<Ended>, Vec<JoinHandle<()>>);
-
-impl Threads {
-    /// Starts the threads, each where the settings want it; what the host refuses is one warning.
-    pub(super) fn spawn(
-        self,
-        settings: &Settings,
-        core: CorePlacement,
-    ) -> Result<Running, NodeError> {
-        self.start(settings, core).map_err(host("starting a thread"))
-    }
-
-    fn start(self, settings: &Settings, core: CorePlacement) -> std::io::Result<Running> {
-        let Self {
-            core: mut run_core,
-            allocator: run_allocator,
-            mut core_thread,
-            sync_thread,
-            keeper_thread,
-            snapshot_thread,
-            output: (output_writer, output_keeper),
-            carrier,
-            server,
-            edges,
-            mut control_thread,
-            sources,
-            core_number,
-            lock,
-        } = self;
-        let placement = &settings.threads;
-        if placement.lock_memory
-            && let Err(refused) = cpu::lock_memory()
-        {
-            control_thread.events.host_refused(refused.to_string());
-        }
-        let (refusals, refused) = bounded::<Refused>(8);
-        let named = |name: &str| thread::Builder::new().name(format!("quorate-{name}"));
-        let mut others = Vec::new();
-        let (core_cpu, fifo) = (placement.core_cpu, placement.scheduling == Scheduling::Fifo);
-        let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
-        let panics = control_thread.monitor.service.query_panics();
-        // The queries of the built-in services do not panic, and need no worker.
-        let is_built_in = control_thread.monitor.identity.service.parse::<ServiceKind>().is_ok();
-        others.push(named("core").spawn(move || {
-            core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
-            core.leave_background();
-            pin(core_cpu, &told);
-            if fifo && let Err(refusal) = cpu::schedule_fifo(FIFO_PRIORITY) {
-                let _ = told.try_send(refusal); // it has room for one of each thread
-            }
-            drop(told);
-            let _ = guard.run(Activity::Core, || {
-                let shield = if is_built_in { Ok(Shield::default()) } else { Shield::new() };
-                query_shield::install(shield.expect("cannot start the thread for queries"), panics);
-                run_core(&mut core_thread);
-            });
-        })?);
-        let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
-        let (failures, sync_lock) = (control_thread.storage.sync_failures.0.clone(), lock.clone());
-        others.push(named("sync").spawn(move || {
-            pin(sync_cpu, &told);
-            drop(told);
-            sync_thread.run(&failures);
-            drop(sync_lock);
-        })?);
-        let (writer_lock, keeper_lock) = (lock.clone(), lock.clone());
-        others.push(named("output").spawn(move || {
-            output_writer.run();
-            drop(writer_lock);
-        })?);
-        others.push(named("outsync").spawn(move || {
-            output_keeper.run();
-            drop(keeper_lock);
-        })?);
-        let snapshot_lock = lock.clone();
-        others.push(named("keeper").spawn(move || {
-            run_allocator(keeper_thread);
-            drop(lock);
-        })?);
-        let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
-        others.push(named("snapshot").spawn(move || {
-            if let Err(refusal) = background::stand_back(background::Work::Paced) {
-                let _ = told.try_send(refusal); // it has room for one of each thread
-            }
-            drop(told);
-            let _ = guard.run(Activity::Snapshot, || snapshot_thread.run());
-            drop(snapshot_lock);
-        })?);
-        if let Some(carrier) = carrier {
-            others.push(named("lane").spawn(move || carrier.run())?);
-        }
-        if let Some(server) = server {
-            others.push(named("serve").spawn(move || server.run())?);
-        }
-        if let Some(door) = edges.door {
-            others.push(named("edges").spawn(move || door.run())?);
-        }
-        if let Some(log) = edges.log {
-            others.push(named("edge-log").spawn(move || log.run())?);
-        }
-        if let Some(crew) = edges.crew {
-            others.push(named("modules").spawn(crew)?);
-        }
-        control_thread.monitor.probes.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
-        let (control_cpu, told) = (placement.control_cpu, refusals);
-        let control = named("control").spawn(move || {
-            pin(control_cpu, &told);
-            drop(told);
-            control_thread.run(sources, &refused)
-        })?;
-        Ok((control, others))
-    }
-}
-
-fn pin(cpu: Option<usize>, refusals: &Sender<Refused>) {
-    if let Some(Err(refusal)) = cpu.map(cpu::pin_thread) {
-        let _ = refusals.try_send(refusal); // it has room for one of each thread
     }
 }

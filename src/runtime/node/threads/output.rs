@@ -21,27 +21,27 @@ use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
 
 /// How the store's threads sleep.
-pub(super) struct OutputBells {
+pub(crate) struct OutputBells {
     writer: (Parker, Waker),
     keeper: (Parker, Waker),
 }
 
 impl OutputBells {
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         Ok(Self { writer: parking()?, keeper: parking()? })
     }
 
-    pub(super) fn writer(&self) -> Arc<dyn Wake> {
+    pub(crate) fn writer(&self) -> Arc<dyn Wake> {
         Arc::new(self.writer.1.clone())
     }
 
-    pub(super) fn wakers(&self) -> [Waker; 2] {
+    pub(crate) fn wakers(&self) -> [Waker; 2] {
         [self.writer.1.clone(), self.keeper.1.clone()]
     }
 }
 
 /// Reports what the start found in the store.
-pub(super) fn report_start(report: &OutputReport, events: &mut EventSink) {
+pub(crate) fn report_start(report: &OutputReport, events: &mut EventSink) {
     let OutputReport { reopened, rebuilt, missing: (missing, entry) } = *report;
     let (damaged, foreign) = (reopened.damaged_bytes, reopened.foreign_bytes);
     if damaged + foreign + rebuilt > 0 {
@@ -67,7 +67,7 @@ pub(super) fn report_start(report: &OutputReport, events: &mut EventSink) {
 }
 
 /// The `output` thread.
-pub(super) struct WriterThread<D: Disk> {
+pub(crate) struct WriterThread<D: Disk> {
     writer: OutputWriter<D>,
     parker: Parker,
     keeper: Waker,
@@ -76,7 +76,7 @@ pub(super) struct WriterThread<D: Disk> {
 }
 
 /// The `outsync` thread.
-pub(super) struct KeeperThread<D> {
+pub(crate) struct KeeperThread<D> {
     keeper: OutputKeeper<D>,
     parker: Parker,
     time: CheckedTime,
@@ -91,7 +91,7 @@ pub(crate) struct OutputHandler {
 }
 
 /// Divides a store among the threads.
-pub(super) fn output_threads<D: Disk>(
+pub(crate) fn output_threads<D: Disk>(
     store: OutputStore<D>,
     bells: OutputBells,
     time: CheckedTime,
@@ -108,7 +108,7 @@ pub(super) fn output_threads<D: Disk>(
 
 impl<D: Disk> WriterThread<D> {
     /// Runs until the node ends.
-    pub(super) fn run(mut self) {
+    pub(crate) fn run(mut self) {
         let ended = || self.ended.load(Ordering::Acquire);
         while !ended() {
             let now = HostClock.now();
@@ -125,7 +125,7 @@ impl<D: Disk> WriterThread<D> {
 
 impl<D: Disk> KeeperThread<D> {
     /// Runs until the node ends.
-    pub(super) fn run(mut self) {
+    pub(crate) fn run(mut self) {
         while !self.ended.load(Ordering::Acquire) {
             self.keeper.step(HostClock.now(), self.time.get());
             // The deadline is read after the flag is raised, so that no write goes unnoticed.

@@ -1,8 +1,6 @@
 //! The only part of a node that is compiled in each program: the core, for the program's service,
 //! network and segment memory, and the segment allocator that supplies that memory.
 
-use super::query_shield;
-use super::threads::{CoreThread, SegmentAllocatorThread};
 use crate::io::clock::HostClock;
 use crate::journal::SegmentMemory;
 use crate::journal::recovery::Recovered;
@@ -12,6 +10,8 @@ use crate::node::settings::NodeSettings;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf};
 use crate::runtime::erased::{AnyDisk, AnyHotTier, AnyNetwork, AnyService, AnyView, downcast};
+use crate::runtime::node::threads::query_shield;
+use crate::runtime::node::threads::{CoreThread, SegmentAllocatorThread};
 use crate::service::Service;
 
 /// A program's service, and the code that builds a core for it.
@@ -19,7 +19,7 @@ use crate::service::Service;
 pub(crate) struct Application {
     /// In its initial state.
     pub(crate) service: AnyService,
-    pub(super) assemble: Assemble,
+    pub(crate) assemble: Assemble,
 }
 
 impl Application {
@@ -29,27 +29,27 @@ impl Application {
     }
 }
 
-pub(super) type Assemble = fn(&Settings, &NodeSettings, Inputs) -> Assembled;
+pub(crate) type Assemble = fn(&Settings, &NodeSettings, Inputs) -> Assembled;
 
 /// The arguments of [`Parts::new`], with their types erased.
-pub(super) struct Inputs {
-    pub(super) log: RecoveredLog<AnyDisk, AnyHotTier>,
-    pub(super) replayed: ReplayedState<AnyService>,
-    pub(super) network: Box<dyn AnyNetwork>,
-    pub(super) connections: Connections,
+pub(crate) struct Inputs {
+    pub(crate) log: RecoveredLog<AnyDisk, AnyHotTier>,
+    pub(crate) replayed: ReplayedState<AnyService>,
+    pub(crate) network: Box<dyn AnyNetwork>,
+    pub(crate) connections: Connections,
 }
 
 /// Owns the core, and runs it until the node ends.
-pub(super) type RunCore = Box<dyn FnMut(&mut CoreThread) + Send>;
+pub(crate) type RunCore = Box<dyn FnMut(&mut CoreThread) + Send>;
 /// Runs the segment allocator until the node ends.
-pub(super) type RunAllocator = Box<dyn FnOnce(SegmentAllocatorThread) + Send>;
+pub(crate) type RunAllocator = Box<dyn FnOnce(SegmentAllocatorThread) + Send>;
 
 /// [`Parts`], with their types erased.
-pub(super) struct Assembled {
-    pub(super) core: RunCore,
-    pub(super) syncer: Syncer<AnyDisk, AnyView>,
-    pub(super) allocator: RunAllocator,
-    pub(super) control: ControlStart,
+pub(crate) struct Assembled {
+    pub(crate) core: RunCore,
+    pub(crate) syncer: Syncer<AnyDisk, AnyView>,
+    pub(crate) allocator: RunAllocator,
+    pub(crate) control: ControlStart,
 }
 
 fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(

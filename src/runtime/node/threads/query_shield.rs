@@ -11,12 +11,12 @@ thread_local! {
 }
 
 /// Prepares the core thread for [`run`].
-pub(super) fn install(shield: Shield, panics: Sender<Panic>) {
+pub(crate) fn install(shield: Shield, panics: Sender<Panic>) {
     SHIELD.set(Some((shield, panics)));
 }
 
 /// Runs a query. Returns false if it has panicked.
-pub(super) fn run(query: &mut (dyn FnMut() + Send)) -> bool {
+pub(crate) fn run(query: &mut (dyn FnMut() + Send)) -> bool {
     SHIELD.with_borrow_mut(|installed| {
         let (shield, panics) = installed.as_mut().expect("the core thread installs it first");
         let Err(cause) = shield.run(query) else { return true };

@@ -1,12 +1,12 @@
 //! Moves a stopped node to the member addresses in its configuration file.
 
-use super::open::recovery;
-use super::{NodeError, host};
 use crate::frame::members::ListedMember;
 use crate::io::disk::files::HostDisk;
 use crate::journal::recovery::readable_members;
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, write_marker};
+use crate::runtime::node::start::open::recovery;
+use crate::runtime::node::{NodeError, host};
 use crate::types::Position;
 
 /// Makes the node use the configuration's member addresses instead of the logged ones from its

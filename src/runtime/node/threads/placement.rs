@@ -14,11 +14,11 @@ pub(crate) struct Placement {
     background: Vec<usize>,
     unthrottled: Option<Unthrottled>,
     /// Why the background CPUs were not granted, or not all of them.
-    pub(super) refused: Option<Refused>,
+    pub(crate) refused: Option<Refused>,
 }
 
 /// The core thread's part of the placement. It must live as long as the node.
-pub(super) struct CorePlacement {
+pub(crate) struct CorePlacement {
     cpus: Vec<usize>,
     _unthrottled: Option<Unthrottled>,
 }
@@ -40,7 +40,7 @@ impl Placement {
         Self { before, background, unthrottled: settings.dedicated.then(Unthrottled::new), refused }
     }
 
-    pub(super) fn core(&self) -> CorePlacement {
+    pub(crate) fn core(&self) -> CorePlacement {
         let cpus = without(&self.before, &self.background);
         let unthrottled = self.unthrottled.as_ref().map(|_| Unthrottled::new());
         CorePlacement { cpus, _unthrottled: unthrottled }
@@ -55,7 +55,7 @@ impl Drop for Placement {
 
 impl CorePlacement {
     /// Moves the calling thread off the background CPUs, if the process has others.
-    pub(super) fn leave_background(&self) {
+    pub(crate) fn leave_background(&self) {
         move_to(&self.cpus);
     }
 }

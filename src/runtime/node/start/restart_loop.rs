@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use serde_json::json;
 
 use super::application::Application;
-use super::control::Ended;
 use super::open::Handles;
-use super::recovery::force_new_cluster::take_over;
-use super::recovery::ordered::Stopped;
-use super::{Node, NodeError, NodeOptions};
 use crate::runtime::config::Settings;
 use crate::runtime::erased::AnyEnvironment;
+use crate::runtime::node::control::Ended;
+use crate::runtime::node::recovery::force_new_cluster::take_over;
+use crate::runtime::node::recovery::ordered::Stopped;
+use crate::runtime::node::{Node, NodeError, NodeOptions};
 use crate::runtime::telemetry::event_sink::EventCode;
 
 /// Everything that starts a node, the first time and again.

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{NodeError, NodeOptions};
 use crate::runtime::config::Settings;
 use crate::runtime::names::Names;
+use crate::runtime::node::{NodeError, NodeOptions};
 use crate::runtime::terminal::complain;
 use crate::types::NodeId;
 
@@ -18,7 +18,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// `settings` with the node's own addresses resolved. Other members are resolved later, in the
 /// background. Without `node.bind`, waits until the name resolves to an address of this host.
-pub(super) fn resolve(settings: &Settings, options: &NodeOptions) -> Result<Settings, NodeError> {
+pub(crate) fn resolve(settings: &Settings, options: &NodeOptions) -> Result<Settings, NodeError> {
     let Some(host) = settings.own().host.as_deref() else { return Ok(settings.clone()) };
     let own: NodeId = settings.node.id;
     let mut names = Names::new(settings.family(), None);

@@ -1,11 +1,11 @@
 //! Reads the member list in a data directory, without starting or locking the node.
 
-use super::open::recovery;
 use crate::io::disk::read_only::BesideDisk;
 use crate::journal::recovery::{RecoveryError, readable_members};
 use crate::runtime::admin::members::Member;
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, configured};
+use crate::runtime::node::start::open::recovery;
 use crate::types::Position;
 
 /// The current members according to the node's log. Empty if the configured ones still apply.

@@ -1,12 +1,24 @@
-//! The loops of the core, sync and segment allocator threads, each a thin shell around a state machine.
+//! The loops of the core, sync and segment allocator threads, each a thin shell around a state
+//! machine. The submodules start the threads, run the output store, and watch the threads.
+
+pub(crate) mod checked_time;
+pub(crate) mod cycle_timer;
+pub(crate) mod disk_activity;
+pub(crate) mod monitoring;
+pub(crate) mod output;
+pub(crate) mod panic_guard;
+pub(crate) mod placement;
+pub(crate) mod query_shield;
+pub(crate) mod run_queue;
+pub(crate) mod spawn;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::cycle_timer::{CpuWaits, Cycles};
-use super::disk_activity::DiskActivity;
+use self::cycle_timer::{CpuWaits, Cycles};
+use self::disk_activity::DiskActivity;
 use crate::io::clock::{HostClock, WallOffset};
 use crate::io::process::background;
 use crate::io::wake::{Parker, Waker, Woke};

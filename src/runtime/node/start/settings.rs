@@ -1,7 +1,5 @@
 //! Derives the settings of each component from the node's configuration.
 
-use super::catch_up::transport::TransferSettings;
-use super::control::cluster::address_book::configured;
 use crate::control::constants::Constant;
 use crate::control::election::Mutants;
 use crate::control::message::FEATURE_LEVEL;
@@ -22,6 +20,8 @@ use crate::replica::retainer::RetainerSettings;
 use crate::replica::snapshotter::SnapshotSettings;
 use crate::runtime::admin::status::Identity;
 use crate::runtime::config::{MemberSettings, Settings};
+use crate::runtime::node::catch_up::transport::TransferSettings;
+use crate::runtime::node::control::cluster::address_book::configured;
 use crate::service::ServiceKind;
 use crate::session::{SessionLimits, StateLimits};
 use crate::types::Nanos;
@@ -61,7 +61,7 @@ pub(crate) fn description(settings: &Settings, service: &str) -> Description {
 }
 
 /// The settings of one start, with new random seeds.
-pub(super) fn node_settings(settings: &Settings) -> NodeSettings {
+pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
     let (group, timing) = (&settings.group, &settings.timing);
     let member = |member: &MemberSettings| {
         let [data, control, _] = settings.endpoints(member);
@@ -104,7 +104,7 @@ pub(super) fn node_settings(settings: &Settings) -> NodeSettings {
 }
 
 /// Of the thread that carries the catch-up lane.
-pub(super) fn carrier_settings(settings: &Settings) -> TransferSettings {
+pub(crate) fn carrier_settings(settings: &Settings) -> TransferSettings {
     TransferSettings {
         group: settings.group.id,
         own: settings.node.id,
@@ -131,7 +131,7 @@ pub(crate) fn mender<D: Disk + Clone>(settings: &Settings, disk: D, shared: Shar
     Mender::new(disk, shared, scrub, HostClock.now())
 }
 
-pub(super) fn output_settings(settings: &Settings) -> OutputSettings {
+pub(crate) fn output_settings(settings: &Settings) -> OutputSettings {
     OutputSettings {
         reserve_bytes: settings.disk.full_bytes,
         scrub_interval_ns: settings.scrub.interval_ns,
@@ -140,7 +140,7 @@ pub(super) fn output_settings(settings: &Settings) -> OutputSettings {
     }
 }
 
-pub(super) fn snapshot_settings(settings: &Settings) -> SnapshotSettings {
+pub(crate) fn snapshot_settings(settings: &Settings) -> SnapshotSettings {
     SnapshotSettings {
         group: settings.group.id,
         segment_bytes: settings.group.segment_bytes,
@@ -150,7 +150,7 @@ pub(super) fn snapshot_settings(settings: &Settings) -> SnapshotSettings {
     }
 }
 
-pub(super) fn retainer_settings(settings: &Settings) -> RetainerSettings {
+pub(crate) fn retainer_settings(settings: &Settings) -> RetainerSettings {
     RetainerSettings {
         group: settings.group.id,
         segment_bytes: settings.group.segment_bytes,
@@ -159,7 +159,7 @@ pub(super) fn retainer_settings(settings: &Settings) -> RetainerSettings {
     }
 }
 
-pub(super) fn identity(settings: &Settings, service: &str, multicast: bool) -> Identity {
+pub(crate) fn identity(settings: &Settings, service: &str, multicast: bool) -> Identity {
     Identity {
         node: settings.node.id.0,
         name: settings.own().name.clone(),

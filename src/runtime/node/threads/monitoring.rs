@@ -3,13 +3,13 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-#[cfg(feature = "http")]
-use super::NodeError;
 use crate::runtime::admin::health_socket::HealthSocket;
 use crate::runtime::admin::vitals::{Phase, Vitals};
 use crate::runtime::config::Settings;
 #[cfg(feature = "http")]
 use crate::runtime::http::{bridge::ControlEnd, server::HttpServer};
+#[cfg(feature = "http")]
+use crate::runtime::node::NodeError;
 
 /// The threads end when this is dropped.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(crate) struct Monitoring {
 impl Monitoring {
     /// Failures are left to a second attempt under the data directory's lock. If the node already runs, that lock gives the
     /// better message.
-    pub(super) fn begin(&self, settings: &Settings, service: &'static str) {
+    pub(crate) fn begin(&self, settings: &Settings, service: &'static str) {
         self.vitals.enter(Phase::Resolving);
         let _ = self.open_socket(settings);
         #[cfg(feature = "http")]
@@ -32,7 +32,7 @@ impl Monitoring {
         let _ = service;
     }
 
-    pub(super) fn open_socket(&self, settings: &Settings) -> io::Result<()> {
+    pub(crate) fn open_socket(&self, settings: &Settings) -> io::Result<()> {
         if self.socket.get().is_none() {
             let socket = HealthSocket::open(settings, Arc::clone(&self.vitals))?;
             self.socket.get_or_init(|| socket);
@@ -41,13 +41,14 @@ impl Monitoring {
     }
 
     #[cfg(feature = "http")]
-    pub(super) fn open_http(
+    pub(crate) fn open_http(
         &self,
         settings: &Settings,
         service: &'static str,
     ) -> Result<(), NodeError> {
         if let (Some(address), None) = (settings.http().listen, self.http.get()) {
-            let identity = super::settings::identity(settings, service, false);
+            let identity =
+                crate::runtime::node::start::settings::identity(settings, service, false);
             let server = HttpServer::start(settings, address, identity, Arc::clone(&self.vitals))?;
             self.http.get_or_init(|| server);
         }
@@ -56,7 +57,7 @@ impl Monitoring {
 
     /// `None` if the node has no HTTP server.
     #[cfg(feature = "http")]
-    pub(super) fn http(&self) -> Option<ControlEnd> {
+    pub(crate) fn http(&self) -> Option<ControlEnd> {
         self.http.get().map(|server| server.end.clone())
     }
 }

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use serde_json::json;
 
-use super::skip_files::DataDirectory;
 use crate::io::process::panic_shield::{self, Panic};
 use crate::link::{Shared, SharedWords};
 use crate::replica::apply::current_entry;
 use crate::replica::maintenance::skip_files::Unapplied;
+use crate::runtime::node::recovery::skip_files::DataDirectory;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
 /// Where the service runs.

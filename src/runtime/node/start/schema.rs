@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::NodeError;
-use super::control::cluster::service_version::report_stop;
 use crate::frame::versions::ApplyStop;
 use crate::runtime::config::Settings;
+use crate::runtime::node::NodeError;
+use crate::runtime::node::control::cluster::service_version::report_stop;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::service::schema::unreadable_types;
@@ -15,7 +15,7 @@ use crate::session::State;
 ///
 /// Unreadable types stop a new cluster at its first entry. A node that is alone need not wait for
 /// that; any other empty node may be about to join a cluster that has always had these types.
-pub(super) fn report<S: Service>(
+pub(crate) fn report<S: Service>(
     state: &State<S>,
     settings: &Settings,
     log_is_empty: bool,

@@ -1,0 +1,170 @@
+//! Starts a node's threads on their CPUs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread::{self, JoinHandle};
+
+use crossbeam_channel::{Sender, bounded};
+
+use super::output::{KeeperThread, WriterThread};
+use super::panic_guard::Activity;
+use super::placement::CorePlacement;
+use super::query_shield;
+use super::{CoreThread, SegmentAllocatorThread, SyncThread};
+use crate::io::disk::files::HostDisk;
+use crate::io::process::background;
+use crate::io::process::cpu::{self, Refused};
+use crate::io::process::panic_shield::Shield;
+use crate::runtime::config::{Scheduling, Settings};
+use crate::runtime::erased::AnyDisk;
+use crate::runtime::node::catch_up::transport::CatchUpTransport;
+use crate::runtime::node::control::{ControlThread, Ended, Sources};
+use crate::runtime::node::maintenance::snapshots::SnapshotThread;
+use crate::runtime::node::start::application::{RunAllocator, RunCore};
+use crate::runtime::node::start::wiring::Edges;
+use crate::runtime::node::{NodeError, host};
+use crate::runtime::subscription::server::Server;
+use crate::service::ServiceKind;
+
+/// Priority of a core thread of class fifo: above everything ordinary, below the kernel's own.
+const FIFO_PRIORITY: u8 = 10;
+
+/// Everything that is about to run.
+pub(crate) struct Threads {
+    pub(crate) core: RunCore,
+    pub(crate) allocator: RunAllocator,
+    pub(crate) core_thread: CoreThread,
+    pub(crate) sync_thread: SyncThread,
+    pub(crate) keeper_thread: SegmentAllocatorThread,
+    pub(crate) snapshot_thread: SnapshotThread,
+    pub(crate) output: (WriterThread<AnyDisk>, KeeperThread<AnyDisk>),
+    pub(crate) carrier: Option<CatchUpTransport<AnyDisk>>,
+    pub(crate) server: Option<Server>,
+    pub(crate) edges: Edges,
+    pub(crate) control_thread: ControlThread,
+    pub(crate) sources: Sources,
+    pub(crate) core_number: Arc<AtomicU32>,
+    /// Locked until those are gone who write the log.
+    pub(crate) lock: HostDisk,
+}
+
+/// The control thread, whose end is the node's, and the others.
+pub(crate) type Running = (JoinHandle<Ended>, Vec<JoinHandle<()>>);
+
+impl Threads {
+    /// Starts the threads, each where the settings want it; what the host refuses is one warning.
+    pub(crate) fn spawn(
+        self,
+        settings: &Settings,
+        core: CorePlacement,
+    ) -> Result<Running, NodeError> {
+        self.start(settings, core).map_err(host("starting a thread"))
+    }
+
+    fn start(self, settings: &Settings, core: CorePlacement) -> std::io::Result<Running> {
+        let Self {
+            core: mut run_core,
+            allocator: run_allocator,
+            mut core_thread,
+            sync_thread,
+            keeper_thread,
+            snapshot_thread,
+            output: (output_writer, output_keeper),
+            carrier,
+            server,
+            edges,
+            mut control_thread,
+            sources,
+            core_number,
+            lock,
+        } = self;
+        let placement = &settings.threads;
+        if placement.lock_memory
+            && let Err(refused) = cpu::lock_memory()
+        {
+            control_thread.events.host_refused(refused.to_string());
+        }
+        let (refusals, refused) = bounded::<Refused>(8);
+        let named = |name: &str| thread::Builder::new().name(format!("quorate-{name}"));
+        let mut others = Vec::new();
+        let (core_cpu, fifo) = (placement.core_cpu, placement.scheduling == Scheduling::Fifo);
+        let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
+        let panics = control_thread.monitor.service.query_panics();
+        // The queries of the built-in services do not panic, and need no worker.
+        let is_built_in = control_thread.monitor.identity.service.parse::<ServiceKind>().is_ok();
+        others.push(named("core").spawn(move || {
+            core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
+            core.leave_background();
+            pin(core_cpu, &told);
+            if fifo && let Err(refusal) = cpu::schedule_fifo(FIFO_PRIORITY) {
+                let _ = told.try_send(refusal); // it has room for one of each thread
+            }
+            drop(told);
+            let _ = guard.run(Activity::Core, || {
+                let shield = if is_built_in { Ok(Shield::default()) } else { Shield::new() };
+                query_shield::install(shield.expect("cannot start the thread for queries"), panics);
+                run_core(&mut core_thread);
+            });
+        })?);
+        let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
+        let (failures, sync_lock) = (control_thread.storage.sync_failures.0.clone(), lock.clone());
+        others.push(named("sync").spawn(move || {
+            pin(sync_cpu, &told);
+            drop(told);
+            sync_thread.run(&failures);
+            drop(sync_lock);
+        })?);
+        let (writer_lock, keeper_lock) = (lock.clone(), lock.clone());
+        others.push(named("output").spawn(move || {
+            output_writer.run();
+            drop(writer_lock);
+        })?);
+        others.push(named("outsync").spawn(move || {
+            output_keeper.run();
+            drop(keeper_lock);
+        })?);
+        let snapshot_lock = lock.clone();
+        others.push(named("keeper").spawn(move || {
+            run_allocator(keeper_thread);
+            drop(lock);
+        })?);
+        let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
+        others.push(named("snapshot").spawn(move || {
+            if let Err(refusal) = background::stand_back(background::Work::Paced) {
+                let _ = told.try_send(refusal); // it has room for one of each thread
+            }
+            drop(told);
+            let _ = guard.run(Activity::Snapshot, || snapshot_thread.run());
+            drop(snapshot_lock);
+        })?);
+        if let Some(carrier) = carrier {
+            others.push(named("lane").spawn(move || carrier.run())?);
+        }
+        if let Some(server) = server {
+            others.push(named("serve").spawn(move || server.run())?);
+        }
+        if let Some(door) = edges.door {
+            others.push(named("edges").spawn(move || door.run())?);
+        }
+        if let Some(log) = edges.log {
+            others.push(named("edge-log").spawn(move || log.run())?);
+        }
+        if let Some(crew) = edges.crew {
+            others.push(named("modules").spawn(crew)?);
+        }
+        control_thread.monitor.probes.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
+        let (control_cpu, told) = (placement.control_cpu, refusals);
+        let control = named("control").spawn(move || {
+            pin(control_cpu, &told);
+            drop(told);
+            control_thread.run(sources, &refused)
+        })?;
+        Ok((control, others))
+    }
+}
+
+fn pin(cpu: Option<usize>, refusals: &Sender<Refused>) {
+    if let Some(Err(refusal)) = cpu.map(cpu::pin_thread) {
+        let _ = refusals.try_send(refusal); // it has room for one of each thread
+    }
+}
