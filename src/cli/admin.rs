@@ -8,6 +8,8 @@ use quorate::runtime::admin::channel::AdminChannel;
 pub(crate) use quorate::runtime::admin::client::AdminClient as Admin;
 use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::admin::operator_file::OperatorFile;
+use quorate::runtime::admin::protocol::response::Exported;
+use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::admin::{health_socket, remote_list};
 use quorate::runtime::config::Settings;
 use quorate::runtime::status::Health;
@@ -84,7 +86,8 @@ impl Target {
         match &self.settings {
             Some(settings) => health_socket::outage(settings),
             None => {
-                serde_json::from_value(self.channel.ask("outage").ok()?.get("health")?.clone()).ok()
+                let answer = self.channel.send(&Request::Outage, Route::Direct).ok()?;
+                serde_json::from_value(answer.get("health")?.clone()).ok()
             }
         }
     }
@@ -111,10 +114,8 @@ impl Target {
     }
 
     /// The text of a file that the node exports; `None` if it has no such file.
-    pub(crate) fn export(&self, file: &str) -> Result<Option<String>, Failure> {
-        let node = self.admin();
-        let answer = node.accepted(node.ask(&format!("export {file}"))?)?;
-        Ok(answer["text"].as_str().map(str::to_owned))
+    pub(crate) fn export(&self, file: &Request) -> Result<Option<String>, Failure> {
+        Ok(self.admin().ask::<Exported>(file)?.text)
     }
 }
 

@@ -1,6 +1,7 @@
 //! `quorate config client`: prints a client file with the group's current members.
 
 use quorate::runtime::ClientConfig;
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::Settings;
 use quorate::runtime::config::inherit::data_addresses;
 use quorate::runtime::node::recovery::stored_members::stored_members;
@@ -24,13 +25,12 @@ pub(super) fn print(settings: &Settings) -> u8 {
 /// The member list of the leader, the running node or its stored log. Warns if it may be old.
 fn newest_list(settings: &Settings) -> Value {
     let node = Admin(&settings.node.admin_socket);
-    let ask = |line| node.ask(line).and_then(|answer| node.accepted(answer));
-    let (list, source, why) = match ask("members") {
+    let (list, source, why) = match node.ask(&Request::Members) {
         Ok(own) => {
-            if let Ok(list) = node.ask_leader("members").and_then(|answer| node.accepted(answer)) {
+            if let Ok(list) = node.ask_leader(&Request::Members) {
                 return list;
             }
-            if ask("status").is_ok_and(|status| status["health"]["ready"] == true) {
+            if node.status().is_ok_and(|status| status.health.is_some_and(|health| health.ready)) {
                 return own;
             }
             (own, "this node", "it is not ready".to_owned())

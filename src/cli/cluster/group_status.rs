@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::group::{GroupStatus, MemberRow, Observation};
+use quorate::runtime::admin::protocol::{Refusal, Request, Route};
 use quorate::runtime::members::{Member, Members};
 use quorate::runtime::status::{Role, Status};
 use quorate::runtime::terminal::{Screen, with_stdout};
@@ -51,21 +52,22 @@ pub(super) fn run(target: &Target, json: bool, watch: bool) -> Outcome {
 }
 
 fn fetch(target: &Target) -> Result<(GroupStatus, Value), Failure> {
-    let answer = target.admin().0.ask_and_wait("group");
-    let answer = answer.map_err(|error| Unanswered::from(error).failure(target.address()))?;
-    if answer["error"].as_str().is_some_and(|why| why.starts_with("unknown order")) {
+    let reply = target.admin().0.ask(&Request::Group, Route::Direct);
+    let reply = reply.map_err(|error| Unanswered::from(error).failure(target.address()))?;
+    if let Err(Refusal::UnknownCommand(_)) = reply {
         let table = of_older_node(target.admin())?;
         let answer = json!(table);
         return Ok((table, answer));
     }
+    let answer: Value = target.admin().accept(reply)?;
     Ok((decode(&answer)?, answer))
 }
 
 /// The table of a node whose release lacks the command `group`: from its status and the leader's.
 fn of_older_node(node: Admin<'_>) -> Result<GroupStatus, Failure> {
     let own = node.status()?;
-    let leader: Option<Status> = decode(&node.ask_leader("status")?).ok();
-    let list: Members = decode(&node.ask("members")?)?;
+    let leader: Option<Status> = node.try_leader(&Request::Status)?;
+    let list: Members = node.ask(&Request::Members)?;
     let observe = |member: Member| {
         let mut statuses = [Some(&own), leader.as_ref()].into_iter().flatten();
         let status = statuses.find(|status| status.identity.node == member.node);

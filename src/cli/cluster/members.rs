@@ -8,13 +8,15 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use quorate::error::EXIT_DONE;
-use quorate::limits::SOLO_WAIT_S_MAX;
+use quorate::frame::members::sites::SiteName;
+use quorate::limits::{SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate::runtime::Endpoint;
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::admin::protocol::{self, MemberAction, Request, Route};
 use quorate::runtime::config::inherit::underived_keys;
 use quorate::runtime::config::{Layers, joining_file, priority, units};
-use quorate::runtime::members::{ChangeRequest, Member, Members};
+use quorate::runtime::members::{Member, Members};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use quorate::types::NodeId;
@@ -73,7 +75,7 @@ enum Change {
         name: Option<String>,
         /// Its site [default: that of a removed member that has no replacement yet, or else the active site]
         #[arg(long, value_name = "NAME", value_parser = super::site::site_name)]
-        site: Option<String>,
+        site: Option<SiteName>,
         /// Allow reusing the id or name of a removed node
         #[arg(long)]
         again: bool,
@@ -113,7 +115,7 @@ enum Change {
         node: String,
         /// The site
         #[arg(value_parser = super::site::site_name)]
-        site: String,
+        site: SiteName,
     },
     /// Let one of exactly two voters continue alone when the other is unreachable
     Solo {
@@ -124,7 +126,7 @@ enum Change {
         may: String,
         /// How long the other voter must be unreachable: whole seconds, 1s to 600s [default: 5s]
         #[arg(long, value_name = "TIME", value_parser = solo_wait)]
-        after: Option<u64>,
+        after: Option<u16>,
     },
     /// Change a node's addresses; then start the node at the new ones
     Address {
@@ -136,10 +138,10 @@ enum Change {
 }
 
 /// Parses `--after`, which needs a unit, into seconds.
-fn solo_wait(text: &str) -> Result<u64, String> {
+fn solo_wait(text: &str) -> Result<u16, String> {
     let whole = units::duration(text).ok().filter(|wait| wait.subsec_nanos() == 0);
-    let seconds = whole.map(|wait| wait.as_secs());
-    let seconds = seconds.filter(|seconds| (1..=SOLO_WAIT_S_MAX.into()).contains(seconds));
+    let seconds = whole.and_then(|wait| u16::try_from(wait.as_secs()).ok());
+    let seconds = seconds.filter(|seconds| (1..=SOLO_WAIT_S_MAX).contains(seconds));
     seconds.ok_or_else(|| format!("expected whole seconds, 1s to {SOLO_WAIT_S_MAX}s"))
 }
 
@@ -157,18 +159,17 @@ struct Addresses {
 }
 
 impl Addresses {
-    fn fill(&self, request: &mut ChangeRequest) {
+    fn with_defaults(&self) -> protocol::Addresses {
         let next = self.data.with_port(self.data.address().port().wrapping_add(1));
-        let control = self.control.as_ref().unwrap_or(&next);
-        request.data = Some(self.data.to_string());
-        request.control = Some(control.to_string());
-        request.catch_up = Some(self.catch_up.as_ref().unwrap_or(control).to_string());
+        let control = self.control.clone().unwrap_or(next);
+        let catch_up = self.catch_up.as_ref().unwrap_or(&control).clone();
+        protocol::Addresses { data: self.data.clone(), control, catch_up }
     }
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let target = args.node.target()?;
-    let answer = target.admin().ask("members")?;
+    let answer: Value = target.admin().ask(&Request::Members)?;
     let list = decode(&answer)?;
     Ok(with_stdout(|out| print(out, &list, &answer, args.all, args.json).map(|()| EXIT_DONE)))
 }
@@ -176,27 +177,27 @@ pub(crate) fn run(args: &Args) -> Outcome {
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
     let admin = target.admin();
-    let request = build_request(&args.change, &decode(&admin.ask("members")?)?)?;
-    if request.may == Some(true) && !admin.status()?.quorum {
+    let action = action(&args.change, &admin.ask(&Request::Members)?)?;
+    if matches!(action, MemberAction::Solo(_, Some(_))) && !admin.status()?.quorum {
         return Err(Failure::refused(
             "this node does not lead and has no quorum, so the other voter cannot agree; to let \
              this node continue alone now, run `quorate recover`",
         ));
     }
-    if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
-        transfer_leadership_from(admin, request.node.unwrap_or_default(), &deadline)?;
+    if let MemberAction::Remove(node) | MemberAction::Demote(node) = action {
+        transfer_leadership_from(admin, node.0, &deadline)?;
     }
     // Fetched first, so that a failure leaves the member list unchanged.
     let template = match &args.change {
         Change::Add { dir: Some(dir), .. } if target.settings().is_none() => {
-            let text = target.export("configuration")?.unwrap_or_default();
+            let text = target.export(&Request::ExportConfiguration)?.unwrap_or_default();
             let layers = Layers::new().text(target.address(), &text);
             Some((dir, layers))
         }
         Change::Add { dir: Some(dir), .. } => Some((dir, args.node.config.layers()?)),
         _ => None,
     };
-    let (node, answer) = admin.change_member(request, deadline.remaining())?;
+    let (node, answer) = admin.change_member(action, deadline.remaining())?;
     let list = decode(&answer)?;
     let file = template.map(|(dir, like)| write_configuration(&like, dir, NodeId(node), &answer));
     let file = file.transpose()?;
@@ -240,59 +241,47 @@ fn print(
     Ok(())
 }
 
-fn build_request(change: &Change, list: &Members) -> Result<ChangeRequest, Failure> {
+fn action(change: &Change, list: &Members) -> Result<MemberAction, Failure> {
     let id = |given: &str| {
         let named = list.members.iter().find(|located| located.member.name == given);
         let id = named.map(|located| located.member.node).or_else(|| given.parse().ok());
-        id.ok_or_else(|| Failure::refused(format!("no member is named {}", escape::quoted(given))))
+        let unknown = || Failure::refused(format!("no member is named {}", escape::quoted(given)));
+        id.map(NodeId).ok_or_else(unknown)
     };
-    let mut request = ChangeRequest::default();
-    let (action, node) = match change {
-        Change::Add { at, number, name, again, site, .. } => {
-            request.site.clone_from(site);
-            at.fill(&mut request);
-            (request.name, request.again) = (name.clone(), Some(*again));
-            ("add", *number)
-        }
-        Change::Promote { node, priority } => {
-            request.priority = Some((*priority).into());
-            ("promote", Some(id(node)?))
-        }
-        Change::Site { node, site } => {
-            request.site = Some(site.clone());
-            ("site", Some(id(node)?))
-        }
-        Change::Demote { node } => ("demote", Some(id(node)?)),
-        Change::Remove { node } => ("remove", Some(id(node)?)),
-        Change::Priority { node, priority } => {
-            request.priority = Some((*priority).into());
-            ("priority", Some(id(node)?))
-        }
+    Ok(match change {
+        Change::Add { at, number, name, again, site, .. } => MemberAction::Add {
+            node: number.map(NodeId),
+            name: name.clone(),
+            priority: None,
+            site: *site,
+            at: at.with_defaults(),
+            again: *again,
+        },
+        Change::Promote { node, priority } => MemberAction::Promote(id(node)?, *priority),
+        Change::Site { node, site } => MemberAction::Site(id(node)?, *site),
+        Change::Demote { node } => MemberAction::Demote(id(node)?),
+        Change::Remove { node } => MemberAction::Remove(id(node)?),
+        Change::Priority { node, priority } => MemberAction::Priority(id(node)?, *priority),
         Change::Solo { node, may, after } => {
-            (request.may, request.after_s) = (Some(may == "on"), *after);
-            ("solo", Some(id(node)?))
+            let after_s = (may == "on").then_some(after.unwrap_or(SOLO_WAIT_S_DEFAULT));
+            MemberAction::Solo(id(node)?, after_s)
         }
-        Change::Address { node, at } => {
-            at.fill(&mut request);
-            ("address", Some(id(node)?))
-        }
-    };
-    (request.action, request.node) = (action.to_owned(), node.map(u64::from));
-    Ok(request)
+        Change::Address { node, at } => MemberAction::Move(id(node)?, at.with_defaults()),
+    })
 }
 
 /// The leader cannot be removed or demoted, so if `node` leads, another node must take over first.
 fn transfer_leadership_from(
     admin: Admin<'_>,
-    node: u64,
+    node: u16,
     deadline: &Deadline,
 ) -> Result<(), Failure> {
-    let leader = || admin.status().map(|status| status.leader.map(u64::from));
+    let leader = || admin.status().map(|status| status.leader);
     if leader()? != Some(node) {
         return Ok(());
     }
-    if let Some(why) = admin.ask_leader("step-down")?["error"].as_str() {
-        let why = escape::text(why);
+    if let Err(refusal) = admin.reply(&Request::StepDown, Route::Leader)? {
+        let why = escape::text(&refusal.to_string()).into_owned();
         return Err(Failure::refused(format!("node {node} leads and cannot step down: {why}")));
     }
     let (start, timeout) = (Instant::now(), TRANSFER_TIMEOUT.min(deadline.remaining()));

@@ -7,6 +7,8 @@ use quorate::io::disk::files::DiskError;
 use quorate::io::net::peer::Peer;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
+use quorate::runtime::admin::protocol::response::OfferedPlan;
+use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate::runtime::config::{Settings, units};
 use quorate::runtime::node::survivor::{Survey, SurvivorError, force_stopped, survey_assuming};
@@ -80,13 +82,14 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     let node = target.admin();
     let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
-    if target.settings().is_none() || node.ask("members").is_ok() {
+    if target.settings().is_none() || node.reply(&Request::Members, Route::Direct).is_ok() {
         let request = PlanRequest {
             required: args.required_nodes,
             overwrite: args.overwrite,
             down: args.assume_down.clone(),
         };
-        let (plan, token) = recover_running::plan(node, &request, &deadline)?;
+        let OfferedPlan { plan, token, .. } =
+            recover_running::plan(node, &Request::PlanRecovery(request), &deadline)?;
         let agreed = deadline.excluding(|| agree(&plan))?;
         let opened =
             agreed.then(|| recover_running::confirm(node, &token, &deadline)).transpose()?;

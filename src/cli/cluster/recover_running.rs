@@ -3,12 +3,13 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::recovery::{Plan, PlanRequest, Progress};
+use quorate::runtime::admin::protocol::response::OfferedPlan;
+use quorate::runtime::admin::protocol::{Request, Route, codec};
+use quorate::runtime::admin::recovery::Progress;
 use quorate::runtime::terminal::complain;
 use quorate::text::escape;
-use serde_json::json;
+use serde_json::Value;
 
 use crate::cli::admin::Admin;
 use crate::cli::failure::Failure;
@@ -19,35 +20,26 @@ const AFTER_A_CRASH: &str = "A node that has died finishes or undoes the recover
                              again. Repeat the command if `quorate status` then shows no leader";
 const SILENCE_NOTICE: Duration = Duration::from_secs(15);
 
-/// Returns the node's plan, and the token that confirms it.
+/// Repeats a request until the node answers with its plan.
 pub(super) fn plan(
     node: Admin<'_>,
-    request: &PlanRequest,
+    request: &Request,
     deadline: &Deadline,
-) -> Result<(Plan, String), Failure> {
-    await_plan(node, &format!("recover plan {}", json!(request)), deadline)
-}
-
-/// Repeats an admin command until it is answered with a plan.
-pub(super) fn await_plan(
-    node: Admin<'_>,
-    line: &str,
-    deadline: &Deadline,
-) -> Result<(Plan, String), Failure> {
-    let (begin, mut asked) = (Instant::now(), Ok(node.ask(line)?));
+) -> Result<OfferedPlan, Failure> {
+    let (begin, mut asked) = (Instant::now(), Ok(node.reply(request, Route::Direct)?));
     loop {
         // The node does not answer while it restarts to install a peer's snapshot.
-        if let Ok(answer) = &asked
-            && answer["waits"] != true
+        if let Ok(reply) = &asked
+            && !reply.as_ref().is_ok_and(codec::is_waiting)
         {
-            return Ok((decode(answer)?, answer["plan"].as_str().unwrap_or_default().to_owned()));
+            return Ok(node.accept(reply.clone())?);
         }
         if begin.elapsed() >= PLAN_TIMEOUT || deadline.has_passed() {
-            asked?;
+            drop(asked?);
             return Err(Failure::refused("the node made no plan in time; nothing was changed"));
         }
         sleep(POLL_INTERVAL);
-        asked = node.ask(line);
+        asked = node.reply(request, Route::Direct);
     }
 }
 
@@ -57,18 +49,18 @@ pub(super) fn confirm(
     token: &str,
     deadline: &Deadline,
 ) -> Result<String, Failure> {
-    node.accepted(node.ask(&format!("recover confirm {token}"))?)?;
+    node.ask::<Value>(&Request::ConfirmRecovery(token.to_owned()))?;
     let (begin, mut notice_after) = (Instant::now(), Some(SILENCE_NOTICE));
     while !deadline.has_passed() {
         sleep(POLL_INTERVAL);
         // The node does not answer while it restarts.
-        let Ok(answer) = node.ask("recover result") else {
+        let Ok(reply) = node.reply(&Request::RecoveryResult, Route::Direct) else {
             if notice_after.take_if(|after| begin.elapsed() > *after).is_some() {
                 complain(&"still waiting: the node is replaying, or has exited; check its events");
             }
             continue;
         };
-        match decode::<Progress>(&answer)? {
+        match node.accept::<Progress>(reply)? {
             Progress::Done { opened } if node.status().is_ok_and(|status| status.quorum) => {
                 return Ok(escape::text(&opened).into_owned());
             }

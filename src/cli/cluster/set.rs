@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate::error::EXIT_DONE;
 use quorate::frame::controls::GroupControl;
 use quorate::frame::versions::SERVICE_VERSION_NAME;
+use quorate::runtime::admin::protocol::{Request, Setting};
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
 use quorate::text::escape;
@@ -50,12 +51,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let (target, _) = args.node.target_within(args.wait)?;
     let node = target.admin();
     let controls = match wanted {
-        Some((control, value)) => {
-            let (name, wanted) = (control.name(), control.text(value));
-            let done = |status: &Value| status["controls"][name]["value"] == wanted;
-            node.set(name, &wanted, Duration::from_secs(args.wait), done)?["controls"].take()
-        }
-        None => node.accepted(node.ask("status")?)?["controls"].take(),
+        Some(setting) => node.set(setting, Duration::from_secs(args.wait))?["controls"].take(),
+        None => node.ask::<Value>(&Request::Status)?["controls"].take(),
     };
     Ok(with_stdout(|out| {
         if args.json {
@@ -73,10 +70,7 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
         Failure::usage(format!("{SERVICE_VERSION_NAME} {value}: expected a version number"))
     })?;
     let (target, _) = args.node.target_within(args.wait)?;
-    let node = target.admin();
-    let done = |status: &Value| status["service_version"]["in_force"] == version;
-    let status =
-        node.set(SERVICE_VERSION_NAME, &version.to_string(), Duration::from_secs(args.wait), done)?;
+    let status = target.admin().set_service_version(version, Duration::from_secs(args.wait))?;
     Ok(with_stdout(|out| {
         if args.json {
             writeln!(out, "{}", status["service_version"])?;
@@ -87,7 +81,7 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
     }))
 }
 
-fn parse(name: &str, value: &str) -> Result<(GroupControl, u64), Failure> {
+fn parse(name: &str, value: &str) -> Result<Setting, Failure> {
     let invalid = |error| {
         Failure::usage(format!("{} {}: {error}", escape::excerpt(name), escape::excerpt(value)))
     };
@@ -95,7 +89,7 @@ fn parse(name: &str, value: &str) -> Result<(GroupControl, u64), Failure> {
     // The admin protocol knows only `s` and `ms`. A bare number has no unit here.
     let ms = units::duration(value).and_then(|_| units::milliseconds(value)).ok();
     let ms = ms.filter(|_| control == GroupControl::StartWait).map(|ms| format!("{ms}ms"));
-    Ok((control, control.parse(ms.as_deref().unwrap_or(value)).map_err(invalid)?))
+    Ok(Setting { control, value: control.parse(ms.as_deref().unwrap_or(value)).map_err(invalid)? })
 }
 
 /// Prints one line per setting: name, value and origin.
@@ -120,7 +114,7 @@ mod tests {
 
     #[test]
     fn start_wait_takes_any_duration_with_a_unit() {
-        let value = |text| parse("start-wait", text).ok().map(|(_, ms)| ms);
+        let value = |text| parse("start-wait", text).ok().map(|setting| setting.value);
         assert_eq!([value("5s"), value("1.5s"), value("2m")], [5000, 1500, 120_000].map(Some));
         assert_eq!([value("5"), value("11m"), value("1us")], [None; 3]);
     }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::members::sites::SiteName;
 use quorate::limits::NODES_MAX;
-use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::admin::protocol::Request;
+use quorate::runtime::admin::protocol::response::OfferedPlan;
 use quorate::runtime::admin::recovery::{Plan, PlanRequest};
 use quorate::runtime::admin::sites::{Site, SiteList};
 use quorate::runtime::config::units;
@@ -51,7 +52,7 @@ enum Action {
     Switch {
         /// The site
         #[arg(value_parser = site_name)]
-        name: String,
+        name: SiteName,
     },
     /// Force this node's site to continue after the active site is lost
     TakeOver {
@@ -67,7 +68,7 @@ enum Action {
     Rejoin {
         /// The lost site
         #[arg(value_parser = site_name)]
-        name: String,
+        name: SiteName,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -76,15 +77,15 @@ enum Action {
     Rename {
         /// Its name
         #[arg(value_parser = site_name)]
-        old: String,
+        old: SiteName,
         /// Its new name
         #[arg(value_parser = site_name)]
-        new: String,
+        new: SiteName,
     },
 }
 
-pub(super) fn site_name(text: &str) -> Result<String, &'static str> {
-    SiteName::new(text).map(|_| text.to_owned()).ok_or(SiteName::RULE)
+pub(super) fn site_name(text: &str) -> Result<SiteName, &'static str> {
+    SiteName::new(text).ok_or(SiteName::RULE)
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
@@ -93,14 +94,14 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let mut object = json!({});
     let done = match &args.action {
         Action::List => true,
-        Action::Switch { name } => caller.switch(name).map(|()| true)?,
+        Action::Switch { name } => caller.switch(*name).map(|()| true)?,
         Action::TakeOver { assume_down, yes } => {
             caller.take_over(assume_down, *yes, &mut object)?
         }
-        Action::Rejoin { name, yes } => caller.rejoin(name, *yes)?,
+        Action::Rejoin { name, yes } => caller.rejoin(*name, *yes)?,
         Action::Rename { old, new } => {
-            caller.node.commit_change(&format!("site rename {old} {new}"), deadline.remaining())?;
-            caller.wait_for(new, NOTICE_TIME, |_| true);
+            caller.node.commit_change(&Request::RenameSite(*old, *new), deadline.remaining())?;
+            caller.wait_for(new.as_str(), NOTICE_TIME, |_| true);
             true
         }
     };
@@ -144,7 +145,7 @@ struct Caller<'a> {
 
 impl Caller<'_> {
     fn sites(&self) -> Result<Vec<Site>, Failure> {
-        Ok(decode::<SiteList>(&self.node.ask("sites")?)?.sites)
+        Ok(self.node.ask::<SiteList>(&Request::Sites)?.sites)
     }
 
     /// Returns whether this node has seen the site as `wanted` within `limit` and the deadline.
@@ -163,18 +164,17 @@ impl Caller<'_> {
         self.deadline.excluding(|| ask_operator((yes, self.json), ("site", site), plan))
     }
 
-    fn switch(&self, name: &str) -> Result<(), Failure> {
-        let (node, line) = (self.node, format!("site switch {name}"));
-        node.accepted(node.ask_leader(&line)?)?;
+    fn switch(&self, target: SiteName) -> Result<(), Failure> {
+        let (node, name) = (self.node, target.as_str());
+        node.ask_leader::<Value>(&Request::SwitchSite(target))?;
         let unfinished = |why: &dyn std::fmt::Display| {
             format!("{why}. The group continues a switch that has begun; check `quorate site list`")
         };
         loop {
             sleep(POLL_INTERVAL);
-            let answer =
-                node.ask_leader("sites").map_err(|why| Failure::failed(unfinished(&why)))?;
             // There is no leader during the transfer, and no forwarding without certificates.
-            let leader = decode::<SiteList>(&answer).ok();
+            let leader = node.try_leader::<SiteList>(&Request::Sites);
+            let leader = leader.map_err(|why| Failure::failed(unfinished(&why)))?;
             let sites =
                 leader.as_ref().map_or_else(|| self.sites(), |list| Ok(list.sites.clone()))?;
             match (sites.iter().find(|site| site.name == name && is_target(site)), leader) {
@@ -205,9 +205,9 @@ impl Caller<'_> {
             site.ok_or_else(|| Failure::refused("this node has no site; use `quorate recover`"))?;
         let is_leaderless = || self.node.status().is_ok_and(|status| !status.quorum);
         self.deadline.poll_at_most(NOTICE_TIME, POLL_INTERVAL, is_leaderless);
-        let request = json!(PlanRequest { down: down.to_vec(), ..PlanRequest::default() });
-        let line = format!("recover take-over {request}");
-        let (plan, token) = recover_running::await_plan(self.node, &line, self.deadline)?;
+        let request = PlanRequest { down: down.to_vec(), ..PlanRequest::default() };
+        let OfferedPlan { plan, token, .. } =
+            recover_running::plan(self.node, &Request::PlanTakeOver(request), self.deadline)?;
         let agreed = self.agrees(yes, &site.name, |out| show(out, &site, &plan))?;
         let confirm = || recover_running::confirm(self.node, &token, self.deadline);
         let opened = agreed.then(confirm).transpose()?;
@@ -225,7 +225,8 @@ impl Caller<'_> {
     }
 
     /// Returns whether the operator has agreed.
-    fn rejoin(&self, name: &str, yes: bool) -> Result<bool, Failure> {
+    fn rejoin(&self, lost: SiteName, yes: bool) -> Result<bool, Failure> {
+        let name = lost.as_str();
         let plan = |out: &mut dyn Write| {
             writeln!(
                 out,
@@ -242,7 +243,7 @@ impl Caller<'_> {
         if !self.agrees(yes, name, plan)? {
             return Ok(false);
         }
-        self.node.commit_change(&format!("site-rejoin {name}"), self.deadline.remaining())?;
+        self.node.commit_change(&Request::RejoinSite(lost), self.deadline.remaining())?;
         if self.wait_for(name, Duration::MAX, |site| site.ready && site.other_history.is_empty()) {
             return Ok(true);
         }

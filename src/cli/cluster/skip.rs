@@ -5,6 +5,9 @@ use std::time::Duration;
 use quorate::error::EXIT_DONE;
 use quorate::frame::entry_id::EntryId;
 use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::admin::protocol::codec::Reply;
+use quorate::runtime::admin::protocol::response::Resolving;
+use quorate::runtime::admin::protocol::{Refusal, Request, Route};
 use quorate::runtime::config::units;
 use quorate::runtime::node::{PauseError, pause_before};
 use quorate::runtime::terminal::with_stdout;
@@ -62,9 +65,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
 /// A node that has just started may not have reported its pause yet.
 fn cancel(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Failure> {
     loop {
-        let reply = node.ask_leader(&format!("resume {entry}"))?;
-        if reply["retry"] != true || deadline.has_passed() {
-            node.accepted(reply)?;
+        let reply = node.reply(&Request::Resume(entry), Route::Leader)?;
+        if !is_temporary(&reply) || deadline.has_passed() {
+            node.accept::<Resolving>(reply)?;
             return Ok(());
         }
         std::thread::sleep(RETRY_INTERVAL);
@@ -73,9 +76,10 @@ fn cancel(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Fa
 
 fn skip(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Failure> {
     loop {
-        let reply = node.ask_leader(&format!("skip {entry}"))?;
+        let reply = node.reply(&Request::Skip(entry), Route::Leader)?;
         let expired = deadline.has_passed();
-        if (expired || reply["retry"] != true) && node.accepted(reply)?["done"] == true {
+
+        if (expired || !is_temporary(&reply)) && node.accept::<Resolving>(reply)?.done {
             return Ok(());
         }
         if expired {
@@ -86,4 +90,8 @@ fn skip(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Fail
         }
         std::thread::sleep(RETRY_INTERVAL);
     }
+}
+
+fn is_temporary(reply: &Reply) -> bool {
+    matches!(reply, Err(Refusal::CannotSkip { is_temporary: true, .. }))
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::UpgradeState;
+use quorate::runtime::admin::channel::AdminChannel;
 use quorate::runtime::admin::client::decode;
-use quorate::runtime::ask_value;
+use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::counters::{Trouble, show};
 use quorate::runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
 use quorate::runtime::terminal::with_stdout;
@@ -65,8 +66,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
     if args.watch {
         return Ok(show(args.json, true, || sample(&target), watch_header));
     }
-    let answer = match target.admin().0.ask("status").map_err(Unanswered::from) {
-        Ok(answer) => answer,
+    let node = target.admin();
+    let answer: Value = match node.0.ask(&Request::Status, Route::Direct).map_err(Unanswered::from)
+    {
+        Ok(reply) => node.accept(reply)?,
         Err(Unanswered::NotRunning) if args.is_leader => return Ok(EXIT_FINDINGS),
         Err(error) => return Err(error.failure(target.address())),
     };
@@ -88,10 +91,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
 fn sample(target: &Target) -> Result<Map<String, Value>, Trouble> {
     let socket = target.address();
     let failed = |error: Unanswered| Trouble { text: error.text(socket), code: error.code() };
-    let answer = target.admin().0.ask("status").map_err(|error| failed(error.into()))?;
-    if let Some(why) = answer["error"].as_str() {
-        return Err(Trouble { text: escape::text(why).into_owned(), code: EXIT_FINDINGS });
-    }
+    let reply = target.admin().0.ask(&Request::Status, Route::Direct);
+    let answer = reply.map_err(|error| failed(error.into()))?.map_err(|refusal| Trouble {
+        text: escape::text(&refusal.to_string()).into_owned(),
+        code: EXIT_FINDINGS,
+    })?;
     match answer {
         Value::Object(status) if status.contains_key("words") => Ok(status),
         other => {
@@ -160,8 +164,8 @@ impl From<io::Error> for Unanswered {
 }
 
 /// Sends an admin command to a running node.
-pub(crate) fn request(socket: &Path, command: &str) -> Result<Value, Unanswered> {
-    Ok(ask_value(socket, command)?)
+pub(crate) fn request(socket: &Path, command: &Request) -> Result<Value, Unanswered> {
+    Ok(socket.to_owned().send(command, Route::Direct)?)
 }
 
 /// A value as in the JSON output, but strings without quotes, and `-` for null.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate::io::disk::files::LOCK_NAME;
-use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::config::units;
 use quorate::runtime::status::{GroupEnd, GroupStop, Status};
 use quorate::runtime::terminal::complain;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
@@ -46,8 +46,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         stop_group(node, &deadline)?
     } else {
         // The node was running, so a lost reply may mean that it has stopped.
-        if let Ok(reply) = node.ask("stop") {
-            node.accepted(reply)?;
+        if let Ok(reply) = node.reply(&Request::Stop, Route::Direct) {
+            node.accept::<Value>(reply)?;
         }
         GroupStop::default()
     };
@@ -75,20 +75,20 @@ pub(crate) fn run(args: &Args) -> Outcome {
 /// Has the leader stop the group, and returns its confirmation. Silence is none: the leader may
 /// have crashed.
 fn stop_group(node: Admin<'_>, deadline: &Deadline) -> Result<GroupStop, Failure> {
-    let before = node.accepted(node.ask_leader("status stopping")?)?;
+    let before: Value = node.ask_leader(&Request::AwaitStop)?;
     let can_confirm = before["group_stop"].get("end").is_some();
-    if let Ok(reply) = node.ask_leader("stop group") {
-        node.accepted(reply)?;
+    if let Ok(reply) = node.reply(&Request::StopCluster, Route::Leader) {
+        node.accept::<Value>(reply)?;
     }
     while !deadline.has_passed() {
-        let status = node.ask_leader("status stopping").and_then(|reply| decode::<Status>(&reply));
+        let status = node.ask_leader::<Status>(&Request::AwaitStop);
         match status.map(|status| status.group_stop) {
             Ok(GroupStop { failure: Some(reason), .. }) => return Err(Failure::refused(reason)),
             // Another leader has taken over.
             Ok(stop) if !stop.under_way => break,
             Ok(stop) if stop.end.is_some() => {
                 // If this is lost, the leader exits a few seconds later.
-                let _ = node.ask("lead status stopped");
+                let _ = node.0.send(&Request::ConfirmStop, Route::Leader);
                 return Ok(stop);
             }
             Err(error) if error.is_not_running() && can_confirm => break,

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::units;
 use quorate::runtime::members::Members;
 use quorate::runtime::status::Role;
@@ -55,7 +55,7 @@ pub(crate) struct StepDownArgs {
 
 pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
-    let list: Members = decode(&target.admin().ask("members")?)?;
+    let list: Members = target.admin().ask(&Request::Members)?;
     let mut members = list.members.iter().map(|located| &located.member);
     let named = members.find(|member| member.name == args.to).map(|member| member.node);
     let Some(id) = named.or_else(|| args.to.parse().ok()) else {

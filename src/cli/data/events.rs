@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{AdminError, EventPage, EventReader};
@@ -106,7 +106,7 @@ impl<'a> Source<'a> {
 }
 
 fn page(node: Admin<'_>, cursor: &str) -> Result<EventPage, AdminError> {
-    decode(&node.ask(&format!("events {cursor}"))?)
+    node.ask(&Request::Events(Some(cursor.to_owned())))
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::{Layers, Settings};
 use quorate::text::escape;
 
@@ -138,7 +139,7 @@ impl Group {
     pub(super) fn statuses(&self) -> Vec<Value> {
         let running = self.nodes.iter().filter(|node| node.process.id().is_some());
         running
-            .filter_map(|node| request(&node.settings.node.admin_socket, "status").ok())
+            .filter_map(|node| request(&node.settings.node.admin_socket, &Request::Status).ok())
             .collect()
     }
 
@@ -176,7 +177,7 @@ impl Group {
     /// Shuts down all nodes cleanly.
     pub(super) fn stop(&mut self) -> Result<(), Failure> {
         for (number, node) in self.nodes.iter().enumerate() {
-            if let Err(error) = request(&node.settings.node.admin_socket, "stop") {
+            if let Err(error) = request(&node.settings.node.admin_socket, &Request::Stop) {
                 let text = error.text(&node.settings.node.admin_socket);
                 return Err(Failure::failed(format!("stopping node {number}: {text}")));
             }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use quorate::frame::locations::{RecordId, is_id};
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{
     Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_secret,
@@ -119,7 +120,7 @@ fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
         })?;
         Trust::text_with_members(own, settings).map_err(Failure::refused)?
     } else {
-        target.export("trust")?.unwrap_or_default()
+        target.export(&Request::ExportTrust)?.unwrap_or_default()
     };
     write_certificates(to, &text).map_err(Failure::refused)?;
     Ok(format!("wrote {}; copy it to each edge", to.display()))
@@ -128,7 +129,7 @@ fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
 /// The text of a location's guard key, if the group uses guards.
 fn guard_key(target: &Target, location: RecordId) -> Result<Option<String>, Failure> {
     let Some(settings) = target.settings() else {
-        return target.export(&format!("guard-key {}", location.as_str()));
+        return target.export(&Request::ExportGuardKey(location));
     };
     let key = settings.edge.guard_key.as_ref().map(|all| GuardKey::read(all)?.of(location));
     Ok(key.transpose().map_err(Failure::refused)?.map(|key| key.text()))

@@ -7,8 +7,11 @@ use std::time::{Duration, Instant};
 
 use quorate::error::EXIT_DONE;
 use quorate::frame::output::OUTPUT_LEVEL;
-use quorate::runtime::admin::commands::ALL_STREAMS;
 use quorate::runtime::admin::deadline::Deadline;
+use quorate::runtime::admin::protocol::response::{
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
+};
+use quorate::runtime::admin::protocol::{Owner, Request, Route};
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
 use quorate::runtime::write_secret;
@@ -100,12 +103,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 return Err(Failure::refused(format!("{taken} exists; use --replace")));
             }
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
-            let verb = if *replace { "replace" } else { "issue" };
-            apply_all(node, deadline, names, |name| issue(node, verb, *name, &path(name)))
+            apply_all(node, deadline, names, |name| issue(node, *replace, *name, &path(name)))
         }
         Action::Revoke { names } => apply_all(node, deadline, names, |name| {
-            let done = format!("revoked {name}");
-            Pending::send(node, format!("revoke {name}"), name.to_string(), Goal::Revoked, done)
+            Pending::send(node, Request::Revoke(*name), *name, None, format!("revoked {name}"))
         }),
         Action::Grant(grants) => change_grants(node, deadline, grants, true),
         Action::Withdraw(grants) => change_grants(node, deadline, grants, false),
@@ -115,16 +116,16 @@ pub(crate) fn run(args: &Args) -> Outcome {
 
 fn issue(
     node: Admin<'_>,
-    verb: &str,
+    replace: bool,
     name: IdentityName,
     path: &std::path::Path,
 ) -> Result<Pending, Failure> {
-    let derived = node.accepted(node.ask(&format!("credential {name}"))?)?;
-    let [id, key, file] = ["id", "key", "file"].map(|field| text(&derived[field]));
+    let DerivedCredential { id, key, file } = node.ask(&Request::DeriveCredential(name))?;
     let done = format!("issued {name}: {}", escape::path(path));
-    let request = format!("{verb} {name} {id} {key}");
-    let pending = Pending::send(node, request, name.to_string(), Goal::Issued, done)?;
-    write_secret(path, file)
+    let request =
+        if replace { Request::Replace(name, id, key) } else { Request::Issue(name, id, key) };
+    let pending = Pending::send(node, request, name, None, done)?;
+    write_secret(path, &file)
         .map_err(|error| Failure::failed(format!("{error}; issue {name} again with --replace")))?;
     Ok(pending)
 }
@@ -136,14 +137,15 @@ fn change_grants(
     grant: bool,
 ) -> Result<(), Failure> {
     let owners: Vec<_> = owners.iter().copied().map(Some).chain(all.then_some(None)).collect();
-    let (verb, done) = if grant { ("grant", "granted to") } else { ("withdraw", "withdrawn from") };
     apply_all(node, deadline, &owners, |owner| {
-        let (owner, stream) = match owner {
-            Some(owner) => (owner.as_str(), format!("@{owner}")),
-            None => (ALL_STREAMS, "all streams".to_owned()),
+        let owner = Owner(*owner);
+        let (request, done) = if grant {
+            (Request::Grant(*reader, owner), "granted to")
+        } else {
+            (Request::Withdraw(*reader, owner), "withdrawn from")
         };
-        let (subject, done) = (format!("{reader} {owner}"), format!("{stream}: {done} {reader}"));
-        Pending::send(node, format!("{verb} {subject}"), subject, Goal::Granted(grant), done)
+        let done = format!("{}: {done} {reader}", owner.streams());
+        Pending::send(node, request, *reader, Some(owner), done)
     })
 }
 
@@ -170,7 +172,8 @@ fn apply_all<T: Ord>(
 /// After the deadline, the leader's refusal gives the reason.
 fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
-        let level = node.ask("status")?["words"]["feature_level"].as_u64();
+        let status = node.reply(&Request::Status, Route::Direct)?.unwrap_or_default();
+        let level = status["words"]["feature_level"].as_u64();
         if level.is_none_or(|level| level >= OUTPUT_LEVEL) || deadline.has_passed() {
             return Ok(());
         }
@@ -178,49 +181,40 @@ fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Fa
     }
 }
 
-enum Goal {
-    Issued,
-    Revoked,
-    Granted(bool),
-}
-
 /// A change that the leader has accepted.
 struct Pending {
-    command: String,
-    /// The argument of `identities show`.
-    subject: String,
-    goal: Goal,
-    /// The leader's answer.
-    accepted: Value,
+    change: Request,
+    /// The request that shows whether the change has taken effect.
+    show: Request,
+    accepted: IdentityAccepted,
     /// The line to print.
     done: String,
 }
 
 impl Pending {
-    #[allow(clippy::needless_pass_by_value)] // all callers format it
     fn send(
         node: Admin<'_>,
-        request: String,
-        subject: String,
-        goal: Goal,
+        change: Request,
+        name: IdentityName,
+        owner: Option<Owner>,
         done: String,
     ) -> Result<Self, Failure> {
-        let command = format!("identity {request}");
-        let accepted = node.accepted(node.ask_leader(&command)?)?;
-        Ok(Self { command, subject, goal, accepted, done })
+        let accepted = node.ask_leader(&change)?;
+        Ok(Self { change, show: Request::ShowIdentity(name, owner), accepted, done })
     }
 
     fn wait(&self, node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
         let (begin, mut retry_at) = (Instant::now(), RETRY_INTERVAL);
         let mut cause = "the leader has no quorum or no log space".to_owned();
         loop {
-            let shown = node.accepted(node.ask(&format!("identities show {}", self.subject))?)?;
+            let shown: IdentityState = node.ask(&self.show)?;
             // A node that is behind the leader may show the goal from before an earlier change.
-            let current = shown["changed"].as_u64() >= self.accepted["changed"].as_u64();
-            let reached = match self.goal {
-                Goal::Issued => shown["id"] == self.accepted["id"],
-                Goal::Revoked => shown["id"] != self.accepted["id"],
-                Goal::Granted(granted) => shown["granted"] == granted,
+            let current = shown.changed >= self.accepted.changed;
+            let reached = match self.change {
+                Request::Revoke(_) => shown.id != Some(self.accepted.id),
+                Request::Grant(..) => shown.granted == Some(true),
+                Request::Withdraw(..) => shown.granted == Some(false),
+                _ => shown.id == Some(self.accepted.id),
             };
             if current && reached {
                 return Ok(());
@@ -228,14 +222,14 @@ impl Pending {
             if deadline.has_passed() {
                 return Err(Failure::refused(format!(
                     "`{}` has not taken effect yet: {cause}; check `quorate identity list`",
-                    self.command
+                    self.change
                 )));
             }
             if begin.elapsed() >= retry_at {
                 retry_at = begin.elapsed() + RETRY_INTERVAL;
                 // The leader also refuses a change that it has applied before this node.
-                if let Some(why) = node.ask_leader(&self.command)?["error"].as_str() {
-                    cause = escape::text(why).into_owned();
+                if let Err(refusal) = node.reply(&self.change, Route::Leader)? {
+                    cause = escape::text(&refusal.to_string()).into_owned();
                 }
             }
             sleep(POLL_INTERVAL);
@@ -246,10 +240,10 @@ impl Pending {
 fn list(node: Admin<'_>, as_json: bool) -> Outcome {
     let mut rows: Vec<Value> = Vec::new();
     loop {
-        let after = rows.last().map_or("", |row| text(&row["name"]));
-        let mut page = node.accepted(node.ask(&format!("identities list {after}"))?)?;
-        rows.append(page["identities"].as_array_mut().unwrap_or(&mut Vec::new()));
-        if page["more"] != true {
+        let after = rows.last().and_then(|row| text(&row["name"]).parse().ok());
+        let page: IdentityPage = node.ask(&Request::ListIdentities(after))?;
+        rows.extend(page.identities);
+        if !page.more {
             break;
         }
     }

@@ -2,10 +2,13 @@
 
 use std::path::Path;
 
+use quorate::runtime::admin::protocol::response::KeysInUse;
+use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{draw_key, draw_secret, read_keys, write_keys};
 use quorate::stream::auth::keys::{Encryption, KeyKind, Keyring};
+use serde_json::json;
 
 use crate::cli::admin::{NodeFlags, Target};
 use crate::cli::cluster::status::Unanswered;
@@ -180,14 +183,17 @@ fn reload(target: &Target) -> Outcome {
     let node = target.admin();
     let unanswered =
         |error: std::io::Error| Failure::refused(Unanswered::from(error).text(target.address()));
-    let reply = node.accepted(node.0.ask("reload-keys").map_err(unanswered)?)?;
-    let encryption = if reply["encryption"] == "on" {
+    let keys: KeysInUse =
+        node.accept(node.0.ask(&Request::ReloadKeys, Route::Direct).map_err(unanswered)?)?;
+    let encryption = if keys.encryption.as_deref() == Some("on") {
         "; encryption on in the key file (`quorate status --group` lists nodes that still lag)"
     } else {
         ""
     };
     Ok(print_line(format_args!(
         "keys in use: group {}, client {}; certificate until {}{encryption}",
-        reply["group"], reply["client"], reply["certificate_until"]
+        json!(keys.group),
+        json!(keys.client),
+        json!(keys.certificate_until)
     )))
 }

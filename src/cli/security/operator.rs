@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate::error::EXIT_DONE;
 use quorate::io::disk::ownership::Owner;
-use quorate::runtime::admin::commands::Role;
+use quorate::runtime::admin::authorization::Role;
 use quorate::runtime::admin::operator_file::OperatorFile;
 use quorate::runtime::admin::operators::{Operator, OperatorList, hash};
 use quorate::runtime::config::Settings;

@@ -1,19 +1,55 @@
 //! Authorizes admin commands by the Unix user that the kernel reports for the connection.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use core::fmt::{self, Display};
 
-use super::commands::{Role, refused};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::protocol::Refusal;
 use crate::io::net::peer::{Peer, group_number, user_number};
+use crate::limits::WHO_BYTES_MAX;
 use crate::runtime::config::AccessSettings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::text::escape;
 use crate::types::Nanos;
 
-/// The user who may do everything on a host anyway.
+/// The user id of root.
 const ROOT: u32 = 0;
 
 /// Least time between two reports of denied commands, ns.
 const REPORT_NS: u64 = Nanos::SECOND;
+
+/// An access level. Each includes the earlier ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Role {
+    /// Read-only commands.
+    View,
+    /// Reversible changes that cannot lose data.
+    Operate,
+    /// Changes that can lose acknowledged commands.
+    Unsafe,
+}
+
+impl Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::View => "view",
+            Self::Operate => "operate",
+            Self::Unsafe => "unsafe",
+        })
+    }
+}
+
+impl core::str::FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut roles = [Self::View, Self::Operate, Self::Unsafe].into_iter();
+        roles.find(|role| role.to_string().eq_ignore_ascii_case(text)).ok_or_else(|| {
+            format!("unknown role {}; expected view, operate or unsafe", escape::quoted(text))
+        })
+    }
+}
 
 /// The part of an authorization that depends on replicated state. A follower's state may be old, so
 /// the condition is forwarded with the command, and the leader checks it.
@@ -44,7 +80,7 @@ impl Access {
         Self { own: Peer::own().user, named, denied: 0, report_at: Nanos(0) }
     }
 
-    /// Counts a denied command, reports it unless one was reported within the last second, and returns the answer.
+    /// Counts a denied command, reports it unless one was reported within the last second, and returns the refusal.
     pub(crate) fn deny(
         &mut self,
         now: Nanos,
@@ -52,7 +88,7 @@ impl Access {
         command: &str,
         needed: Role,
         events: &mut EventSink,
-    ) -> Value {
+    ) -> Refusal {
         self.denied += 1;
         let why = format!("permission denied for {who}: {command} needs the role {needed}");
         if now >= self.report_at {
@@ -61,10 +97,10 @@ impl Access {
             let fields = json!({"who": who, "order": command, "role": role, "count": count});
             events.emit(EventCode::ADMIN_DENIED, format!("{why} ({count} denied so far)"), fields);
         }
-        refused(why)
+        Refusal::Declined(why)
     }
 
-    /// Whether this user may do what wants that role.
+    /// Whether this user has the role, or a higher one.
     pub(crate) fn allows(&self, peer: &Peer, needed: Role) -> bool {
         let AccessSettings { view, operate, all } = &self.named;
         let lists = [(Role::View, view), (Role::Operate, operate), (Role::Unsafe, all)];
@@ -73,8 +109,7 @@ impl Access {
     }
 }
 
-/// Whether a user is on a list of users and, with an `@`, groups, by name or by number. A name that the host does not know is
-/// nobody's.
+/// Whether a user is on a list of users and `@` groups, each given by name or number. An unknown name matches nobody.
 pub(crate) fn is_on(peer: &Peer, list: &[impl AsRef<str>]) -> bool {
     list.iter().map(AsRef::as_ref).any(|entry| match entry.strip_prefix('@') {
         Some(group) => group_number(group).is_some_and(|number| peer.groups.contains(&number)),
@@ -82,12 +117,34 @@ pub(crate) fn is_on(peer: &Peer, list: &[impl AsRef<str>]) -> bool {
     })
 }
 
+/// Shortens `NAME@ADDRESS at node N` by whole parts until it fits a log record. A cut address would
+/// look like another one.
+pub(crate) fn short_name(mut who: &str) -> &str {
+    for separator in [" at node ", "@"] {
+        if who.len() > WHO_BYTES_MAX && who.contains('@') {
+            who = who.rsplit_once(separator).map_or(who, |(before, _)| before);
+        }
+    }
+    who
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn each_role_may_what_it_is_for_and_nobody_else_may_anything() {
+    fn logged_name_never_has_a_cut_address() {
+        for (who, short) in [
+            ("ann@10.0.0.9 at node 1", "ann@10.0.0.9 at node 1"),
+            ("ann.smith@192.168.100.123 at node 12", "ann.smith@192.168.100.123"),
+            ("firstname.lastname@192.168.100.123", "firstname.lastname"),
+        ] {
+            assert_eq!(short_name(who), short);
+        }
+    }
+
+    #[test]
+    fn each_user_has_the_listed_role_and_the_lower_ones() {
         let list = |text: &str| text.split(',').map(ToOwned::to_owned).collect();
         let named = AccessSettings {
             view: list("4001,@5001"),

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::socket::ask_value_within;
+use super::protocol::codec::{self, Reply};
+use super::protocol::{Refusal, Request, Route};
+use super::socket::{ask_value, ask_value_within};
 use super::status::{Role, Status};
 
 /// How often to poll for an answer that another node gives.
@@ -16,51 +18,62 @@ const RELAY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Carries admin commands to one node.
 pub(crate) trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
-    /// Sends one command line and returns the answer, which may be a refusal. Gives up after
-    /// `limit`, or after the channel's own timeout if that is shorter.
-    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value>;
+    /// Sends one request, and returns the node's JSON. Gives up after `limit`, or after the channel's
+    /// own timeout if that is shorter.
+    fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value>;
 
-    /// As [`AdminChannel::ask_within`], with the channel's own timeout.
-    fn ask(&self, line: &str) -> io::Result<Value> {
-        self.ask_within(line, Duration::MAX)
+    /// As [`AdminChannel::send_within`], with the channel's own timeout.
+    fn send(&self, request: &Request, route: Route) -> io::Result<Value> {
+        self.send_within(request, route, Duration::MAX)
     }
 
     /// The socket's path or the server's URL, for messages.
     fn address(&self) -> &Path;
 
-    /// As [`AdminChannel::ask`], and waits for the answer if it comes from other nodes. The node
-    /// limits that wait.
-    fn ask_and_wait(&self, line: &str) -> io::Result<Value> {
-        let answer = self.ask(line)?;
-        let Some(number) = answer["relayed"].as_u64() else { return Ok(answer) };
+    /// Sends one request, and waits for the answer if it comes from other nodes.
+    fn ask(&self, request: &Request, route: Route) -> io::Result<Reply> {
+        Ok(codec::decode(self.await_relay(self.send(request, route)?)?))
+    }
+
+    /// Fetches the answer of other nodes, if `answer` announces one. The node limits that wait.
+    fn await_relay(&self, answer: Value) -> io::Result<Value> {
+        let Some(number) = codec::relay_number(&answer) else { return Ok(answer) };
         loop {
-            let answer = self.ask(&format!("relayed {number}"))?;
-            if answer["waits"] != true {
+            let answer = self.send(&Request::Relayed(number), Route::Direct)?;
+            if !codec::is_waiting(&answer) {
                 return Ok(answer);
             }
             std::thread::sleep(RELAY_INTERVAL);
         }
     }
 
-    /// Has the node forward the command to the leader.
-    fn ask_leader(&self, line: &str) -> io::Result<Value> {
-        self.ask_and_wait(&format!("lead {line}"))
+    /// The text of a refusal. If the node does not lead, it says which node does, or that none does.
+    fn explain(&self, refusal: &Refusal) -> String {
+        match refusal {
+            Refusal::NotLeader | Refusal::OnlyLeaderAuthorizes => {
+                self.name_leader(&refusal.to_string())
+            }
+            _ => refusal.to_string(),
+        }
     }
 
-    /// Appends the leader's id to the error `why`, if it says that the node does not lead.
-    fn with_the_leader(&self, why: &str) -> String {
-        let status = why.contains("does not lead").then(|| self.ask("status").ok()).flatten();
+    /// Completes `why`, which says that the node does not lead, from the node's status.
+    fn name_leader(&self, why: &str) -> String {
+        let status = self.ask(&Request::Status, Route::Direct).ok().and_then(Result::ok);
         let status = status.and_then(|status| serde_json::from_value::<Status>(status).ok());
-        let leader =
-            status.filter(|status| status.role != Role::Leader).and_then(|status| status.leader);
-        leader.map_or_else(|| why.to_owned(), |leader| format!("{why}: node {leader} does"))
+        match status.filter(|status| status.role != Role::Leader).map(|status| status.leader) {
+            Some(Some(leader)) => format!("{why}: node {leader} does"),
+            // A node before release 0.1.3 does not say so itself.
+            Some(None) => Refusal::NoQuorum.to_string(),
+            None => why.to_owned(),
+        }
     }
 }
 
 /// The admin socket at this path.
 impl AdminChannel for PathBuf {
-    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
-        ask_value_within(self, line, limit)
+    fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
+        ask_value_within(self, &route.line(request), limit)
     }
 
     fn address(&self) -> &Path {
@@ -71,13 +84,13 @@ impl AdminChannel for PathBuf {
 /// Sends a request to the leader through the node at `path`. Without certificates, a node that does not lead refuses it.
 ///
 /// # Errors
-/// As with [`ask_value`](super::socket::ask_value).
+/// As with [`ask_value`].
 pub fn ask_leader(path: &Path, order: &str) -> io::Result<Value> {
-    path.to_owned().ask_leader(order)
+    path.to_owned().await_relay(ask_value(path, &Route::Leader.line(&order))?)
 }
 
 /// Appends the leader's id to the error `why`, if it says that the node at `path` does not lead.
 #[must_use]
 pub fn with_the_leader(path: &Path, why: &str) -> String {
-    path.to_owned().with_the_leader(why)
+    if codec::lacks_leader(why) { path.to_owned().name_leader(why) } else { why.to_owned() }
 }

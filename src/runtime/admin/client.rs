@@ -7,12 +7,17 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::channel::AdminChannel;
-use super::members::{ChangeAccepted, ChangeRequest, ChangeState, Members};
+use super::members::{ChangeAccepted, ChangeState, Members};
+use super::protocol::codec::Reply;
+use super::protocol::response::{Queued, Transferring};
+use super::protocol::{MemberAction, MemberRequest, Request, Route, Setting};
 use super::status::{Snapshot, Standing, Status};
+use crate::frame::versions::SERVICE_VERSION_NAME;
 use crate::text::escape;
+use crate::types::NodeId;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The leader times out a member change itself, and its reason is worth this much extra time.
@@ -72,12 +77,9 @@ fn unreachable_text(socket: &Path, error: &io::Error) -> String {
     }
 }
 
-/// Decodes an answer, which may be a refusal.
-pub(crate) fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, AdminError> {
-    if let Some(why) = answer["error"].as_str() {
-        return Err(AdminError::Refused(escape::text(why).into_owned()));
-    }
-    T::deserialize(answer).map_err(|error| AdminError::Answer(error.to_string()))
+/// Reads a response as the type that its request gets.
+pub(crate) fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, AdminError> {
+    T::deserialize(response).map_err(|error| AdminError::Answer(error.to_string()))
 }
 
 /// A client of one node.
@@ -85,30 +87,42 @@ pub(crate) fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, AdminErro
 pub(crate) struct AdminClient<'a>(pub(crate) &'a dyn AdminChannel);
 
 impl AdminClient<'_> {
-    /// Returns the node's answer, which may be a refusal.
-    pub(crate) fn ask(self, command: &str) -> Result<Value, AdminError> {
-        self.0.ask(command).map_err(|error| self.unreachable(error))
+    /// Returns the node's response. Ask for a [`Value`] to keep all its keys, or to ignore it.
+    pub(crate) fn ask<T: DeserializeOwned>(self, request: &Request) -> Result<T, AdminError> {
+        self.accept(self.reply(request, Route::Direct)?)
     }
 
-    /// Has the node forward the command to the leader.
-    pub(crate) fn ask_leader(self, command: &str) -> Result<Value, AdminError> {
-        self.0.ask_leader(command).map_err(|error| self.unreachable(error))
+    /// As [`AdminClient::ask`], and the node forwards the request to the leader.
+    pub(crate) fn ask_leader<T: DeserializeOwned>(
+        self,
+        request: &Request,
+    ) -> Result<T, AdminError> {
+        self.accept(self.reply(request, Route::Leader)?)
     }
 
-    fn unreachable(self, error: io::Error) -> AdminError {
-        AdminError::Unreachable { socket: self.0.address().to_owned(), error }
+    /// For a caller that handles refusals itself. It fails only if the node cannot be reached.
+    pub(crate) fn reply(self, request: &Request, route: Route) -> Result<Reply, AdminError> {
+        let socket = || self.0.address().to_owned();
+        self.0
+            .ask(request, route)
+            .map_err(|error| AdminError::Unreachable { socket: socket(), error })
     }
 
-    /// Turns an answer that is a refusal into an error.
-    pub(crate) fn accepted(self, answer: Value) -> Result<Value, AdminError> {
-        match answer["error"].as_str() {
-            Some(reason) => Err(AdminError::Refused(self.0.with_the_leader(reason))),
-            None => Ok(answer),
-        }
+    /// Decodes a response, and turns a refusal into an error.
+    pub(crate) fn accept<T: DeserializeOwned>(self, reply: Reply) -> Result<T, AdminError> {
+        decode(&reply.map_err(|refusal| refused(escape::text(&self.0.explain(&refusal))))?)
+    }
+
+    /// The leader's response, or `None` if there is no leader to give one.
+    pub(crate) fn try_leader<T: DeserializeOwned>(
+        self,
+        request: &Request,
+    ) -> Result<Option<T>, AdminError> {
+        Ok(self.reply(request, Route::Leader)?.ok().and_then(|response| decode(&response).ok()))
     }
 
     pub(crate) fn status(self) -> Result<Status, AdminError> {
-        decode(&self.ask("status")?)
+        self.ask(&Request::Status)
     }
 
     /// Has the node write to its log's disk, and returns whether that was synced within `timeout`. An
@@ -116,7 +130,10 @@ impl AdminClient<'_> {
     #[cfg(feature = "main")]
     pub(crate) fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
         let begin = Instant::now();
-        let Some(request) = self.ask("probe-disk")?["request"].as_u64() else { return Ok(true) };
+        let Queued { request } = match self.reply(&Request::ProbeDisk, Route::Direct)? {
+            Err(super::protocol::Refusal::UnknownCommand(_)) => return Ok(true),
+            reply => self.accept(reply)?,
+        };
         while self.status()?.disk.probed < request {
             if begin.elapsed() >= timeout {
                 return Ok(false);
@@ -129,9 +146,7 @@ impl AdminClient<'_> {
     /// Requests a snapshot, and waits until it is on disk.
     pub(crate) fn snapshot(self, timeout: Duration) -> Result<Snapshot, AdminError> {
         let begin = Instant::now();
-        let Some(request) = self.accepted(self.ask("snapshot")?)?["request"].as_u64() else {
-            return Err(refused("the node's version does not support snapshots"));
-        };
+        let Queued { request } = self.ask(&Request::Snapshot)?;
         loop {
             let snapshots = self.status()?.snapshot;
             if snapshots.answered >= request {
@@ -156,12 +171,10 @@ impl AdminClient<'_> {
     /// leader once this node knows it.
     pub(crate) fn transfer(self, to: Option<u16>, timeout: Duration) -> Result<u16, AdminError> {
         let begin = Instant::now();
-        let answer = match to {
-            Some(node) => self.ask_leader(&format!("transfer {node}"))?,
-            None => self.ask("step-down")?,
+        let Transferring { handing_to: to } = match to {
+            Some(node) => self.ask_leader(&Request::Transfer(NodeId(node)))?,
+            None => self.ask(&Request::StepDown)?,
         };
-        let to = self.accepted(answer)?["handing_to"].as_u64().and_then(|id| id.try_into().ok());
-        let to: u16 = to.ok_or_else(|| refused("the node's reply names no new leader"))?;
         let mut ask_leader_at = LEADER_POLL_INTERVAL;
         loop {
             if self.status()?.leader == Some(to) {
@@ -176,7 +189,7 @@ impl AdminClient<'_> {
             }
             ask_leader_at = begin.elapsed() + LEADER_POLL_INTERVAL;
             // During the transfer there may be no leader to ask.
-            let Ok(seen) = decode::<Status>(&self.ask_leader("status")?) else { continue };
+            let Some(seen) = self.try_leader::<Status>(&Request::Status)? else { continue };
             if seen.handing_to.is_none() && seen.leader.is_some_and(|leader| leader != to) {
                 let reason = seen.last_transfer.as_deref().unwrap_or("see the leader's events");
                 return Err(refused(format!("node {to} did not become leader: {reason}")));
@@ -188,11 +201,29 @@ impl AdminClient<'_> {
         )))
     }
 
-    /// Changes one setting, waits until the node's status is `done`, and returns that status.
-    pub(crate) fn set(
+    /// Changes a setting, waits until this node has applied it, and returns the node's status.
+    pub(crate) fn set(self, setting: Setting, timeout: Duration) -> Result<Value, AdminError> {
+        let (name, wanted) = (setting.control.name(), setting.control.text(setting.value));
+        let done = |status: &Value| status["controls"][name]["value"] == wanted;
+        self.repeat_until(&Request::Set(setting), &format!("{name} is not {wanted}"), timeout, done)
+    }
+
+    /// As [`AdminClient::set`], for the service version.
+    pub(crate) fn set_service_version(
         self,
-        name: &str,
-        wanted: &str,
+        version: u32,
+        timeout: Duration,
+    ) -> Result<Value, AdminError> {
+        let done = |status: &Value| status["service_version"]["in_force"] == version;
+        let pending = format!("{SERVICE_VERSION_NAME} is not {version}");
+        self.repeat_until(&Request::SetServiceVersion(version), &pending, timeout, done)
+    }
+
+    /// Sends a request to the leader until this node's status is `done`. `pending` starts the error after a timeout.
+    fn repeat_until(
+        self,
+        request: &Request,
+        pending: &str,
         timeout: Duration,
         done: impl Fn(&Value) -> bool,
     ) -> Result<Value, AdminError> {
@@ -201,15 +232,15 @@ impl AdminClient<'_> {
         loop {
             if Instant::now() >= send_at {
                 send_at = Instant::now() + RETRY_INTERVAL;
-                self.accepted(self.ask_leader(&format!("set {name} {wanted}"))?)?;
+                self.ask_leader::<Value>(request)?;
             }
-            let status = self.ask("status")?;
+            let status = self.ask(&Request::Status)?;
             if done(&status) {
                 return Ok(status);
             }
             if begin.elapsed() >= timeout {
                 return Err(AdminError::TimedOut(format!(
-                    "{name} is not {wanted} yet: the leader has no quorum or no log space; check \
+                    "{pending} yet: the leader has no quorum or no log space; check \
                      `quorate status` and try again"
                 )));
             }
@@ -223,28 +254,27 @@ impl AdminClient<'_> {
     /// The leader times out an open change itself. `timeout` also applies while no leader answers.
     pub(crate) fn change_member(
         self,
-        mut request: ChangeRequest,
+        action: MemberAction,
         timeout: Duration,
     ) -> Result<(u16, Value), AdminError> {
-        request.wait_ms = Some(timeout.as_millis().try_into().unwrap_or(u64::MAX));
-        self.commit_change(&format!("member {}", json!(request)), timeout)
+        let wait_ms = timeout.as_millis().try_into().unwrap_or(u64::MAX);
+        self.commit_change(&Request::Member(Box::new(MemberRequest { action, wait_ms })), timeout)
     }
 
     /// As [`AdminClient::change_member`], for any command that changes the member list.
     pub(crate) fn commit_change(
         self,
-        line: &str,
+        request: &Request,
         timeout: Duration,
     ) -> Result<(u16, Value), AdminError> {
         let begin = Instant::now();
-        let answer = self.accepted(self.ask_leader(line)?)?;
-        let ChangeAccepted { number, node, .. } = decode(&answer)?;
+        let ChangeAccepted { number, node, .. } = self.ask_leader(request)?;
         loop {
-            let answer = self.ask_leader("members")?;
-            match decode::<Members>(&answer).map(|list| list.change) {
+            let reply = self.reply(&Request::Members, Route::Leader)?;
+            match self.accept::<Members>(reply.clone()).map(|list| list.change) {
                 // The leader does not answer a removed node, so that node's own list is the result.
                 Err(_) if self.status()?.standing == Standing::Removed => {
-                    return Ok((node, self.ask("members")?));
+                    return Ok((node, self.ask(&Request::Members)?));
                 }
                 Err(error) if begin.elapsed() >= timeout => return Err(error),
                 Err(_) => {}
@@ -260,7 +290,7 @@ impl AdminClient<'_> {
                         let text = "the change is not committed yet; check `quorate members`";
                         return Err(AdminError::TimedOut(text.to_owned()));
                     }
-                    ChangeState::Done => return Ok((node, answer)),
+                    ChangeState::Done => return Ok((node, reply.unwrap_or_default())),
                     _ => return Err(refused(escape::text(&change.why.unwrap_or_default()))),
                 },
             }

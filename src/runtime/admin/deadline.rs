@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::channel::AdminChannel;
+use super::protocol::{Request, Route};
 
 /// How long answers are still accepted after the deadline. An operation needs them to make one
 /// attempt with a wait of 0, and to say why it has timed out.
@@ -67,13 +68,13 @@ impl Deadline {
 }
 
 impl AdminChannel for Deadline {
-    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
+    fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
         let left = self.wait.saturating_add(GRACE).saturating_sub(self.start().elapsed());
         if left.is_zero() {
             let text = format!("the wait of {} s has ended", self.wait.as_secs());
             return Err(io::Error::new(ErrorKind::TimedOut, text));
         }
-        self.channel.ask_within(line, limit.min(left))
+        self.channel.send_within(request, route, limit.min(left))
     }
 
     fn address(&self) -> &Path {
@@ -94,7 +95,7 @@ mod tests {
     struct Relay(Mutex<Duration>);
 
     impl AdminChannel for Relay {
-        fn ask_within(&self, _: &str, limit: Duration) -> io::Result<Value> {
+        fn send_within(&self, _: &Request, _: Route, limit: Duration) -> io::Result<Value> {
             let mut longest = self.0.lock().unwrap();
             *longest = limit.max(*longest);
             Ok(json!({"relayed": 1, "waits": true}))
@@ -115,7 +116,8 @@ mod tests {
     #[test]
     fn forwarded_command_ends_with_the_deadline() {
         let (relay, left) = (Arc::new(Relay::default()), Duration::from_millis(50));
-        let error = nearly_over(relay.clone(), left).ask_leader("members").unwrap_err();
+        let error =
+            nearly_over(relay.clone(), left).ask(&Request::Members, Route::Leader).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
         assert!(*relay.0.lock().unwrap() <= left);
     }
@@ -125,7 +127,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("admin.sock");
         let _frozen = UnixListener::bind(&path).unwrap();
-        let error = nearly_over(Arc::new(path), Duration::from_millis(50)).ask("status");
+        let error = nearly_over(Arc::new(path), Duration::from_millis(50))
+            .ask(&Request::Status, Route::Direct);
         assert!(matches!(error.unwrap_err().kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut));
     }
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
-use super::commands::invalid;
+use super::protocol::{Answer, Refusal, Response};
 use crate::control::lane::{LaneAnswer, LaneInput};
 use crate::frame::{FrameHeader, Kind};
 use crate::io::random::random_u64;
@@ -60,30 +60,28 @@ impl Forwarded {
         }
     }
 
-    /// The admin command `relayed NUMBER`: the other node's answer, or `waits` until it arrives.
-    pub(crate) fn answer(&self, now: Nanos, number: &str) -> Value {
-        let number = number.trim().parse::<u64>().ok();
-        let Some(asked) = self.asked.iter().find(|one| Some(one.number) == number) else {
-            return invalid(
-                "expected `relayed NUMBER` with the number of a recently forwarded command",
-            );
-        };
+    /// The admin command `relayed NUMBER`: the other node's answer, once it has arrived.
+    pub(crate) fn answer(&self, now: Nanos, number: u64) -> Answer {
+        let asked = self.asked.iter().find(|one| one.number == number);
+        let unknown =
+            || Refusal::Invalid(format!("no recently forwarded command has number {number}"));
+        let asked = asked.ok_or_else(unknown)?;
         match &asked.answer {
-            Some(answer) => serde_json::from_str(answer).unwrap_or_default(),
-            None if now < asked.until => json!({"waits": true}),
-            None => invalid(format!("node {} did not answer", asked.to)),
+            Some(answer) => Ok(Response::Json(serde_json::from_str(answer).unwrap_or_default())),
+            None if now < asked.until => Ok(Response::Waiting),
+            None => Err(Refusal::NoAnswer(asked.to)),
         }
     }
 
     /// Picks the answers to `frame` out of the catch-up traffic.
-    pub(crate) fn on_catch_up(&mut self, news: &LaneInput) {
-        let LaneInput::Answered { from, answer } = news else { return };
+    pub(crate) fn on_catch_up(&mut self, input: &LaneInput) {
+        let LaneInput::Answered { from, answer } = input else { return };
         match answer {
             LaneAnswer::Bytes { number, end, bytes, .. } => {
                 let frame =
                     FrameHeader::read_from_bytes(bytes).ok().map(|header| frame_json(&header));
-                let told = json!({"frame": frame, "end": end.0});
-                self.answered(*from, *number, told.to_string());
+                let answer = json!({"frame": frame, "end": end.0});
+                self.answered(*from, *number, answer.to_string());
             }
             LaneAnswer::Gone { number, first } => {
                 self.answered(*from, *number, json!({"begins": first.0}).to_string());
@@ -93,7 +91,6 @@ impl Forwarded {
     }
 }
 
-/// What stands in front of a frame's payload.
 fn frame_json(header: &FrameHeader) -> Value {
     json!({
         "length": header.length(), "kind": header.kind().map(Kind::name), "term": header.term().0,
@@ -104,13 +101,14 @@ fn frame_json(header: &FrameHeader) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::admin::protocol::codec::encode;
 
     #[test]
     fn answer_is_accepted_only_from_the_asked_node_and_times_out() {
         let mut relays = Forwarded::default();
         let now = Nanos(5);
         let number = relays.begin(now, NodeId(1));
-        let asked = |relays: &Forwarded, now| relays.answer(now, &number.to_string());
+        let asked = |relays: &Forwarded, now| encode(&relays.answer(now, number));
         assert_eq!(asked(&relays, now), json!({"waits": true}));
         relays.answered(NodeId(2), number, "{}".to_owned());
         assert_eq!(asked(&relays, now), json!({"waits": true}), "that is another node");
@@ -122,6 +120,5 @@ mod tests {
             relays.begin(now, NodeId(1));
         }
         assert!(asked(&relays, now)["error"].is_string(), "it is forgotten");
-        assert!(relays.answer(now, "x")["error"].is_string());
     }
 }

@@ -3,7 +3,6 @@
 pub(crate) mod authorization;
 pub(crate) mod channel;
 pub(crate) mod client;
-pub(crate) mod commands;
 #[cfg(feature = "main")]
 pub(crate) mod deadline;
 pub(crate) mod forward;
@@ -16,6 +15,7 @@ pub(crate) mod operator_file;
 #[cfg(feature = "http")]
 pub(crate) mod operators;
 pub(crate) mod peers;
+pub(crate) mod protocol;
 pub(crate) mod recovery;
 #[cfg(feature = "main")]
 pub(crate) mod remote;

@@ -67,7 +67,7 @@ impl OperatorFile {
 
 #[cfg(test)]
 mod tests {
-    use super::super::commands::Role;
+    use super::super::authorization::Role;
     use super::*;
     use crate::runtime::security::certificates::Authority;
     use crate::types::GroupId;

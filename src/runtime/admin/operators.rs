@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 
-use super::commands::Role;
+use super::authorization::Role;
 use crate::frame::output::IdentityName;
 use crate::runtime::config::Settings;
 use crate::runtime::security::key_file::{KeyFileError, read_protected};

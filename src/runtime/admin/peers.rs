@@ -4,8 +4,9 @@ use core::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use super::client::AdminClient;
 use super::members::{Member, Members};
-use super::socket::ask_as;
+use super::protocol::Request;
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names};
 use crate::runtime::security::certificates::{CertificateFileError, Trust};
@@ -53,7 +54,7 @@ pub(crate) fn configured(settings: &Settings) -> Vec<Peer> {
 
 /// The current members, if the configured node runs and lets this user ask.
 pub(crate) fn of_running_node(settings: &Settings) -> Option<Vec<Peer>> {
-    let answer: Members = ask_as(&settings.node.admin_socket, "members")?;
+    let answer: Members = AdminClient(&settings.node.admin_socket).ask(&Request::Members).ok()?;
     let members = answer.members.iter().map(|located| &located.member);
     members.filter(|member| !member.is_removed()).map(Peer::parse).collect()
 }

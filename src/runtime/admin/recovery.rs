@@ -11,7 +11,7 @@ use crate::text::escape;
 use crate::types::Timestamp;
 
 /// The argument of `recover plan`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct PlanRequest {
     /// The required number of nodes; 1 by default.

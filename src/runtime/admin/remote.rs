@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
@@ -19,9 +19,10 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsConnector;
 
+use super::authorization::Role;
 use super::channel::AdminChannel;
-use super::commands::{self, HTTP_PATH, NODE_PROTOCOL, invalid};
 use super::operator_file::OperatorFile;
+use super::protocol::{HTTP_PATH, NODE_PROTOCOL, Refusal, Request, Route, codec};
 use super::socket::REQUEST_BYTES_MAX;
 use crate::runtime::names::Endpoint;
 use crate::runtime::security::certificates::explain;
@@ -105,7 +106,7 @@ impl RemoteNode {
             Some(sender) => sender,
             None => self.connect(operator).await?,
         };
-        let request = Request::post(HTTP_PATH)
+        let request = hyper::Request::post(HTTP_PATH)
             .header(HOST, self.authority.as_str())
             .header(AUTHORIZATION, format!("Bearer {}", operator.secret))
             .body(Full::new(Bytes::from(line.to_owned())))
@@ -125,9 +126,8 @@ impl RemoteNode {
     ) -> io::Result<Value> {
         if line.len() > REQUEST_BYTES_MAX {
             let bytes = line.len();
-            return Ok(invalid(format!(
-                "the command has {bytes} bytes; the limit is {REQUEST_BYTES_MAX}"
-            )));
+            let why = format!("the command has {bytes} bytes; the limit is {REQUEST_BYTES_MAX}");
+            return Ok(codec::encode_refusal(&Refusal::Invalid(why)));
         }
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let State { runtime, operator, connection } = &mut *state;
@@ -144,16 +144,16 @@ impl RemoteNode {
         })??;
         *connection = Some((sender, opened));
         decode(status, &body).inspect_err(|_| {
-            let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-            may_have_run.set(answer["not_run"] != true);
+            let reply = codec::decode(serde_json::from_slice(&body).unwrap_or_default());
+            may_have_run
+                .set(!matches!(reply, Err(Refusal::Unavailable { may_have_run: false, .. })));
         })
     }
 }
 
-/// Whether a command line can change something.
-pub(super) fn is_change(line: &str) -> bool {
-    let request = commands::Request::parse(line.strip_prefix("lead ").unwrap_or(line));
-    request.is_ok_and(|request| request.role != commands::Role::View)
+/// Whether a request can change something.
+pub(super) fn is_change(request: &Request) -> bool {
+    request.form().role != Role::View
 }
 
 pub(super) fn outcome_unknown(error: &io::Error) -> io::Error {
@@ -168,10 +168,10 @@ pub(super) fn outcome_unknown(error: &io::Error) -> io::Error {
 
 impl AdminChannel for RemoteNode {
     /// Sends the command once. The error says so if a change may have been made.
-    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
+    fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
         let may_have_run = Cell::new(false);
-        self.attempt(line, limit.min(TIMEOUT), &may_have_run).map_err(|error| {
-            if may_have_run.get() && is_change(line) { outcome_unknown(&error) } else { error }
+        self.attempt(&route.line(request), limit.min(TIMEOUT), &may_have_run).map_err(|error| {
+            if may_have_run.get() && is_change(request) { outcome_unknown(&error) } else { error }
         })
     }
 

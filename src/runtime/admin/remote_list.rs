@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::channel::AdminChannel;
-use super::commands::refused;
 use super::operator_file::OperatorFile;
+use super::protocol::{Refusal, Request, Route, codec};
 use super::remote::{RemoteNode, is_change, outcome_unknown};
 use crate::limits::NODES_MAX;
 use crate::runtime::terminal::complain;
@@ -66,16 +66,17 @@ impl RemoteList {
     fn choose(&self, left: impl Fn() -> Duration) -> io::Result<usize> {
         let (mut answering, mut problems, mut all_down) = (Vec::new(), Vec::new(), true);
         for (index, node) in self.nodes.iter().enumerate() {
-            let share = left() / (self.nodes.len() - index + 1) as u32;
-            let problem = match node.ask_within("status", share.min(CHOICE_TIMEOUT)) {
-                Ok(status) if status["quorum"] == true && status["diverged"].is_null() => {
+            let share = (left() / (self.nodes.len() - index + 1) as u32).min(CHOICE_TIMEOUT);
+            let reply = node.send_within(&Request::Status, Route::Direct, share).map(codec::decode);
+            let problem = match reply {
+                Ok(Ok(status)) if status["quorum"] == true && status["diverged"].is_null() => {
                     answering = vec![(false, index)];
                     break;
                 }
-                Ok(status) => {
-                    let refusal = status["error"].as_str();
-                    answering.push((refusal.is_some(), index));
-                    escape::text(refusal.unwrap_or("not part of a quorum")).into_owned()
+                Ok(reply) => {
+                    answering.push((reply.is_err(), index));
+                    let refusal = reply.err().map(|refusal| refusal.to_string());
+                    escape::text(refusal.as_deref().unwrap_or("not part of a quorum")).into_owned()
                 }
                 Err(error) => {
                     all_down &= error.kind() == ErrorKind::ConnectionRefused;
@@ -97,28 +98,33 @@ impl RemoteList {
 }
 
 impl AdminChannel for RemoteList {
-    fn ask_within(&self, line: &str, limit: Duration) -> io::Result<Value> {
+    fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
+        use Request::{
+            ConfirmRecovery, PlanRecovery, PlanTakeOver, RecoveryResult, ReloadKeys, Stop,
+        };
         let begin = Instant::now();
         let left = || limit.saturating_sub(begin.elapsed());
-        let name = line.split(' ').next().unwrap_or_default();
         // With the first node down, these would hit a node that the operator did not mean.
-        if line == "stop" || matches!(name, "recover" | "reload-keys") {
-            return Ok(refused("this command acts on one node; give --remote only its address"));
+        if let Stop | ReloadKeys | PlanRecovery(_) | PlanTakeOver(_) | ConfirmRecovery(_)
+        | RecoveryResult = request
+        {
+            let why = "this command acts on one node; give --remote only its address";
+            return Ok(codec::encode_refusal(&Refusal::declined(why)));
         }
         let mut state = self.lock();
         let mut retries = self.nodes.len();
         loop {
             let index = state.chosen.map_or_else(|| self.choose(left), Ok)?;
             state.chosen = Some(index);
-            state.has_cursor |= name == "events";
+            state.has_cursor |= matches!(request, Request::Events(_));
             let follows_change = state.has_change;
-            state.has_change |= is_change(line);
-            let error = match self.nodes[index].ask_within(line, left()) {
+            state.has_change |= is_change(request);
+            let error = match self.nodes[index].send_within(request, route, left()) {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
             let is_down = error.kind() == ErrorKind::ConnectionRefused;
-            if follows_change && (is_down || !is_change(line)) {
+            if follows_change && (is_down || !is_change(request)) {
                 return Err(outcome_unknown(&error));
             }
             if state.has_change || state.has_cursor {
@@ -127,7 +133,7 @@ impl AdminChannel for RemoteList {
             state.chosen = None;
             retries -= 1;
             // Only the node that forwarded a request knows its number.
-            if retries == 0 || left().is_zero() || name == "relayed" {
+            if retries == 0 || left().is_zero() || matches!(request, Request::Relayed(_)) {
                 return Err(error);
             }
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use mio::net::{UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use socket2::{Domain, SockAddr, Socket, Type};
 
@@ -180,12 +179,6 @@ pub fn ask_value(path: &Path, request: &str) -> io::Result<Value> {
 pub(super) fn ask_value_within(path: &Path, request: &str, limit: Duration) -> io::Result<Value> {
     let answer = ask_within(path, request, limit)?;
     serde_json::from_str(&answer).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
-}
-
-/// The node's typed answer. `None` if the node is not running or refuses the request.
-pub(crate) fn ask_as<T: DeserializeOwned>(path: &Path, request: &str) -> Option<T> {
-    let answer = ask_value(path, request).ok().filter(|answer| answer["error"].is_null())?;
-    serde_json::from_value(answer).ok()
 }
 
 #[cfg(test)]

@@ -5,11 +5,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::client::{AdminClient, AdminError, decode};
-use super::commands::NOT_LEADER;
+use super::client::{AdminClient, AdminError};
 use super::group::GroupStatus;
+use super::protocol::{Refusal, Request, Route};
 use crate::frame::levels::LEVEL_5;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -119,10 +118,9 @@ impl AdminClient<'_> {
     /// The leader's view of the upgrade, or this node's if the leader cannot give one.
     pub(crate) fn upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
         let own = self.own_upgrade_status()?;
-        let mut status = decode(&self.ask_leader("upgrade")?).unwrap_or(own);
+        let mut status = self.try_leader(&Request::Upgrade)?.unwrap_or(own);
         // A feature level does not tell the newest releases apart, but their own statuses do.
-        let answer = self.0.ask_and_wait("group").unwrap_or_default();
-        for row in decode::<GroupStatus>(&answer).unwrap_or_default().members {
+        for row in self.ask::<GroupStatus>(&Request::Group).unwrap_or_default().members {
             let member = status.members.iter_mut().find(|member| member.node == row.node);
             if let Some(member) = member.filter(|member| member.feature_level >= Some(LEVEL_5)) {
                 member.release = row.version.or_else(|| member.release.take());
@@ -132,12 +130,12 @@ impl AdminClient<'_> {
     }
 
     fn own_upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
-        let answer = self.ask("upgrade")?;
-        if is_unknown_command(&answer) {
+        let reply = self.reply(&Request::Upgrade, Route::Direct)?;
+        if let Err(Refusal::UnknownCommand(_)) = reply {
             let text = "this node runs a release before 0.1.3; upgrade it, or ask an upgraded node";
             return Err(AdminError::Refused(text.to_owned()));
         }
-        decode(&answer)
+        self.accept(reply)
     }
 
     /// Finalizes the upgrade, and waits until this node has applied the switch. It also waits for a
@@ -167,34 +165,31 @@ impl AdminClient<'_> {
 
     /// Asks the leader once. Returns the refusal if a later request may succeed.
     fn request_finalizing(self) -> Result<Option<AdminError>, AdminError> {
-        let answer = self.ask_leader("upgrade-finalize")?;
-        let Some(why) = answer["error"].as_str() else { return Ok(None) };
-        if is_unknown_command(&answer) {
-            let text = "cannot finalize the upgrade: the leader runs a release before 0.1.3";
-            return Err(AdminError::Refused(text.to_owned()));
-        }
-        if why.contains("did not answer") {
-            return Ok(Some(AdminError::TimedOut(format!(
-                "{why}; check `quorate upgrade status`"
-            ))));
-        }
-        let is_temporary = if why.contains(NOT_LEADER) {
-            // Without a certificate, a follower never forwards the request.
-            let status = self.status()?;
-            status.leader.is_none_or(|leader| leader == status.identity.node)
-                || status.keys.certificate_until.is_some()
-        } else {
-            answer["temporary"] == true
+        let Err(refusal) = self.reply(&Request::FinalizeUpgrade, Route::Leader)? else {
+            return Ok(None);
         };
-        let refusal = AdminError::Refused(self.0.with_the_leader(why));
+        let is_temporary = match refusal {
+            Refusal::UnknownCommand(_) => {
+                let text = "cannot finalize the upgrade: the leader runs a release before 0.1.3";
+                return Err(AdminError::Refused(text.to_owned()));
+            }
+            Refusal::NoAnswer(_) => {
+                let text = format!("{refusal}; check `quorate upgrade status`");
+                return Ok(Some(AdminError::TimedOut(text)));
+            }
+            Refusal::NotLeader => {
+                // Without a certificate, a follower never forwards the request.
+                let status = self.status()?;
+                status.leader.is_none_or(|leader| leader == status.identity.node)
+                    || status.keys.certificate_until.is_some()
+            }
+            Refusal::NoQuorum => true,
+            Refusal::CannotFinalize { is_temporary, .. } => is_temporary,
+            _ => false,
+        };
+        let refusal = AdminError::Refused(self.0.explain(&refusal));
         if is_temporary { Ok(Some(refusal)) } else { Err(refusal) }
     }
-}
-
-fn is_unknown_command(answer: &Value) -> bool {
-    // The oldest releases word it differently, and none marks it as a refusal.
-    let names_it = |why: &str| why.contains("upgrade") && !why.contains("did not answer");
-    answer["refused"] != true && answer["error"].as_str().is_some_and(names_it)
 }
 
 /// A refusal is not final if an earlier leader has accepted the request, or has not answered it.
@@ -227,11 +222,11 @@ mod tests {
     use std::path::Path;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::runtime::admin::channel::AdminChannel;
-    use crate::runtime::admin::commands::refused;
+    use crate::runtime::admin::protocol::codec::encode_refusal;
 
     /// A follower whose leader may accept one request and then fails. The next leader refuses.
     #[derive(Debug)]
@@ -240,13 +235,13 @@ mod tests {
     }
 
     impl AdminChannel for Follower {
-        fn ask_within(&self, line: &str, _: Duration) -> io::Result<Value> {
-            Ok(if line == "upgrade" {
+        fn send_within(&self, request: &Request, _: Route, _: Duration) -> io::Result<Value> {
+            Ok(if *request == Request::Upgrade {
                 json!({"state": "not_finalized"})
             } else if self.leader_accepts.swap(false, Ordering::Relaxed) {
                 json!({"feature_level": LEVEL_5})
             } else {
-                refused("node 0 is too old")
+                encode_refusal(&Refusal::declined("node 0 is too old"))
             })
         }
 

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::Engine;
 use crate::frame::controls::GroupControl;
-use crate::frame::versions::SERVICE_VERSION_NAME;
-use crate::runtime::admin::client::{AdminClient, AdminError, decode};
-use crate::runtime::admin::members::{ChangeRequest, Members};
+use crate::runtime::admin::client::{AdminClient, AdminError};
+use crate::runtime::admin::members::Members;
+use crate::runtime::admin::protocol::{Addresses, MemberAction, Request, Setting};
 use crate::runtime::admin::upgrade::UpgradeStatus;
 use crate::runtime::environment::Environment;
 use crate::runtime::names::Endpoint;
@@ -66,34 +66,19 @@ pub enum MemberChange {
 }
 
 impl MemberChange {
-    fn request(&self) -> ChangeRequest {
-        let of = |action: &str, node: Option<&NodeId>| ChangeRequest {
-            action: action.to_owned(),
-            node: node.map(|node| node.0.into()),
-            ..ChangeRequest::default()
-        };
-        let at = |data: &Endpoint, control: &Endpoint, request| ChangeRequest {
-            data: Some(data.to_string()),
-            control: Some(control.to_string()),
-            catch_up: Some(control.to_string()),
-            ..request
-        };
-        let ranked =
-            |priority: u8, request| ChangeRequest { priority: Some(priority.into()), ..request };
-        match self {
+    fn action(&self) -> MemberAction {
+        let at = |data, control: Endpoint| Addresses { data, catch_up: control.clone(), control };
+        match self.clone() {
             Self::Add { name, data, control } => {
-                at(data, control, ChangeRequest { name: Some(name.clone()), ..of("add", None) })
+                let (name, at) = (Some(name), at(data, control));
+                MemberAction::Add { node: None, name, priority: None, site: None, at, again: false }
             }
-            Self::Move { node, data, control } => at(data, control, of("address", Some(node))),
-            Self::Promote(node, priority) => ranked(*priority, of("promote", Some(node))),
-            Self::Demote(node) => of("demote", Some(node)),
-            Self::Remove(node) => of("remove", Some(node)),
-            Self::Priority(node, priority) => ranked(*priority, of("priority", Some(node))),
-            Self::Solo(node, after) => ChangeRequest {
-                may: Some(after.is_some()),
-                after_s: after.map(u64::from),
-                ..of("solo", Some(node))
-            },
+            Self::Move { node, data, control } => MemberAction::Move(node, at(data, control)),
+            Self::Promote(node, priority) => MemberAction::Promote(node, priority),
+            Self::Demote(node) => MemberAction::Demote(node),
+            Self::Remove(node) => MemberAction::Remove(node),
+            Self::Priority(node, priority) => MemberAction::Priority(node, priority),
+            Self::Solo(node, after_s) => MemberAction::Solo(node, after_s),
         }
     }
 }
@@ -141,7 +126,7 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Unreachable`] if the node is not running.
     pub fn members(&self) -> Result<Members, AdminError> {
-        decode(&self.admin().ask("members")?)
+        self.admin().ask(&Request::Members)
     }
 
     /// Changes the member list, waits for the commit, and returns the id of the member concerned.
@@ -154,7 +139,7 @@ impl<E: Environment> Engine<E> {
         change: &MemberChange,
         timeout: Duration,
     ) -> Result<NodeId, AdminError> {
-        self.admin().change_member(change.request(), timeout).map(|(node, _)| NodeId(node))
+        self.admin().change_member(change.action(), timeout).map(|(node, _)| NodeId(node))
     }
 
     /// Changes a dynamic setting, and waits up to 10 seconds until this node has applied it:
@@ -164,12 +149,10 @@ impl<E: Environment> Engine<E> {
     /// [`AdminError::Refused`] if the value is invalid.
     pub fn set(&self, control: GroupControl, value: &str) -> Result<(), AdminError> {
         let name = control.name();
-        let parsed = control.parse(value).map_err(|error| {
+        let value = control.parse(value).map_err(|error| {
             AdminError::Refused(format!("{name} {}: {error}", escape::excerpt(value)))
         })?;
-        let wanted = control.text(parsed);
-        let done = |status: &Value| status["controls"][name]["value"] == wanted;
-        self.admin().set(name, &wanted, SET_TIMEOUT, done).map(drop)
+        self.admin().set(Setting { control, value }, SET_TIMEOUT).map(drop)
     }
 
     /// Raises the version of the service's rules, and waits up to 10 seconds until it is in force
@@ -178,8 +161,7 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] until every member can run that version.
     pub fn set_service_version(&self, version: u32) -> Result<(), AdminError> {
-        let done = |status: &Value| status["service_version"]["in_force"] == version;
-        self.admin().set(SERVICE_VERSION_NAME, &version.to_string(), SET_TIMEOUT, done).map(drop)
+        self.admin().set_service_version(version, SET_TIMEOUT).map(drop)
     }
 
     /// Returns the releases of the members and edges, and whether the upgrade is finalized. If the
@@ -207,7 +189,7 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] if a file is invalid. The old keys stay in use.
     pub fn reload_keys(&self) -> Result<(), AdminError> {
-        self.admin().accepted(self.admin().ask("reload-keys")?).map(drop)
+        self.admin().ask::<Value>(&Request::ReloadKeys).map(drop)
     }
 
     /// Asks all members to stop at the same entry, and returns at once. [`Engine::wait`] returns
@@ -216,6 +198,6 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] unless every member responds.
     pub fn stop_group(&self) -> Result<(), AdminError> {
-        self.admin().accepted(self.admin().ask_leader("stop group")?).map(drop)
+        self.admin().ask_leader::<Value>(&Request::StopCluster).map(drop)
     }
 }

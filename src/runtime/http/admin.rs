@@ -6,8 +6,8 @@ use hyper::{Method, StatusCode};
 use super::bridge::{BridgeError, Caller};
 use super::context::Context;
 use super::message::{Request, Response, json};
-use crate::runtime::admin::commands::{answer, invalid, refused};
 use crate::runtime::admin::operators::{Operator, OperatorList};
+use crate::runtime::admin::protocol::{self, Refusal, codec};
 use crate::runtime::telemetry::event_page::EventPage;
 
 const REJECTED: &str = "this node does not accept the operator credential: its secret is unknown \
@@ -18,48 +18,62 @@ const NO_LIST: &str = "this node does not accept the operator credential, becaus
 /// `POST /admin`. The body is one line of the admin protocol.
 pub(super) async fn serve(context: &Context, request: &Request) -> Response {
     if !request.tls {
-        return json(StatusCode::FORBIDDEN, &refused("remote administration needs TLS"));
+        return refuse(
+            StatusCode::FORBIDDEN,
+            &Refusal::declined("remote administration needs TLS"),
+        );
     }
     if request.method != Method::POST {
-        let mut response = json(StatusCode::METHOD_NOT_ALLOWED, &invalid("expected POST"));
+        let mut response =
+            refuse(StatusCode::METHOD_NOT_ALLOWED, &Refusal::invalid("expected POST"));
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
         return response;
     }
     let operator = match authenticate(context, request).await {
         Ok(operator) => operator,
         Err(why) => {
-            let mut response = json(StatusCode::UNAUTHORIZED, &refused(why));
+            let mut response = refuse(StatusCode::UNAUTHORIZED, &Refusal::declined(why));
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             return response;
         }
     };
     let Ok(line) = core::str::from_utf8(&request.body).map(str::trim) else {
-        return json(StatusCode::BAD_REQUEST, &invalid("the command is not UTF-8"));
+        return refuse(StatusCode::BAD_REQUEST, &Refusal::invalid("the command is not UTF-8"));
     };
-    if line == "outage" {
+    let parsed = line.parse();
+    if parsed == Ok(protocol::Request::Outage) {
         let health = context.bridge.vitals.read().outage();
         return json(StatusCode::OK, &serde_json::json!({"health": health}));
     }
     // Read here, so that the control thread does not wait for the disk. Every role may view.
-    if let ("events", cursor) = line.split_once(' ').unwrap_or((line, "")) {
-        let (directory, cursor) = (context.settings.node.data_dir.clone(), cursor.to_owned());
+    if let Ok(protocol::Request::Events(cursor)) = parsed {
+        let (directory, cursor) =
+            (context.settings.node.data_dir.clone(), cursor.unwrap_or_default());
         let read = move || {
             let page = EventPage::read(&directory, &cursor);
             page.map_err(|error| format!("cannot read the events: {error}"))
         };
         let page = context.event_reader.run(read).await;
-        return json(StatusCode::OK, &page.map_or_else(invalid, |page| answer(&page)));
+        return match page {
+            Ok(page) => json(StatusCode::OK, &codec::to_json(&page)),
+            Err(why) => refuse(StatusCode::OK, &Refusal::Invalid(why)),
+        };
     }
     match context.bridge.ask(&caller(&operator, request), line).await {
         Ok(answer) => json(StatusCode::OK, &answer),
-        Err(error @ BridgeError::InvalidLine) => json(StatusCode::BAD_REQUEST, &invalid(error)),
+        Err(error @ BridgeError::InvalidLine) => {
+            refuse(StatusCode::BAD_REQUEST, &Refusal::invalid(error))
+        }
         Err(error) => {
-            let mut answer = invalid(&error);
-            answer["not_run"] =
-                matches!(error, BridgeError::Busy | BridgeError::Unavailable(_)).into();
-            json(StatusCode::SERVICE_UNAVAILABLE, &answer)
+            let may_have_run = !matches!(error, BridgeError::Busy | BridgeError::Unavailable(_));
+            let refusal = Refusal::Unavailable { why: error.to_string(), may_have_run };
+            refuse(StatusCode::SERVICE_UNAVAILABLE, &refusal)
         }
     }
+}
+
+pub(super) fn refuse(status: StatusCode, refusal: &Refusal) -> Response {
+    json(status, &codec::encode_refusal(refusal))
 }
 
 /// The operator whose secret is the request's bearer token. A failure is reported as an event.

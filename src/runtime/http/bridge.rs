@@ -16,8 +16,9 @@ use tokio::time::{sleep, timeout};
 use crate::frame::locations::Assigned;
 use crate::frame::output::StreamName;
 use crate::link::Wake;
-use crate::runtime::admin::commands::Role;
+use crate::runtime::admin::authorization::Role;
 use crate::runtime::admin::members::Members;
+use crate::runtime::admin::protocol::{Request, codec};
 use crate::runtime::admin::status::Status;
 use crate::runtime::admin::vitals::{Phase, Vitals};
 use crate::runtime::security::certificates::Credentials;
@@ -198,11 +199,11 @@ impl Bridge {
         line: &str,
     ) -> Result<Value, BridgeError> {
         let answer = self.ask(caller, line).await?;
-        let Some(number) = answer["relayed"].as_u64() else { return Ok(answer) };
+        let Some(number) = codec::relay_number(&answer) else { return Ok(answer) };
         loop {
             sleep(RELAY_INTERVAL).await;
-            let answer = self.ask(caller, &format!("relayed {number}")).await?;
-            if answer["waits"] != true {
+            let answer = self.ask(caller, &Request::Relayed(number).to_string()).await?;
+            if !codec::is_waiting(&answer) {
                 return Ok(answer);
             }
         }

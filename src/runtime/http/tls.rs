@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
 use super::bridge::Bridge;
-use crate::runtime::admin::commands::NODE_PROTOCOL;
+use crate::runtime::admin::protocol::NODE_PROTOCOL;
 use crate::runtime::security::certificates::{CertificateFileError, WebCertificate};
 use crate::runtime::telemetry::event_sink::EventCode;
 

@@ -219,11 +219,11 @@ fn malformed_admin_commands_are_rejected_without_effect() {
     let engine = open(directory.path());
     engine.execute(b"one", PATIENCE).unwrap();
     for (line, error) in [
-        ("stop grup", "expected `stop [group]`"),
+        ("stop grup", "expected `stop group` or `stop`"),
         ("transfer x", "expected `transfer NODE`"),
         ("frame 1", "expected `frame NODE POSITION`"),
         ("\x1b[2J", r#"unknown command "\x1b[2J""#),
-        ("member {", "invalid member change"),
+        ("member {", "expected `member JSON`"),
         (r#"member {"do":"promote","node":0,"priority":300}"#, "priority must be"),
         (r#"member {"do":"remove","node":65536}"#, "node must be"),
         (r#"member {"do":"add","data":"0.0.0.0:1"}"#, "wildcard"),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::location_views::{Lookup, Ownership, Stored, view};
 use serde_json::{Value, json};
 
@@ -219,7 +220,8 @@ impl Demo<'_> {
     fn shown(&self) -> Lookup<()> {
         let settings = self.leader().and_then(|leader| self.group.settings().nth(leader));
         let socket = settings.map(|settings| &settings.node.admin_socket);
-        let asked = socket.map(|socket| request(socket, &format!("locations location {LOCATION}")));
+        let lookup = Request::Locations(Some("location".into()), Some(LOCATION.into()));
+        let asked = socket.map(|socket| request(socket, &lookup));
         view(&asked.and_then(Result::ok).unwrap_or_default())
     }
 

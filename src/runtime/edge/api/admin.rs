@@ -15,15 +15,16 @@ use super::views::{
     Clients, Incidents, Ledger, Location, LocationList, Ownership, Secret, Stored, to_json, view,
 };
 use crate::runtime::admin::channel::AdminChannel;
+use crate::runtime::admin::protocol::{Request, Route};
 use crate::runtime::edge::net::secret::draw_location_secret;
 use crate::runtime::edge::net::secret::random_id;
 use crate::text::escape;
 
-/// How often it is looked what came of something.
+/// The interval between checks for the result of a change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// A leader without room, or without a quorum, does not keep the order: it is given again.
+/// A leader without log space or without a quorum drops a change, so it is sent again.
 const ORDER_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a change is tried that somebody else was faster with.
+/// The most attempts at a change that conflicts with concurrent ones.
 pub(crate) const TRIES_MAX: u32 = 16;
 
 /// Reads and changes locations, systems and modules through a node's admin socket.
@@ -83,7 +84,8 @@ impl LocationCaller {
     /// # Errors
     /// The node rejects the query or does not respond.
     pub fn locations(&self, which: &str) -> Result<Value, LocationError> {
-        taken(self.node.ask(format!("locations {which}").trim_end())?)
+        let mut words = which.split_whitespace().map(str::to_owned);
+        self.ask(&Request::Locations(words.next(), words.next()), Route::Direct)
     }
 
     /// Returns one record, or JSON null if it does not exist.
@@ -120,7 +122,7 @@ impl LocationCaller {
         };
         let kind = "location";
         let order = location_order(what, (kind, id), self.entry(kind, id)?, Map::new());
-        self.lead(&format!("location {order}"))?;
+        self.ask(&Request::Location(order), Route::Leader)?;
         let begin = Instant::now();
         loop {
             let found = self.find(kind, id)?;
@@ -170,7 +172,7 @@ impl LocationCaller {
         order["set"]["verifier"] = draw_location_secret(file).map_err(failed)?.into();
         self.change(&order, note).inspect_err(|error| {
             if !matches!(error, LocationError::Unsure(_)) {
-                let _ = std::fs::remove_file(file); // nobody will ever know how to check it
+                let _ = std::fs::remove_file(file); // no record has its public key
             }
         })
     }
@@ -213,11 +215,9 @@ impl LocationCaller {
         Ok(view(&self.find(kind, id)?))
     }
 
-    fn lead(&self, order: &str) -> Result<Value, LocationError> {
-        taken(self.node.ask_leader(order)?).map_err(|error| match error {
-            LocationError::Refused(why) => LocationError::Refused(self.node.with_the_leader(&why)),
-            other => other,
-        })
+    fn ask(&self, request: &Request, route: Route) -> Result<Value, LocationError> {
+        let reply = self.node.ask(request, route)?;
+        reply.map_err(|refusal| LocationError::Refused(self.node.explain(&refusal)))
     }
 
     /// Submits a command built by [`location_order`], resending it until its outcome is known.
@@ -236,10 +236,10 @@ impl LocationCaller {
         loop {
             if Instant::now() >= order_at {
                 order_at = Instant::now() + ORDER_INTERVAL;
-                let answer = match self.lead(&format!("location {order}")) {
+                let answer = match self.ask(&Request::Location(order.clone()), Route::Leader) {
                     Ok(answer) => answer,
                     Err(error) if given => {
-                        // It may have come to something in the meantime, by which it is refused now.
+                        // An earlier attempt may have committed, and caused this refusal.
                         return match self
                             .find(kind, id)
                             .map(|found| (change_status(order, &found), found))
@@ -325,13 +325,6 @@ impl LocationCaller {
     }
 }
 
-fn taken(answer: Value) -> Result<Value, LocationError> {
-    match answer["error"].as_str() {
-        Some(why) => Err(LocationError::Refused(why.to_owned())),
-        None => Ok(answer),
-    }
-}
-
 /// Builds a command for [`LocationCaller::change`], with a random ID that makes it idempotent.
 ///
 /// `what` is `create`, `edit` or `remove`. `after` is the entry that last changed the record, or 0
@@ -349,7 +342,7 @@ pub fn location_order(
     order
 }
 
-/// What has come of an order, by what is there.
+/// The result of a change, judging by the current record.
 #[derive(PartialEq, Debug)]
 enum ChangeStatus {
     Open,

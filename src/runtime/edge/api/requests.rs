@@ -16,21 +16,22 @@ use super::views::{
 use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
 use crate::frame::crc::crc32c;
 use crate::frame::locations::STAGES;
+use crate::runtime::admin::protocol::{Refusal, Request, Route};
 use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
 
-/// How often it is looked what came of one.
+/// The interval between checks for the result of a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// The leader ends what takes too long; whoever asks waits so much longer to hear it.
+/// The leader times a request out. The caller waits this much longer for the leader's answer.
 const GRACE: Duration = Duration::from_secs(2);
-/// A node takes no longer order, bytes.
+/// The longest command that surely fits into a line of the admin protocol.
 const ORDER_BYTES_MAX: usize = 4000;
 /// Bytes of a file in one request: in hexadecimal, with its name, they fit.
 const PART_BYTES: usize = 900;
 const _: () = assert!(2 * PART_BYTES + 100 < TASK_TEXT_BYTES_MAX);
-/// Parts that are on their way at once.
+/// The most parts of a file that are in flight at once.
 const PARTS_MAX: usize = 64;
-/// How long it may take to hear how a module is.
+/// How long to wait for a module's status.
 const STATUS_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The outcome of a request to a module.
@@ -179,14 +180,9 @@ impl LocationRequest {
         Self { method: method.into(), ..Self::new(Act::Exec, module, text) }
     }
 
-    /// The order by which it is wanted, with its own `act`, or no more, with [`Act::Cancel`].
-    fn order(&self, act: Act, number: u64, within: Duration) -> String {
+    /// The admin request that starts this one with its own `act`, or cancels it with [`Act::Cancel`].
+    fn order(&self, act: Act, number: u64, within: Duration) -> Request {
         let Self { target, method, text, .. } = self;
-        let word = match act {
-            Act::Part => "part",
-            act if act.only_tells() => "look",
-            _ => "task",
-        };
         let kind = if self.act.is_of_location() { "location" } else { "module" };
         let within = u64::try_from(within.as_millis()).unwrap_or(u64::MAX).max(1);
         let mut order = json!({"act": act.name(), "text": text, "order": number});
@@ -195,7 +191,11 @@ impl LocationRequest {
         if act.has_method() {
             order["method"] = (&**method).into();
         }
-        format!("{word} {order}")
+        match act {
+            Act::Part => Request::Part(order),
+            act if act.only_tells() => Request::Look(order),
+            _ => Request::Task(order),
+        }
     }
 }
 
@@ -230,14 +230,12 @@ impl LocationCaller {
             let refused = |why: &str| Err(RequestEnd::NotDone(why.to_owned()));
             open.push(if self.is_cancelled() {
                 refused(CANCELLED)
-            } else if order.len() > ORDER_BYTES_MAX {
+            } else if order.to_string().len() > ORDER_BYTES_MAX {
                 refused("the argument is too long for one request; pass large data in a file")
             } else {
-                match self.node().ask_leader(&order) {
-                    Ok(answer) => match answer["error"].as_str() {
-                        Some(why) => refused(&self.node().with_the_leader(why)),
-                        None => Ok((number, until)),
-                    },
+                match self.node().ask(&order, Route::Leader) {
+                    Ok(Ok(_)) => Ok((number, until)),
+                    Ok(Err(refusal)) => refused(&self.node().explain(&refusal)),
                     Err(error) if open.is_empty() => return Err(error.into()),
                     Err(error) => Err(RequestEnd::Unknown(error.to_string())),
                 }
@@ -257,17 +255,18 @@ impl LocationCaller {
             .collect())
     }
 
-    /// `recalls` are given as soon as nothing is wanted any more.
-    fn wait(&self, number: u64, until: Instant, recalls: &mut Vec<String>) -> ClientEnd {
+    /// Waits for the result of a task. Sends `recalls` as soon as the caller cancels.
+    fn wait(&self, number: u64, until: Instant, recalls: &mut Vec<Request>) -> ClientEnd {
         loop {
             if self.is_cancelled() {
                 for recall in recalls.drain(..) {
-                    let _ = self.node().ask_leader(&recall); // its end says whether that helped
+                    // The task's result shows whether it was cancelled.
+                    let _ = self.node().ask(&recall, Route::Leader);
                 }
             }
-            match self.node().ask_leader(&format!("tasks {number}")) {
-                Ok(answer) if !answer["end"].is_null() => return ClientEnd::of(&answer["end"]),
-                Ok(answer) if answer["refused"] != true => {}
+            match self.node().ask(&Request::TaskResult(number), Route::Leader) {
+                Ok(Ok(task)) if !task["end"].is_null() => return ClientEnd::of(&task["end"]),
+                Ok(Ok(_) | Err(Refusal::NoAnswer(_) | Refusal::Invalid(_))) => {}
                 _ => return unknown("the leader changed; the request may have been executed"),
             }
             if Instant::now() >= until {
@@ -315,7 +314,8 @@ impl LocationCaller {
     pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
         let modules = self.modules_of("location", location)?;
         let reachable = location.is_empty() || {
-            let reply = self.node().ask_leader(&format!("locations location {location}"))?;
+            let request = Request::Locations(Some("location".into()), Some(location.into()));
+            let reply = self.node().ask(&request, Route::Leader)?.unwrap_or_default();
             let edge = view::<Lookup<()>>(&reply).edge.unwrap_or_default();
             edge.connected || edge.group_acts_with.is_some()
         };
@@ -412,8 +412,7 @@ impl LocationCaller {
         Ok(ends)
     }
 
-    /// Has the log say whether a module is to run. Where others want something of it at the same time they come one after the
-    /// other.
+    /// Records in the log whether a module is to run, and retries after a conflict.
     fn let_run(&self, module: &str, runs: bool) -> Result<(), LocationError> {
         let is_so = || {
             let found = self.lookup::<Module>("module", module);
@@ -425,7 +424,7 @@ impl LocationCaller {
             }
             match self.edit(("module", module), json!({"stopped": !runs})) {
                 Err(LocationError::Refused(_)) if tries < TRIES_MAX => {}
-                // Whose order it was does not matter.
+                // It does not matter who made the change.
                 Err(LocationError::Unsure(_)) if is_so().unwrap_or(false) => break,
                 done => return done.map(drop),
             }
@@ -433,7 +432,7 @@ impl LocationCaller {
         Ok(())
     }
 
-    /// Waits until a module runs, or nothing of it does.
+    /// Waits until a module has started, or has stopped completely.
     fn settle(&self, module: &str, runs: bool, until: Instant) -> ClientEnd {
         let ask = LocationRequest::new(Act::Status, module, "");
         loop {
@@ -466,7 +465,7 @@ fn unknown(why: &str) -> ClientEnd {
     ClientEnd::without_charge(RequestEnd::Unknown(why.to_owned()))
 }
 
-/// How a module is, and by what right that is said.
+/// A module's status, with the authority of the side that reported it.
 fn how(told: &ClientEnd) -> Option<Value> {
     let RequestEnd::Done(text) = &told.end else { return None };
     let (mut how, told): (Map<_, _>, _) = (serde_json::from_str(text).ok()?, told.json());

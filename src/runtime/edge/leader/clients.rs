@@ -61,13 +61,13 @@ impl LocationHandler {
 }
 
 impl LocationHandler {
-    /// Has the log keep where edges serve clients: the next leader tells clients before it hears of the edge.
+    /// Logs the addresses at which edges serve clients, so that a new leader can name them before the edge connects.
     pub(crate) fn keep_places(&mut self, now: Nanos, core: CorePort<'_>) {
         if !self.masters.leads() {
             self.served.clear();
         } else if let Some(order) = self.next_place(now) {
-            // What is refused now is ordered again.
-            self.change_location(core, &order.to_string(), WHO, now);
+            // A refused change is proposed again in a later cycle.
+            let _ = self.change_location(core, &order, WHO, now);
         }
     }
 }

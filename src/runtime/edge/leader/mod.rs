@@ -32,6 +32,7 @@ use crate::frame::locations::{
 };
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::link::ControlLink;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
@@ -53,15 +54,13 @@ enum Act {
     Create,
     Edit,
     Remove,
-    /// It is about who has it.
+    /// Changes the location's owner.
     Want(Wish),
 }
 
 /// Why a `location` command is rejected.
 #[derive(Debug, thiserror::Error)]
 enum CommandError {
-    #[error("the command must be a JSON object: {0}")]
-    Json(#[source] serde_json::Error),
     #[error("unknown action {0:?}")]
     Action(String),
     #[error("unknown kind {0:?}: expected location, system or module")]
@@ -72,7 +71,7 @@ enum CommandError {
     NoOrderId,
     #[error("module settings need feature level {OUTPUT_LEVEL}; upgrade and start every member")]
     FeatureLevel,
-    #[error("this node does not lead")]
+    #[error("{}", Refusal::NotLeader)]
     NotLeader,
     #[error("{0} {1:?} does not exist")]
     Missing(&'static str, RecordId),
@@ -86,18 +85,18 @@ enum CommandError {
     Record(#[from] RecordError),
 }
 
-/// What came of an order.
+/// What a valid `location` command leads to.
 enum Outcome {
-    /// This is to be in the log.
+    /// The record to append, and warnings about it.
     Wanted(Box<Record>, Vec<String>),
-    /// This entry did it.
+    /// This entry has already made the change.
     Done(Sequence),
-    /// The masters are to know it.
+    /// A change of the location's owner.
     Wish(RecordId, Wish),
 }
 
 impl LocationHandler {
-    /// What the log says so far.
+    /// Starts with the records that `state` has applied.
     pub(crate) fn new<S: Service>(state: &State<S>) -> Self {
         Self::of(state.locations().clone())
     }
@@ -125,10 +124,9 @@ impl LocationHandler {
         }
     }
 
-    /// The answer to `locations`, of all, and to `locations KIND ID`.
-    pub(crate) fn json(&self, now: Nanos, what: &str) -> Value {
-        let one =
-            what.split_once(' ').and_then(|(kind, id)| Some((kind_of(kind)?, RecordId::new(id)?)));
+    /// The admin command `locations`: the record of this kind and id, or else all records.
+    pub(crate) fn json(&self, now: Nanos, selected: Option<(&str, &str)>) -> Value {
+        let one = selected.and_then(|(kind, id)| Some((kind_of(kind)?, RecordId::new(id)?)));
         if let Some((kind, id)) = one {
             return to_json(&Lookup {
                 record: self
@@ -142,9 +140,12 @@ impl LocationHandler {
         locations_json(&self.known)
     }
 
-    /// Whether an order is about what belongs to locations, and `is_admin` of each of them. To create or remove a location is
-    /// nobody's as its admin.
-    pub(crate) fn is_administered(&self, order: &str, is_admin: impl Fn(&[&str]) -> bool) -> bool {
+    /// Whether `is_admin` holds for every location that a change touches. A location's admins may not create or remove it.
+    pub(crate) fn is_administered(
+        &self,
+        order: &Value,
+        is_admin: impl Fn(&[&str]) -> bool,
+    ) -> bool {
         let Ok(order) = ChangeCommand::read(order) else { return false };
         let owner = |key: &str| order.set.get(key).and_then(Value::as_str).and_then(RecordId::new);
         let now = self.known.find(order.kind, &order.id).map(|kept| kept.record);
@@ -174,10 +175,9 @@ impl LocationHandler {
         !touched.is_empty() && touched.iter().all(administers)
     }
 
-    /// The same of what is wanted of a module or a repository.
-    pub(crate) fn may_ask(&self, order: &str, is_admin: impl Fn(&[&str]) -> bool) -> bool {
-        let order: Value = serde_json::from_str(order).unwrap_or_default();
-        let location = self.location_of_order(&order);
+    /// Whether `is_admin` holds for the location of a task.
+    pub(crate) fn may_ask(&self, order: &Value, is_admin: impl Fn(&[&str]) -> bool) -> bool {
+        let location = self.location_of_order(order);
         location.is_some_and(|id| self.administers(&id, &is_admin))
     }
 
@@ -189,7 +189,7 @@ impl LocationHandler {
         })
     }
 
-    fn decide(&self, order: &str, who: &str, leads: bool) -> Result<Outcome, CommandError> {
+    fn decide(&self, order: &Value, who: &str, leads: bool) -> Result<Outcome, CommandError> {
         let order = ChangeCommand::read(order)?;
         let (kind, name) = (order.kind, order.id);
         let found = self.known.find(kind, &order.id);
@@ -232,8 +232,7 @@ impl LocationHandler {
 }
 
 impl ChangeCommand {
-    fn read(text: &str) -> Result<Self, CommandError> {
-        let order: Value = serde_json::from_str(text).map_err(CommandError::Json)?;
+    fn read(order: &Value) -> Result<Self, CommandError> {
         let word = |key: &str| order[key].as_str().unwrap_or_default();
         let act = match word("do") {
             "create" => Act::Create,
@@ -267,33 +266,34 @@ fn kind_of(name: &str) -> Option<RecordKind> {
 }
 
 impl LocationHandler {
-    /// `location {…}`: whether it was asked for, or is done already.
+    /// The admin command `location`.
     pub(crate) fn change_location(
         &mut self,
         core: CorePort<'_>,
-        order: &str,
+        order: &Value,
         who: &str,
         now: Nanos,
-    ) -> Value {
+    ) -> Answer {
         match self.decide(order, who, core.leads) {
             Ok(Outcome::Wish(id, wish)) => self.want(now, &id, wish, who),
-            Ok(Outcome::Done(entry)) => json!({"entry": entry.0}),
+            Ok(Outcome::Done(entry)) => Ok(Response::LocationChanged(entry)),
             Ok(Outcome::Wanted(record, _))
                 if record.module_settings().is_some() && core.feature_level < OUTPUT_LEVEL =>
             {
-                json!({"error": CommandError::FeatureLevel.to_string(), "refused": true})
+                Err(Refusal::declined(CommandError::FeatureLevel))
             }
             Ok(Outcome::Wanted(record, mut warnings)) => {
                 warnings.extend(self.settings_warning(&record));
-                // One is under way at most; what is not taken is ordered again.
+                // The core takes one record at a time. The caller repeats a change that it drops.
                 core.propose(&record);
-                json!({"asked": true, "warnings": warnings})
+                Ok(Response::LocationProposed { warnings })
             }
-            Err(why) => json!({"error": why.to_string(), "refused": true}),
+            Err(CommandError::NotLeader) => Err(Refusal::NotLeader),
+            Err(why) => Err(Refusal::declined(why)),
         }
     }
 
-    /// Takes what the core tells of them, and writes down who changed what.
+    /// Takes the records that the core has applied, and reports who changed each.
     pub(crate) fn take_locations(
         &mut self,
         now: Nanos,
@@ -307,7 +307,7 @@ impl LocationHandler {
             self.masters.see(now, place, &kept);
             report_ownership(&before, &kept, events);
             if before.sequence == kept.sequence || kept.record.kind() == Some(RecordKind::Ledger) {
-                continue; // only who has it has changed, or who had it
+                continue; // only the owner or the ledger has changed
             }
             self.edited(now, &kept);
             changed = true;
@@ -327,7 +327,7 @@ impl LocationHandler {
             self.has_unassigned = unassigned::exist(&self.known);
             self.spread(now, events);
             self.drive_unassigned(now, events);
-            // One of them may be done, and whoever waits for that has others behind it.
+            // A pending change may have committed, and its client may have more to send.
             self.changes.iter_mut().for_each(|one| one.next = now);
         }
     }
@@ -340,12 +340,12 @@ mod tests {
     use crate::runtime::edge::supervisor::TASKS_MAX;
     use crate::types::{Generation, Leadership, Term, Timestamp};
 
-    /// A desk that leads, and whose orders are done at once.
+    /// A leader's handler whose changes are applied at once.
     struct Fixture(LocationHandler, u64);
 
     impl Fixture {
         fn give(&mut self, order: &Value) -> Result<(), String> {
-            match self.0.decide(&order.to_string(), "ann", true).map_err(|why| why.to_string())? {
+            match self.0.decide(order, "ann", true).map_err(|why| why.to_string())? {
                 Outcome::Wanted(record, _) => {
                     self.1 += 1;
                     self.0.known.apply(&record, Sequence(self.1), Timestamp(0));
@@ -381,7 +381,7 @@ mod tests {
     fn an_admin_changes_a_location_and_what_belongs_to_it_and_nothing_else() {
         let handler = handler().0;
         let may = |act, kind, id, set| {
-            let order = order(act, kind, id, 1, set).to_string();
+            let order = order(act, kind, id, 1, set);
             handler.is_administered(&order, |admins| admins.contains(&"ann"))
         };
         assert!(may("edit", "location", "london", json!({"timeout": "30s"})));
@@ -416,11 +416,8 @@ mod tests {
         let late = order("edit", "location", "paris", 1, json!({"name": "Nice"}));
         let why = handler.give(&late).expect_err("decided on an older state");
         assert!(why.contains("changed meanwhile, by entry 6"), "{why}");
-        let elsewhere = handler.0.decide(
-            &order("remove", "location", "paris", 6, json!({})).to_string(),
-            "",
-            false,
-        );
+        let elsewhere =
+            handler.0.decide(&order("remove", "location", "paris", 6, json!({})), "", false);
         assert_eq!(
             elsewhere.err().map(|why| why.to_string()).as_deref(),
             Some("this node does not lead")
@@ -484,16 +481,16 @@ mod tests {
             let module = format!("m{}", (number - 1) / CALLS_MAX);
             let mut order = json!({"module": module, "method": "dim", "text": "{}"});
             (order["order"], order["within_ms"]) = (number.into(), 1000.into());
-            handler.task(Nanos(second * Nanos::SECOND), "task", &order.to_string())
+            handler.task(Nanos(second * Nanos::SECOND), "task", &order)
         };
         for number in 1..=TASKS_MAX {
-            assert_eq!(ask(&mut handler, 0, number), json!({"asked": true}), "{number}");
+            assert!(ask(&mut handler, 0, number).is_ok(), "{number}");
         }
         // Nobody takes them, and that is known for a minute after their time.
         for (second, has_room) in [(0, false), (2, false), (61, false), (63, true)] {
             handler.look_at_tasks(Nanos(second * Nanos::SECOND));
             let answer = ask(&mut handler, second, TASKS_MAX + 1);
-            assert_eq!(answer["asked"] == true, has_room, "{second} s: {answer}");
+            assert_eq!(answer.is_ok(), has_room, "{second} s: {answer:?}");
         }
     }
 }

@@ -6,17 +6,18 @@ use serde_json::{Value, json};
 use super::state::{CorePort, LocationHandler, PendingChange};
 use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, Told};
 use crate::frame::locations::{RecordId, RecordKind};
+use crate::runtime::admin::protocol::{self, Refusal, codec};
 use crate::runtime::edge::api::fields::fields_of;
 use crate::runtime::edge::net::listener::ListenerCommand;
 use crate::runtime::edge::net::listener::reject_revoked;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
-/// What the log has not taken after so long is ordered again, ns.
+/// A change that has not committed after this time is proposed again, ns.
 const AGAIN_NS: u64 = 20 * Nanos::MILLISECOND;
 
 impl LocationHandler {
-    /// A client wants it, or an edge that has kept it.
+    /// Takes a change from a client of a location, or from an edge that has queued it.
     pub(crate) fn change_module(
         &mut self,
         now: Nanos,
@@ -34,7 +35,7 @@ impl LocationHandler {
                 .for_each(|order| self.order(order));
         }
         if is_edge {
-            // It says one after the other, and what it says again is the same.
+            // An edge sends one change at a time, so this one replaces or repeats its last.
             self.changes.retain(|one| one.link != link);
         } else if self.changes.len() >= JOURNAL_MAX {
             let told = Told::untaken("too many changes in progress; retry later");
@@ -47,7 +48,7 @@ impl LocationHandler {
         self.order(ListenerCommand::Answer(link, Response { id, result }));
     }
 
-    /// As an operator would order it.
+    /// The change as an argument of the admin command `location`.
     fn order_of(&self, location: RecordId, change: &Change) -> Result<Value, String> {
         let found = self.known.find(RecordKind::Module, &change.target);
         let is_own = self.location_of(&change.target) == Some(location);
@@ -68,7 +69,7 @@ impl LocationHandler {
 }
 
 impl LocationHandler {
-    /// Goes on with what is under way.
+    /// Advances the pending changes.
     pub(crate) fn look_at_changes(
         &mut self,
         now: Nanos,
@@ -92,7 +93,7 @@ impl LocationHandler {
         }
     }
 
-    /// None: it is on its way into the log.
+    /// Returns `None` while the change has not committed.
     fn change_now(
         &mut self,
         now: Nanos,
@@ -103,14 +104,19 @@ impl LocationHandler {
         let PendingChange { location, change, .. } = one;
         let who = format!("{} at {location}", change.by);
         let answer = match self.order_of(*location, change) {
-            Ok(order) => self.change_location(core, &order.to_string(), &who, now),
-            Err(why) => json!({"error": why}),
+            Ok(order) => self.change_location(core, &order, &who, now),
+            Err(why) => Err(Refusal::Invalid(why)),
         };
-        if let Some(why) = answer["error"].as_str() {
-            let order = format!("module {} {}", change.target, change.fields);
-            events.order(&who, &order, &answer);
-            return Some(TaskEnd::Untaken(why.to_owned()));
+        match answer {
+            Ok(protocol::Response::LocationChanged(entry)) => {
+                Some(TaskEnd::Done(format!("entry {entry}")))
+            }
+            Ok(_) => None,
+            Err(refusal) => {
+                let order = format!("module {} {}", change.target, change.fields);
+                events.order(&who, &order, &codec::encode_refusal(&refusal));
+                Some(TaskEnd::Untaken(refusal.to_string()))
+            }
         }
-        answer["entry"].as_u64().map(|entry| TaskEnd::Done(format!("entry {entry}")))
     }
 }

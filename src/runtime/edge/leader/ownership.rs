@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::state::{CorePort, LocationHandler};
 use crate::edge::{LinkId, MastersOutput, Side, Window, Wish, Word};
@@ -13,6 +13,7 @@ use crate::frame::controls::Who;
 use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
 use crate::io::clock::wall_time;
 use crate::link::ControlLink;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::edge::api::views::{EdgeStatus, LogProgress, ownership};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
 use crate::runtime::security::certificates::Credentials;
@@ -204,10 +205,10 @@ impl LocationHandler {
     }
 
     /// An operator wants something of who has a location.
-    pub(crate) fn want(&mut self, now: Nanos, id: &RecordId, wish: Wish, who: &str) -> Value {
+    pub(crate) fn want(&mut self, now: Nanos, id: &RecordId, wish: Wish, who: &str) -> Answer {
         match self.masters.want(now, id, wish, Who::new(who.as_bytes())) {
-            Ok(()) => json!({"asked": true}),
-            Err(why) => json!({"error": format!("location {id:?}: {why}"), "refused": true}),
+            Ok(()) => Ok(Response::Started),
+            Err(why) => Err(Refusal::Declined(format!("location {id:?}: {why}"))),
         }
     }
 }

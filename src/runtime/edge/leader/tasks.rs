@@ -10,6 +10,7 @@ use crate::edge::{
     Act, Charge, End, Life, LinkId, Response, Served, Task, TaskEnd, Told, is_task_text,
 };
 use crate::frame::locations::{RecordId, RecordKind, is_id};
+use crate::runtime::admin::protocol::{self, Answer, Refusal};
 use crate::runtime::edge::api::requests::ClientEnd;
 use crate::runtime::edge::net::listener::ListenerCommand;
 use crate::runtime::edge::supervisor::TASKS_MAX;
@@ -17,15 +18,15 @@ use crate::runtime::edge::supervisor::response;
 use crate::runtime::edge::supervisor::{CANCELLED, DesiredState, SupervisorCommand};
 use crate::types::Nanos;
 
-/// How long it is known what came of one, ns; and of one that only tells something: whoever listens asks again and again.
+/// How long the result of a task is kept, ns. A read-only task is polled often, so its result is kept less long.
 const KEPT_NS: u64 = 60 * Nanos::SECOND;
 const TOLD_NS: u64 = 5 * Nanos::SECOND;
-/// How often it is looked which are too late, ns.
+/// The interval between checks for expired tasks, ns.
 const LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
-/// How long one may take, ms.
+/// The valid timeouts of a task, ms.
 const WITHIN_MS: core::ops::RangeInclusive<u64> = 1..=3_600_000;
 
-/// The order by which it is wanted: `look` changes nothing, and `part` nothing yet. Neither is written down.
+/// The admin command for an action. `look` changes nothing and `part` nothing yet, so neither is audited.
 const fn order_of(act: Act) -> &'static str {
     match act {
         Act::Part => "part",
@@ -34,7 +35,7 @@ const fn order_of(act: Act) -> &'static str {
     }
 }
 
-/// What an order is about, and whether that is a location.
+/// The module or location that a command names, and whether it is a location.
 fn target_of(order: &Value) -> Option<(RecordId, bool)> {
     let id = |key: &str| RecordId::new(order[key].as_str()?).filter(is_id);
     id("module").map(|id| (id, false)).or_else(|| Some((id("location")?, true)))
@@ -44,7 +45,7 @@ impl Tasks {
     fn end(&mut self, now: Nanos, number: u64, end: End<Told>) {
         if let Some(asked) = self.asked.get_mut(&number).filter(|asked| asked.end.is_none()) {
             let caller = self.callers.remove(&number);
-            // Who is told does not ask for it.
+            // A caller who is sent the result never polls for it.
             let kept_ns = if caller.is_some() { 0 } else { asked.kept_ns };
             self.called.extend(caller.map(|caller| (caller, end.clone())));
             (asked.end, asked.until) =
@@ -52,7 +53,7 @@ impl Tasks {
         }
     }
 
-    /// An edge is there, in this life of it, and this leadership here.
+    /// An edge has connected. `life` identifies its process, and `leadership` the term of this leader.
     pub(crate) fn connected(
         &mut self,
         link: LinkId,
@@ -67,7 +68,7 @@ impl Tasks {
         self.calls.entry(location).or_default().0.connected(life);
     }
 
-    /// That link is no more. What went over it may have been done.
+    /// A connection has closed. The tasks that were sent over it may have run.
     pub(crate) fn broken(&mut self, link: LinkId) {
         let location = self.links.remove(&link);
         let is_linked = |location| self.links.values().any(|other| *other == location);
@@ -92,14 +93,14 @@ impl Tasks {
         }
     }
 
-    /// A module on this node has answered; None: it has ended before.
+    /// A module on this node has answered. `end` is `None` if it exited first.
     pub(crate) fn done_here(&mut self, now: Nanos, number: u64, end: Option<TaskEnd>) {
         let charge = self.asked.get(&number).and_then(|asked| asked.here);
         let end = end.map_or(End::Unknown, |end| End::Answered(Told { end, charge }));
         self.end(now, number, end);
     }
 
-    /// Ends what was to be done until then.
+    /// Ends the tasks whose deadline is not after `until`.
     fn expire(&mut self, now: Nanos, until: Nanos) {
         let mut ends = Vec::new();
         for (calls, numbers) in self.calls.values_mut() {
@@ -117,27 +118,27 @@ impl Tasks {
         }
     }
 
-    /// Forgets what nobody asks for any more.
+    /// Drops the results that have been kept long enough.
     fn forget(&mut self, now: Nanos) {
         self.asked.retain(|_, asked| asked.end.is_none() || now < asked.until);
     }
 
-    /// This node leads no more: it will not hear what comes of them.
+    /// Ends all tasks, because this node is no longer the leader and will not get their results.
     fn resign(&mut self, now: Nanos) {
         self.expire(now, Nanos(u64::MAX));
         (self.calls, self.links) = (BTreeMap::new(), BTreeMap::new());
         self.served = BTreeMap::new();
     }
 
-    /// What came of a task: null while it is not known.
-    pub(crate) fn json(&self, number: &str) -> Value {
-        let asked = number.trim().parse().ok().and_then(|number: u64| self.asked.get(&number));
-        let missing = || json!({"error": "unknown task ID on this node", "refused": true});
-        asked.map_or_else(missing, |asked| json!({"end": asked.end}))
+    /// The admin command `tasks`. `end` is null while the task is open.
+    pub(crate) fn result(&self, number: u64) -> Answer {
+        let unknown = || Refusal::declined("unknown task ID on this node");
+        let asked = self.asked.get(&number).ok_or_else(unknown)?;
+        Ok(protocol::Response::Json(json!({"end": asked.end})))
     }
 }
 
-/// What an order says that is to be done.
+/// The task that a command describes.
 fn task_of(word: &str, order: &Value) -> Result<Task, String> {
     let text = |key: &str| order[key].as_str().unwrap_or_default();
     let name = if order["act"].is_null() { Act::Exec.name() } else { text("act") };
@@ -160,13 +161,10 @@ fn task_of(word: &str, order: &Value) -> Result<Task, String> {
 }
 
 impl LocationHandler {
-    /// `task {…}`, `part {…}`, `look {…}`: something is wanted of a module, or of a location's repository. Ordered again, it is
-    /// not done again.
-    pub(crate) fn task(&mut self, now: Nanos, word: &str, order: &str) -> Value {
-        match self.begin_task(now, word, order) {
-            Ok(()) => json!({"asked": true}),
-            Err(why) => json!({"error": why, "refused": true}),
-        }
+    /// The admin command that `word` names: `task`, `part` or `look`. A repeated task runs only once.
+    pub(crate) fn task(&mut self, now: Nanos, word: &str, order: &Value) -> Answer {
+        self.begin_task(now, word, order).map_err(Refusal::Declined)?;
+        Ok(protocol::Response::Started)
     }
 
     /// The location of a module.
@@ -175,7 +173,7 @@ impl LocationHandler {
         Some(self.known.find(RecordKind::System, &system)?.record.owner()?.1)
     }
 
-    /// The location of a module, or the one that is meant itself.
+    /// The location that is the target, or that has the target module.
     fn location_of_target(&self, (id, is_location): (RecordId, bool)) -> Option<RecordId> {
         if !is_location {
             return self.location_of(&id);
@@ -183,16 +181,15 @@ impl LocationHandler {
         self.known.find(RecordKind::Location, &id).map(|_| id)
     }
 
-    /// The location that an order is about, or whose module.
+    /// The location of a command's target.
     pub(crate) fn location_of_order(&self, order: &Value) -> Option<RecordId> {
         self.location_of_target(target_of(order)?)
     }
 
-    fn begin_task(&mut self, now: Nanos, word: &str, order: &str) -> Result<(), String> {
-        let order: Value = serde_json::from_str(order).map_err(|why| why.to_string())?;
+    fn begin_task(&mut self, now: Nanos, word: &str, order: &Value) -> Result<(), String> {
         let number = order["order"].as_u64().filter(|number| *number != 0);
         let number = number.ok_or("the command needs a non-zero `order` ID")?;
-        let task = task_of(word, &order)?;
+        let task = task_of(word, order)?;
         if task.act == Act::Cancel {
             return self.cancel_task(now, number, &task);
         }
@@ -204,9 +201,9 @@ impl LocationHandler {
         self.start_task(now, number, task, within)
     }
 
-    /// A task is wanted no more. It ends with what is true of it: it may be done by now.
+    /// Cancels a task. If it has already run, it still ends with its real result.
     fn cancel_task(&mut self, now: Nanos, number: u64, recall: &Task) -> Result<(), String> {
-        // Who may order this was judged by the target that the order names.
+        // The caller was authorized for the target that the command names.
         let asked = self.tasks.asked.get(&number).filter(|asked| asked.target == recall.target);
         let asked = asked.ok_or("unknown task ID on this node")?;
         if let (Some(_), Some(crew)) = (asked.here, &self.crew) {
@@ -223,7 +220,7 @@ impl LocationHandler {
         Ok(())
     }
 
-    /// Has a task done, which is known by this number from now on.
+    /// Starts a task, which `number` identifies from now on.
     pub(crate) fn start_task(
         &mut self,
         now: Nanos,
@@ -232,7 +229,7 @@ impl LocationHandler {
         within_ms: u64,
     ) -> Result<(), String> {
         if !self.masters.leads() {
-            return Err("this node does not lead".into());
+            return Err(Refusal::NotLeader.to_string());
         }
         let is_location = task.act.is_of_location();
         let kind = if is_location { "location" } else { "module" };
@@ -280,7 +277,7 @@ impl LocationHandler {
         Ok(())
     }
 
-    /// Sends what edges are to do, and ends what is too late.
+    /// Sends tasks to the edges, and ends those that have expired.
     pub(crate) fn look_at_tasks(&mut self, now: Nanos) {
         let Some(leadership) = self.masters.incarnation() else {
             self.tasks.resign(now);
@@ -298,7 +295,7 @@ impl LocationHandler {
             while let Some(request) = calls.send() {
                 let order = ListenerCommand::Task(link, leadership, Box::new(request));
                 if !self.door.as_ref().is_some_and(|door| door.order(order)) {
-                    // It comes again, and is asked again.
+                    // The edge reconnects, and then gets the task again.
                     self.tasks.broken(link);
                     self.masters.broken(now, link);
                     break;

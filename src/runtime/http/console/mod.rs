@@ -14,12 +14,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub(crate) use self::state::ConsoleState;
-use super::admin::{authenticate, caller};
+use super::admin::{authenticate, caller, refuse};
 use super::bridge::BridgeError;
 use super::context::Context;
 use super::message::{Request, Response, json, respond, text};
-use crate::runtime::admin::commands::invalid;
 use crate::runtime::admin::operators::Operator;
+use crate::runtime::admin::protocol::Refusal;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -75,7 +75,7 @@ async fn route(context: &Context, request: &Request) -> Response {
     match (name, assets::find(request.path())) {
         (Some(name), _) => match api(context, request, name).await {
             Ok(answer) => json(StatusCode::OK, &answer),
-            Err(Failure(status, why)) => json(status, &invalid(why)),
+            Err(Failure(status, why)) => refuse(status, &Refusal::Invalid(why)),
         },
         (None, Some((content_type, body))) => respond(StatusCode::OK, content_type, body),
         (None, None) => text(StatusCode::NOT_FOUND, "not found"),

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::events::RecentEvents;
-use crate::runtime::admin::commands::{Role, answer};
+use crate::runtime::admin::authorization::Role;
+use crate::runtime::admin::protocol::{Request, Route, codec};
 use crate::runtime::http::bridge::{Bridge, BridgeError, Caller};
 
 /// All browsers share an answer for this long, so their number does not load the group.
@@ -97,16 +98,16 @@ async fn cached<T>(
 impl Survey {
     async fn take(bridge: &Bridge) -> Result<Self, BridgeError> {
         let viewer = viewer();
-        let group = bridge.ask_and_wait(&viewer, "group").await?;
+        let group = bridge.ask_and_wait(&viewer, &Request::Group.to_string()).await?;
         // A leader that has just died must not hold up the page. Only a member that answered has a version.
         let answers = |row: &Value| row["role"] == "leader" && row["version"].is_string();
         let leader = if items(&group["members"]).any(answers) {
-            bridge.ask_and_wait(&viewer, "lead status").await?
+            bridge.ask_and_wait(&viewer, &Route::Leader.line(&Request::Status)).await?
         } else {
             Value::Null
         };
         let sample = bridge.sample().await?;
-        let own = answer(&sample.status);
+        let own = codec::to_json(&sample.status);
 
         let (mut members, mut redacted) = (Vec::new(), Vec::new());
         for row in items(&group["members"]) {
@@ -134,12 +135,13 @@ impl Survey {
 
 async fn locations(bridge: &Bridge) -> Result<Vec<Value>, BridgeError> {
     let viewer = viewer();
-    let records = bridge.ask(&viewer, "locations").await?;
+    let records = bridge.ask(&viewer, &Request::Locations(None, None).to_string()).await?;
     let mut locations: Vec<_> =
         items(&records["locations"]).map(|record| select(record, LOCATION_KEYS)).collect();
     let troubled = locations.iter_mut().filter(|one| one["in_charge"]["incidents"] != 0);
     for location in troubled.take(LEDGERS_MAX) {
-        let line = format!("locations ledger {}", location["id"].as_str().unwrap_or_default());
+        let id = location["id"].as_str().map(str::to_owned);
+        let line = Request::Locations(Some("ledger".to_owned()), id).to_string();
         location["spans"] = bridge.ask(&viewer, &line).await?["record"]["spans"].clone();
     }
     Ok(locations)
@@ -148,8 +150,8 @@ async fn locations(bridge: &Bridge) -> Result<Vec<Value>, BridgeError> {
 /// The cause of a failure can name files, so it needs a login.
 fn without_error_texts(mut member: Value) -> Value {
     for problem in member["problems"].as_array_mut().into_iter().flatten() {
-        if let Some((what, _)) = problem.as_str().and_then(|text| text.split_once(" failed: ")) {
-            *problem = Value::String(format!("{what} failed"));
+        if let Some(text) = problem.as_str() {
+            *problem = codec::without_cause(text).into();
         }
     }
     member

@@ -1,32 +1,39 @@
-//! Authorizes admin commands and dispatches them to the handlers, or forwards them to another node.
+//! Parses and authorizes admin commands, and gives each to its handler or forwards it to another node.
 
 use std::sync::atomic::Ordering;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::admin::exports;
+use super::cluster::recovery::Survivor;
 use super::cluster::settings::ClusterSettings;
-use super::cluster::{membership, service_version, sites, skip, upgrade};
+use super::cluster::{member_request, service_version, sites, skip, upgrade};
+use super::permissions::Sender;
+use super::security::identities;
 use super::storage::disk_health;
 use super::thread::ControlThread;
-use crate::control::election::{Glance, TransferRefusal};
+use crate::control::election::Glance;
 use crate::control::lane::{LaneRequest, RangeRequest};
+use crate::frame::controls::Who;
+use crate::frame::identities::Change;
 use crate::frame::levels::LEVEL_4;
-use crate::io::net::peer::Peer;
+use crate::frame::skip::Resolution;
 use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
-use crate::runtime::admin::authorization::{Condition, Permission};
-use crate::runtime::admin::commands::{
-    Command, NOT_LEADER, Request, answer, invalid, refused, short_name,
-};
+use crate::runtime::admin::authorization::{Condition, Role, short_name};
+use crate::runtime::admin::protocol::codec::{self, Forward};
+use crate::runtime::admin::protocol::response::Transferring;
+use crate::runtime::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
+use crate::runtime::admin::recovery::PlanRequest;
 use crate::runtime::node::catch_up::transport::{Passed, TransferCommand};
+use crate::runtime::security::directory::Contents;
 use crate::runtime::telemetry::stages;
-use crate::text::escape;
 use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
 
 impl ControlThread {
-    /// Answers one line from the admin socket.
-    pub(super) fn answer(&mut self, peer: &Peer, line: &str, now: Nanos) -> Value {
-        self.answer_as(&peer.name(), line, now, |node, request| node.permission(peer, request))
+    /// Answers one line from the admin socket or the HTTP server.
+    pub(super) fn answer(&mut self, sender: Sender<'_>, line: &str, now: Nanos) -> Value {
+        codec::encode(&self.authorize_and_run(sender, line, now))
     }
 
     /// Runs at most one job of the HTTP thread.
@@ -42,10 +49,7 @@ impl ControlThread {
         {
             // A command whose caller was told of a timeout must not run later.
             Some(Job::Command { caller, line, reply }) if !reply.is_closed() => {
-                let answer = self.answer_as(&caller.name, &line, now, |_, request| {
-                    super::permissions::by_role(request, |role| role <= caller.role)
-                });
-                let _ = reply.send(answer);
+                let _ = reply.send(self.answer(Sender::Operator(&caller), &line, now));
             }
             Some(Job::Sample { reply }) if !reply.is_closed() => {
                 let (status, members) =
@@ -65,37 +69,29 @@ impl ControlThread {
         }
     }
 
-    fn answer_as(
-        &mut self,
-        who: &str,
-        line: &str,
-        now: Nanos,
-        permission: impl FnOnce(&Self, &Request<'_>) -> Permission,
-    ) -> Value {
-        let for_leader = line.strip_prefix("lead ");
-        let request = match Request::parse(for_leader.unwrap_or(line)) {
-            Ok(request) => request,
-            Err(answer) => return answer,
-        };
-        let condition = match permission(self, &request) {
-            Ok(condition) => condition,
-            Err(role) => {
-                return self.admin.access.deny(now, who, request.name, role, &mut self.events);
+    fn authorize_and_run(&mut self, sender: Sender<'_>, line: &str, now: Nanos) -> Answer {
+        let (who, (route, line)) = (&sender.name(), Route::split(line));
+        let request: Request = match (line.parse(), Form::of(line)) {
+            (Ok(request), _) => request,
+            (Err(unknown), None) => return Err(unknown),
+            (Err(_), Some(form)) if !self.has_role(sender, form.role) => {
+                return self.deny(who, form, form.role, now);
             }
+            (Err(malformed), Some(form)) => return self.audit(form, who, line, Err(malformed)),
         };
-        if for_leader.is_none() || !request.is_for_leader() || self.controller.election().leads() {
-            return self.decide(&request, condition.as_ref(), who, now);
+        let form = request.form();
+        let call = match self.permission(sender, &request) {
+            Ok(condition) => Forward { who, line, condition },
+            Err(role) => return self.deny(who, form, role, now),
+        };
+        if route == Route::Direct
+            || form.scope == Scope::Local
+            || self.controller.election().leads()
+        {
+            return self.run_here(request, &call, now);
         }
-        let answer = match condition {
-            None => self.forward_to_leader(who, request.line, now),
-            Some(condition) if self.controller.levels().in_use() >= LEVEL_4 => {
-                self.forward_to_leader(who, &format!("{}\n{}", request.line, json!(condition)), now)
-            }
-            Some(_) => refused(format!(
-                "below feature level 4 only the leader can authorize this command, and {NOT_LEADER}"
-            )),
-        };
-        self.audit(&request, who, answer)
+        let answer = self.forward_to_leader(&call, now);
+        self.audit(form, who, line, answer)
     }
 
     /// Runs the commands that other nodes forwarded, and stores the answers to those that this node forwarded.
@@ -103,8 +99,7 @@ impl ControlThread {
         while let Some(passed) = self.catch_up.passed() {
             match passed {
                 Passed::Order { from, number, text } => {
-                    let (who, line) = text.split_once('\n').unwrap_or(("somebody", &text));
-                    let answer = self.answer_forwarded(&format!("{who} at node {from}"), line, now);
+                    let answer = codec::encode(&self.run_forwarded(from, &text, now));
                     let reply = TransferCommand::Say(from, number, answer.to_string());
                     self.catch_up.order(from, reply);
                 }
@@ -116,123 +111,159 @@ impl ControlThread {
         }
     }
 
-    /// The forwarding node has already authorized `who`, apart from a condition on a second line.
-    fn answer_forwarded(&mut self, who: &str, text: &str, now: Nanos) -> Value {
-        let (line, condition) = text.split_once('\n').unwrap_or((text, "null"));
-        let condition: Option<Condition> = match serde_json::from_str(condition) {
-            Ok(condition) => condition,
-            Err(error) => return invalid(format!("invalid forwarded condition: {error}")),
-        };
-        match Request::parse(line) {
-            Ok(request) if request.command == Command::Stages => self.own_stages(request.argument),
-            Ok(request) if request.is_for_leader() => {
-                self.decide(&request, condition.as_ref(), who, now)
-            }
-            Ok(request) => invalid(format!("`{}` cannot be forwarded", request.name)),
-            Err(answer) => answer,
+    /// The forwarding node has already authorized the caller, apart from the condition.
+    fn run_forwarded(&mut self, from: NodeId, text: &str, now: Nanos) -> Answer {
+        let call = Forward::decode(text)?;
+        let request: Request = call.line.parse()?;
+        if request.form().scope == Scope::Local && !matches!(request, Request::OwnStages(..)) {
+            return Err(Refusal::Invalid(format!(
+                "`{}` cannot be forwarded",
+                request.form().name()
+            )));
         }
+        let who = &format!("{} at node {from}", call.who);
+        self.run_here(request, &Forward { who, ..call }, now)
     }
 
-    /// Checks the condition against this node's state, and runs the request.
-    fn decide(
-        &mut self,
-        request: &Request<'_>,
-        condition: Option<&Condition>,
-        who: &str,
-        now: Nanos,
-    ) -> Value {
-        if let Some(role) = condition.and_then(|condition| self.missing_role(request, condition)) {
-            return self.admin.access.deny(now, who, request.name, role, &mut self.events);
+    /// Checks the condition against this node's state, runs the request, and audits it.
+    fn run_here(&mut self, request: Request, call: &Forward<'_>, now: Nanos) -> Answer {
+        let (form, condition) = (request.form(), call.condition.as_ref());
+        if let Some(role) = condition.and_then(|condition| self.missing_role(&request, condition)) {
+            return self.deny(call.who, form, role, now);
         }
-        let answer = match condition {
-            Some(Condition::KeepsDurability) => {
-                ClusterSettings::raise(&mut self.controller, request.argument, short_name(who))
-            }
-            _ => self.execute(request, who, now),
+        let answer = if form.scope == Scope::Leader && !self.controller.election().leads() {
+            Err(Refusal::NotLeader)
+        } else {
+            self.execute(request, call, now)
         };
-        self.audit(request, who, answer)
+        self.audit(form, call.who, call.line, answer)
     }
 
-    fn audit(&mut self, request: &Request<'_>, who: &str, answer: Value) -> Value {
-        if request.is_audited() {
-            self.events.order(who, request.line, &answer);
+    fn deny(&mut self, who: &str, form: Form, needed: Role, now: Nanos) -> Answer {
+        Err(self.admin.access.deny(now, who, form.name(), needed, &mut self.events))
+    }
+
+    /// Completes an answer, and records it if the request can change something.
+    fn audit(&mut self, form: Form, who: &str, line: &str, answer: Answer) -> Answer {
+        let answer = match answer {
+            Err(Refusal::NotLeader) if self.monitor.view.leader().is_none() => {
+                Err(Refusal::NoQuorum)
+            }
+            other => other,
+        };
+        if form.is_audited {
+            self.events.order(who, line, &codec::encode(&answer));
         }
         answer
     }
 
-    fn execute(&mut self, request: &Request<'_>, who: &str, now: Nanos) -> Value {
-        let Request { name, command, argument, .. } = *request;
-        let who = short_name(who);
-        match command {
-            Command::Status => {
-                self.cluster.group_stop.on_status(now, argument);
-                answer(&self.status(now))
+    /// Calls the request's handler. This node leads if the request's scope needs that.
+    fn execute(&mut self, request: Request, call: &Forward<'_>, now: Nanos) -> Answer {
+        let who = short_name(call.who);
+        let (by, controller) = (Who::new(who.as_bytes()), &mut self.controller);
+        let certificates = &self.security.keys.certificates;
+        match request {
+            Request::Status => Ok(Response::Status(Box::new(self.status(now)))),
+            Request::AwaitStop => {
+                self.cluster.group_stop.wait_for_caller(now);
+                self.execute(Request::Status, call, now)
             }
-            Command::Members => answer(&self.cluster.members.status(&self.controller)),
-            Command::Group => {
+            Request::ConfirmStop => {
+                self.cluster.group_stop.release(now);
+                self.execute(Request::Status, call, now)
+            }
+            Request::Members => Ok(Response::Members(self.cluster.members.status(controller))),
+            Request::Group => {
                 let own = self.status(now);
-                self.admin.survey.request(now, own, self.security.has_certificate())
+                Ok(self.admin.survey.request(now, own, self.security.has_certificate()))
             }
-            Command::Export => {
-                self.admin.exports.answer(argument, &self.security.keys.certificates)
+            Request::Sites => Ok(Response::Sites(sites::list(now, controller))),
+            Request::Upgrade => Ok(Response::Upgrade(Box::new(self.upgrade(now).status()))),
+            Request::Relayed(number) => {
+                let survey = self.admin.survey.result(number);
+                survey.map_or_else(|| self.admin.forwarded.answer(now, number), Ok)
             }
-            Command::Member => membership::request(now, argument, &mut self.controller),
-            Command::Sites => sites::list(now, &self.controller),
-            Command::Site => sites::request(now, request.line, &mut self.controller)
-                .unwrap_or_else(|error| error),
-            Command::Locations => self.locations.json(now, argument),
-            Command::Location => {
-                let core = self.core.port(&self.controller);
-                self.locations.change_location(core, argument, who, now)
+            Request::Frame(node, position) => self.request_frame(node, position, now),
+            Request::Stages(node, entry, checksum) => {
+                self.request_stages(who, node, &Request::OwnStages(entry, checksum), now)
             }
-            Command::Tasks => self.locations.tasks.json(argument),
-            Command::Task | Command::Part | Command::Look => {
-                self.locations.task(now, name, argument)
+            Request::OwnStages(entry, checksum) => Ok(self.own_stages(entry, checksum)),
+            Request::ProbeDisk => {
+                Ok(Response::Queued(disk_health::request_probe(&self.storage.activity)))
             }
-            Command::Stop => self.request_stop(argument, who, now),
-            Command::Snapshot => self.storage.snapshots.request(),
-            Command::ProbeDisk => disk_health::request_probe(&self.storage.activity),
-            Command::Set => match service_version::value_in(argument) {
-                Some(value) => service_version::request(&mut self.controller, value, who),
-                None => ClusterSettings::set(&mut self.controller, argument, who),
-            },
-            Command::Skip | Command::Resume => {
-                skip::request(&mut self.controller, command == Command::Skip, argument, who)
+            Request::Events(_) | Request::Outage => {
+                Err(Refusal::invalid("only the HTTP server answers this command"))
             }
-            Command::Recover => self.recover(argument, who, now),
-            Command::ReloadKeys => self.security.keys.reload(&mut self.events),
-            Command::StepDown => transfer_answer(self.controller.step_down(now)),
-            Command::Transfer => match argument.trim().parse().map(NodeId) {
-                Ok(node) if self.controller.overwrite().never_leads(node) => refused(format!(
-                    "node {node} runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader"
-                )),
-                Ok(node) => transfer_answer(self.controller.transfer(now, node).map(|()| node)),
-                Err(_) => usage("transfer NODE", argument),
-            },
-            Command::Identities => {
-                self.security.identities.view(argument).unwrap_or_else(|error| error)
+
+            Request::ExportConfiguration => Ok(self.admin.exports.configuration()),
+            Request::ExportTrust => exports::trust(certificates),
+            Request::ExportGuardKey(location) => self.admin.exports.guard_key(location),
+            Request::Snapshot => Ok(Response::Queued(self.storage.snapshots.request())),
+            Request::ReloadKeys => self.security.keys.reload(&mut self.events),
+            Request::StopCluster => self.cluster.group_stop.request(now, by, controller),
+            Request::Stop => {
+                self.stop.store(true, Ordering::Release);
+                Ok(Response::Stopping)
             }
-            Command::Credential => {
-                self.security.identities.derive(argument).unwrap_or_else(|error| error)
+
+            Request::StepDown => {
+                controller.step_down(now).map(transferring).map_err(Refusal::declined)
             }
-            Command::Identity => {
-                let node =
-                    (self.controller.election().leads(), self.controller.levels().in_force());
-                let answer = self.security.identities.request((argument, who), node, &self.core);
-                answer.unwrap_or_else(|error| error)
+            Request::Transfer(to) => self.transfer(to, now),
+            Request::Member(change) => member_request::request(now, &change, controller),
+            Request::SetServiceVersion(version) => {
+                service_version::request(controller, version, by)
             }
-            Command::Relayed => self
-                .admin
-                .survey
-                .result(argument)
-                .unwrap_or_else(|| self.admin.forwarded.answer(now, argument)),
-            Command::Upgrade => answer(&self.upgrade(now).status()),
-            Command::FinalizeUpgrade => match self.upgrade(now).may_finalize() {
-                Ok(is_needed) => upgrade::finalize(&mut self.controller, is_needed),
-                Err(refusal) => refusal,
-            },
-            Command::Frame => self.request_frame(argument, now),
-            Command::Stages => self.request_stages(who, argument, now),
+            Request::Set(setting) => {
+                let may_lower = call.condition != Some(Condition::KeepsDurability);
+                ClusterSettings::set(controller, setting, may_lower, by)
+            }
+            Request::FinalizeUpgrade => {
+                let is_needed = self.upgrade(now).may_finalize()?;
+                upgrade::finalize(&mut self.controller, is_needed)
+            }
+            Request::Skip(entry) => skip::request(controller, Resolution { entry, skip: true }, by),
+            Request::Resume(entry) => {
+                skip::request(controller, Resolution { entry, skip: false }, by)
+            }
+            Request::SwitchSite(site) => sites::switch(now, site, controller),
+            Request::RenameSite(old, new) => sites::rename(now, old, new, controller),
+            Request::RejoinSite(site) => sites::rejoin(now, site, controller),
+
+            Request::PlanRecovery(request) => self.plan_recovery(request, false, now),
+            Request::PlanTakeOver(request) => self.plan_recovery(request, true, now),
+            Request::ConfirmRecovery(token) => {
+                self.cluster.recovery.confirm(now, &token, who, controller)
+            }
+            Request::RecoveryResult => Ok(Response::RecoveryResult(self.cluster.recovery.result())),
+
+            Request::ListIdentities(after) => Ok(self.security.identities.list(after)),
+            Request::ShowIdentity(name, owner) => Ok(self.security.identities.show(name, owner)),
+            Request::DeriveCredential(name) => self.security.identities.derive(name),
+            Request::Issue(name, id, key) => {
+                self.change_identity(by, &|all| identities::issue(all, name, id, key))
+            }
+            Request::Replace(name, id, key) => {
+                self.change_identity(by, &|all| identities::replace(all, name, id, key))
+            }
+            Request::Revoke(name) => self.change_identity(by, &|all| identities::revoke(all, name)),
+            Request::Grant(name, owner) => {
+                self.change_identity(by, &|all| identities::grant(all, name, owner))
+            }
+            Request::Withdraw(name, owner) => {
+                self.change_identity(by, &|all| identities::withdraw(all, name, owner))
+            }
+
+            Request::Locations(kind, id) => {
+                Ok(Response::Json(self.locations.json(now, kind.as_deref().zip(id.as_deref()))))
+            }
+            Request::Location(change) => {
+                self.locations.change_location(self.core.port(controller), &change, who, now)
+            }
+            Request::Task(ref task) | Request::Part(ref task) | Request::Look(ref task) => {
+                self.locations.task(now, request.form().name(), task)
+            }
+            Request::TaskResult(number) => self.locations.tasks.result(number),
         }
     }
 
@@ -246,89 +277,76 @@ impl ControlThread {
         }
     }
 
-    fn recover(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
-        let words = self.shared.words();
-        let last = Glance::of(words).recency.last;
-        let astray = self.storage.disk.state().is_some_and(|state| state.is_astray(last));
-        let node = (words, &self.cluster.members.addresses, astray);
-        let answer =
-            self.cluster.recovery.request(now, (argument, who), &mut self.controller, node);
-        answer.unwrap_or_else(|error| error)
-    }
-
-    fn request_stop(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
-        match argument {
-            "" => {
-                self.stop.store(true, Ordering::Release);
-                json!({"stopping": true})
-            }
-            "group" => self.cluster.group_stop.request(now, who, &mut self.controller),
-            _ => usage("stop [group]", argument),
+    fn transfer(&mut self, to: NodeId, now: Nanos) -> Answer {
+        if self.controller.overwrite().never_leads(to) {
+            return Err(Refusal::Declined(format!(
+                "node {to} runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader"
+            )));
         }
+        self.controller.transfer(now, to).map(|()| transferring(to)).map_err(Refusal::declined)
     }
 
-    fn forward_to_leader(&mut self, who: &str, line: &str, now: Nanos) -> Value {
+    fn plan_recovery(&mut self, request: PlanRequest, is_take_over: bool, now: Nanos) -> Answer {
+        let (words, addresses) = (self.shared.words(), &self.cluster.members.addresses);
+        let last = Glance::of(words).recency.last;
+        let is_astray = self.storage.disk.state().is_some_and(|state| state.is_astray(last));
+        let node = Survivor { controller: &mut self.controller, words, addresses, is_astray };
+        self.cluster.recovery.plan(now, request, is_take_over, node)
+    }
+
+    fn change_identity(
+        &self,
+        by: Who,
+        check: &dyn Fn(&Contents) -> Result<Change, Refusal>,
+    ) -> Answer {
+        self.security.identities.propose(check, by, self.controller.levels().in_force(), &self.core)
+    }
+
+    fn forward_to_leader(&mut self, call: &Forward<'_>, now: Nanos) -> Answer {
+        if call.condition.is_some() && self.controller.levels().in_use() < LEVEL_4 {
+            return Err(Refusal::OnlyLeaderAuthorizes);
+        }
         if self.controller.is_removed() {
-            return refused("this node was removed from the group");
+            return Err(Refusal::declined("this node was removed from the group"));
         }
         // Without certificates the leader cannot tell who forwards a command.
-        match self.monitor.view.leader().filter(|_| self.security.has_certificate()) {
-            Some(leader) => self.forward(leader, who, line, now),
-            None => refused(NOT_LEADER),
-        }
+        let leader = self.monitor.view.leader().filter(|_| self.security.has_certificate());
+        Ok(self.forward(leader.ok_or(Refusal::NotLeader)?, call, now))
     }
 
-    /// Sends a command to another node. The answer holds the number to pass to `relayed`.
-    fn forward(&mut self, to: NodeId, who: &str, line: &str, now: Nanos) -> Value {
+    fn forward(&mut self, to: NodeId, call: &Forward<'_>, now: Nanos) -> Response {
         let number = self.admin.forwarded.begin(now, to);
-        self.catch_up.order(to, TransferCommand::PassOn(to, number, format!("{who}\n{line}")));
-        json!({"relayed": number})
+        self.catch_up.order(to, TransferCommand::PassOn(to, number, call.encode()));
+        Response::Relayed(number)
     }
 
     /// Asks another node for the header of its committed frame at a position.
-    fn request_frame(&mut self, argument: &str, now: Nanos) -> Value {
-        let Some((node, from)) = pair(argument).filter(|(_, position)| *position < LOG_MAX) else {
-            return usage("frame NODE POSITION", argument);
-        };
-        let (node, from) = (NodeId(node), Position(from));
+    fn request_frame(&mut self, node: NodeId, from: Position, now: Nanos) -> Answer {
+        if from.0 >= LOG_MAX {
+            return Err(Refusal::Invalid(format!("position {from} is not below {LOG_MAX}")));
+        }
         let number = self.admin.forwarded.begin(now, node);
         let to = from.plus(FRAME_HEADER_BYTES as u64);
         let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
         self.catch_up.order(node, TransferCommand::Ask(node, LaneRequest::Range(range)));
-        json!({"relayed": number})
+        Ok(Response::Relayed(number))
     }
 
     /// Asks another node for the latency trace of an entry.
-    fn request_stages(&mut self, who: &str, argument: &str, now: Nanos) -> Value {
-        let Some((node, entry)) = pair::<u16, String>(argument) else {
-            return usage("stages NODE ENTRY CHECKSUM", argument);
-        };
+    fn request_stages(&mut self, who: &str, node: NodeId, request: &Request, now: Nanos) -> Answer {
         if !self.security.has_certificate() {
-            return invalid("asking another node requires certificates; set keys.certificate");
+            let why = "asking another node requires certificates; set keys.certificate";
+            return Err(Refusal::invalid(why));
         }
-        self.forward(NodeId(node), who, &format!("stages {entry}"), now)
+        Ok(self.forward(node, &Forward { who, line: &request.to_string(), condition: None }, now))
     }
 
-    fn own_stages(&self, argument: &str) -> Value {
-        let Some((sequence, chain)) = pair(argument) else {
-            return usage("stages NODE ENTRY CHECKSUM", argument);
-        };
+    fn own_stages(&self, entry: Sequence, checksum: Chain) -> Response {
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
-        let values = self.shared.words().values();
-        stages::told(&layout, &values, Sequence(sequence), Chain(chain)).into()
+        Response::Json(stages::told(&layout, &self.shared.words().values(), entry, checksum).into())
     }
 }
 
-/// Parses the first word and the rest.
-fn pair<A: core::str::FromStr, B: core::str::FromStr>(argument: &str) -> Option<(A, B)> {
-    let (first, rest) = argument.split_once(' ')?;
-    Some((first.parse().ok()?, rest.parse().ok()?))
-}
-
-fn usage(form: &str, argument: &str) -> Value {
-    invalid(format!("invalid argument {}; expected `{form}`", escape::quoted(argument)))
-}
-
-fn transfer_answer(started: Result<NodeId, TransferRefusal>) -> Value {
-    started.map_or_else(refused, |to| json!({"handing_to": to.0}))
+fn transferring(to: NodeId) -> Response {
+    Response::Transferring(Transferring { handing_to: to.0 })
 }

@@ -21,6 +21,7 @@ use serde_json::json;
 
 use super::cluster::{membership, service_version, upgrade};
 use super::ended::Ended;
+use super::permissions::Sender;
 use super::sources::{ControlPort, Sources};
 use super::storage::restart;
 use super::thread::ControlThread;
@@ -34,6 +35,7 @@ use crate::io::process::cpu::Refused;
 use crate::io::wake::Waker;
 use crate::journal::state::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl, ThreadOf};
+use crate::runtime::admin::protocol::{Request, codec};
 use crate::runtime::admin::vitals::Phase;
 use crate::runtime::node::threads::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::{EventCode, Severity};
@@ -111,7 +113,7 @@ impl ControlThread {
         self.receive_from_catch_up(now);
         self.share_identities();
         self.limit_intake(now);
-        sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
+        sources.serve_admin(|peer, line| self.answer(Sender::User(peer), line, now).to_string());
         self.run_timers(sources, now);
         let stop = self.carry_out(&mut *sources.network);
         #[cfg(feature = "http")]
@@ -198,7 +200,8 @@ impl ControlThread {
         }
         if self.cluster.levels.finalizes_automatically && self.upgrade(now).is_ready() {
             let answer = upgrade::finalize(&mut self.controller, true);
-            self.events.order("node.auto_finalize", "upgrade-finalize", &answer);
+            let line = Request::FinalizeUpgrade.to_string();
+            self.events.order("node.auto_finalize", &line, &codec::encode(&answer));
         }
     }
 

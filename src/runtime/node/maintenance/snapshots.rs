@@ -22,7 +22,8 @@ use crate::journal::repair::scrub::trouble_in;
 use crate::journal::snapshot::Stamp;
 use crate::link::{Shared, ThreadOf};
 use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
-use crate::runtime::admin::commands::answer;
+use crate::runtime::admin::protocol::codec::to_json;
+use crate::runtime::admin::protocol::response::Queued;
 use crate::runtime::admin::status::{Snapshot, Snapshots};
 use crate::runtime::config::SnapshotSettings;
 use crate::runtime::erased::{AnyDisk, AnyService};
@@ -261,10 +262,10 @@ impl<'a> Pace<'a> {
 
 impl SnapshotHandler {
     /// The admin command `snapshot`. The status reports the returned number as `answered` when the request is done.
-    pub(crate) fn request(&self) -> Value {
+    pub(crate) fn request(&self) -> Queued {
         let request = self.asked.fetch_add(1, Ordering::AcqRel) + 1;
         self.waker.wake();
-        json!({"request": request})
+        Queued { request }
     }
 
     /// Publishes the worker's reports.
@@ -318,7 +319,7 @@ fn summary(stamp: &Stamp) -> Snapshot {
 
 /// The fields of an event about a snapshot.
 pub(crate) fn snapshot_fields(stamp: &Stamp) -> Value {
-    answer(&summary(stamp))
+    to_json(&summary(stamp))
 }
 
 /// A phrase that follows the word "snapshot".

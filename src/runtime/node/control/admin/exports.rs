@@ -2,10 +2,9 @@
 //!
 //! It answers from memory, so that the control thread does not wait for the disk.
 
-use serde_json::{Value, json};
-
-use crate::frame::locations::{RecordId, is_id};
-use crate::runtime::admin::commands::invalid;
+use crate::frame::locations::RecordId;
+use crate::runtime::admin::protocol::response::Exported;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::config::Settings;
 use crate::runtime::edge::guard::GuardKey;
 use crate::runtime::node::control::security::certificates::CertificateHandler;
@@ -23,23 +22,20 @@ impl Exports {
         Self { configuration: settings.explicit_toml(), guard_key }
     }
 
-    /// Answers with the `text` of the file, which is null for a guard key if the node has none.
-    pub(crate) fn answer(&self, argument: &str, certificates: &CertificateHandler) -> Value {
-        let text = match argument.split_once(' ').unwrap_or((argument, "")) {
-            ("configuration", "") => Ok(Some(self.configuration.clone())),
-            ("trust", "") => {
-                let text = certificates.trust_text().map(Some);
-                text.ok_or_else(|| "keys.certificate is not set on this node".to_owned())
-            }
-            ("guard-key", location) => self.guard_key(location),
-            _ => Err("expected `export configuration|trust|guard-key LOCATION`".to_owned()),
-        };
-        text.map_or_else(invalid, |text| json!({"text": text}))
+    pub(crate) fn configuration(&self) -> Response {
+        Response::Exported(Exported { text: Some(self.configuration.clone()) })
     }
 
-    fn guard_key(&self, location: &str) -> Result<Option<String>, String> {
-        let id = RecordId::new(location).filter(is_id).ok_or("invalid location id")?;
-        let Some(key) = self.guard_key.clone() else { return Ok(None) };
-        Ok(Some(key?.of(id)?.text()))
+    pub(crate) fn guard_key(&self, location: RecordId) -> Answer {
+        let key = self.guard_key.clone().map(|all| all?.of(location));
+        let text = key.transpose().map_err(Refusal::Invalid)?.map(|key| key.text());
+        Ok(Response::Exported(Exported { text }))
+    }
+}
+
+pub(crate) fn trust(certificates: &CertificateHandler) -> Answer {
+    match certificates.trust_text() {
+        None => Err(Refusal::invalid("keys.certificate is not set on this node")),
+        text => Ok(Response::Exported(Exported { text })),
     }
 }

@@ -4,15 +4,14 @@
 //! Callers who ask during a survey share its result.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::control::controller::Controller;
 use crate::control::message::FEATURE_LEVEL;
 use crate::io::random::random_u64;
-use crate::runtime::admin::client::decode;
-use crate::runtime::admin::commands::answer;
 use crate::runtime::admin::group::{GroupStatus, Observation};
 use crate::runtime::admin::members::Member;
+use crate::runtime::admin::protocol::codec::{self, Forward};
+use crate::runtime::admin::protocol::{Request, Response};
 use crate::runtime::admin::status::Status;
 use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::catch_up::transport::TransferCommand;
@@ -32,7 +31,7 @@ pub(crate) struct GroupSurvey {
     /// The number of the running survey, or else of the next one.
     number: u64,
     running: Option<Running>,
-    last_table: Value,
+    last_table: GroupStatus,
 }
 
 #[derive(Debug)]
@@ -48,28 +47,29 @@ struct Running {
 impl Default for GroupSurvey {
     fn default() -> Self {
         let first = FIRST_NUMBER + (random_u64() >> 16);
-        Self { first, number: first, running: None, last_table: Value::Null }
+        Self { first, number: first, running: None, last_table: GroupStatus::default() }
     }
 }
 
 impl GroupSurvey {
     /// The admin command `group`. `asks` is whether other nodes accept commands from this one.
-    pub(crate) fn request(&mut self, now: Nanos, own: Status, asks: bool) -> Value {
+    pub(crate) fn request(&mut self, now: Nanos, own: Status, asks: bool) -> Response {
         self.running.get_or_insert_with(|| {
             let others = own.present.iter().filter(|node| asks && **node != own.identity.node);
             let asked = others.map(|node| (NodeId(*node), None)).collect();
             Running { started: now, ask_at: now, own, asks, asked }
         });
-        json!({"relayed": self.number})
+        Response::Relayed(self.number)
     }
 
     /// The admin command `relayed NUMBER`, if the number is a survey's.
-    pub(crate) fn result(&self, number: &str) -> Option<Value> {
-        let number: u64 = number.trim().parse().ok()?;
+    pub(crate) fn result(&self, number: u64) -> Option<Response> {
         if number == self.number && self.running.is_some() {
-            return Some(json!({"waits": true}));
+            return Some(Response::Waiting);
         }
-        (self.first..self.number).contains(&number).then(|| self.last_table.clone())
+        (self.first..self.number)
+            .contains(&number)
+            .then(|| Response::Group(Box::new(self.last_table.clone())))
     }
 
     /// Takes another node's answer, if it belongs to the running survey.
@@ -77,8 +77,9 @@ impl GroupSurvey {
         if let Some(running) = self.running.as_mut().filter(|_| number == self.number)
             && let Some((_, status)) = running.asked.iter_mut().find(|(node, _)| *node == from)
         {
-            *status =
-                serde_json::from_str::<Value>(text).ok().and_then(|answer| decode(&answer).ok());
+            let response =
+                serde_json::from_str(text).ok().and_then(|json| codec::decode(json).ok());
+            *status = response.and_then(|json| serde_json::from_value(json).ok());
         }
     }
 
@@ -94,14 +95,14 @@ impl GroupSurvey {
         let silent = running.asked.iter().filter(|(_, status)| status.is_none());
         let silent: Vec<_> = silent.map(|(node, _)| *node).collect();
         if silent.is_empty() || now.since(running.started) >= TIMEOUT_NS {
-            self.last_table = answer(&running.table(now, controller, members));
+            self.last_table = running.table(now, controller, members);
             (self.running, self.number) = (None, self.number + 1);
         } else if now >= running.ask_at {
             running.ask_at = now.plus(RETRY_NS);
+            let line = &Request::Status.to_string();
+            let text = Forward { who: "group", line, condition: None }.encode();
             for node in silent {
-                let command =
-                    TransferCommand::PassOn(node, self.number, "group\nstatus".to_owned());
-                catch_up.order(node, command);
+                catch_up.order(node, TransferCommand::PassOn(node, self.number, text.clone()));
             }
         }
     }

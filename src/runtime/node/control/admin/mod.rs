@@ -1,6 +1,6 @@
 //! The state that admin commands need for themselves: roles, and answers that other nodes still owe.
 
-mod exports;
+pub(super) mod exports;
 mod group_survey;
 #[cfg(feature = "http")]
 pub(crate) mod http;

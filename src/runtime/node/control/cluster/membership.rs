@@ -1,4 +1,4 @@
-//! The members' addresses, the admin commands `member` and `members`, and the events about the member list.
+//! The members' addresses, the admin command `members`, and the events about the member list.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,25 +8,17 @@ use serde_json::{Value, json};
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
-use super::member_request::validate;
-use super::sites::requested_name;
-use crate::control::changes::{Changes, Fate, Wish};
+use crate::control::changes::{Changes, Fate};
 use crate::control::cluster::feature_level::NAMES_LEVEL;
 use crate::control::controller::{Controller, Input};
-use crate::control::sites::edit::SiteEdit;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::link::{ListInForce, SharedWords, Wake};
-use crate::runtime::admin::commands::{answer, invalid, refused};
-use crate::runtime::admin::members::{
-    ChangeAccepted, ChangeRequest, ChangeState, ChangeStatus, LocatedMember, Member, Members,
-};
+use crate::runtime::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
+use crate::runtime::admin::protocol::codec::to_json;
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::core_link::CoreLink;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Commit, Nanos, NodeId, Position};
-
-/// Longest wait for a change, ms.
-const WAIT_MS_MAX: u64 = 600_000;
 
 /// The members' addresses.
 pub(crate) struct Membership {
@@ -138,53 +130,6 @@ pub(crate) fn adopt(
     }
 }
 
-/// The admin command `member`.
-pub(crate) fn request(now: Nanos, argument: &str, controller: &mut Controller) -> Value {
-    let request: ChangeRequest = match serde_json::from_str(argument) {
-        Ok(request) => request,
-        Err(error) => return invalid(format!("invalid member change: {error}")),
-    };
-    let list = controller.members().list();
-    let (wish, host) = match validate(list, &request) {
-        Ok(change) => change,
-        Err(error) => return invalid(error),
-    };
-    if let Some(node) = controller.follower_needed_as_leader(&wish) {
-        return refused(format!(
-            "this change relies on node {node} as leader, but it runs with \
-             DELTACONTROL_ALWAYS_SLAVE=YES; restart it without that first"
-        ));
-    }
-    let first_name = host.is_some() && list.hosts().next().is_none();
-    if let Some(node) = controller.member_below(NAMES_LEVEL).filter(|_| first_name) {
-        return refused(format!(
-            "node {node} has not reported support for DNS names (feature level 1): start or \
-             upgrade it first, or give an IP address"
-        ));
-    }
-    let site = match wish {
-        Wish::Add { .. } => request.site.as_deref(),
-        Wish::Sites(_) => Some(request.site.as_deref().unwrap_or_default()),
-        _ => None,
-    };
-    let site = match site.map(|text| requested_name(text, controller)).transpose() {
-        Ok(site) => site,
-        Err(answer) => return answer,
-    };
-    let wait_ms = request.wait_ms.unwrap_or(0).min(WAIT_MS_MAX);
-    let changes = controller.members_mut();
-    match changes.ask(now, wish, wait_ms * Nanos::MILLISECOND) {
-        Ok(number) => {
-            changes.set_host(host);
-            if let Some(site) = site {
-                changes.set_site_edit(SiteEdit::Assign(wish.node(), site));
-            }
-            answer(&ChangeAccepted { number, node: wish.node().0 })
-        }
-        Err(why) => refused(why),
-    }
-}
-
 /// The members that have not been removed.
 fn current(list: &MemberList) -> impl Iterator<Item = Member> + '_ {
     Member::all(list).filter(|member| !member.is_removed())
@@ -228,11 +173,11 @@ fn report_changes(own: NodeId, before: &[Member], now: &[Member], events: &mut E
 /// Every entry of a member list as JSON, with DNS names in the addresses.
 #[must_use]
 pub fn members_json(list: &MemberList) -> Vec<Value> {
-    Member::all(list).map(|member| answer(&member)).collect()
+    Member::all(list).map(|member| to_json(&member)).collect()
 }
 
 /// One entry of a member list as JSON. [`members_json`] adds DNS names.
 #[must_use]
 pub fn member_json(member: &ListedMember) -> Value {
-    answer(&Member::new(member, None))
+    to_json(&Member::new(member, None))
 }

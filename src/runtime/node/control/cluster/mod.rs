@@ -5,10 +5,10 @@
 pub(crate) mod address_book;
 mod crash_watch;
 pub(crate) mod feature_level;
-mod member_request;
+pub(super) mod member_request;
 pub(crate) mod membership;
 pub(crate) mod overwrite;
-mod recovery;
+pub(super) mod recovery;
 pub(crate) mod service_version;
 pub(crate) mod settings;
 mod shutdown;

@@ -3,8 +3,6 @@
 
 use std::sync::atomic::Ordering;
 
-use serde_json::{Value, json};
-
 use super::address_book::AddressBook;
 use crate::control::controller::Controller;
 use crate::control::forced_recovery::online::Request;
@@ -14,13 +12,13 @@ use crate::frame::members::ListedMember;
 use crate::io::random::random_u64;
 use crate::limits::NODES_MAX;
 use crate::link::SharedWords;
-use crate::runtime::admin::commands::{answer, invalid, refused};
+use crate::runtime::admin::protocol::response::OfferedPlan;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, Progress, time_text};
 use crate::runtime::config::Settings;
 use crate::runtime::node::recovery::force_new_cluster::SurvivorError;
 use crate::runtime::node::recovery::forced_state::SharedForced;
 use crate::runtime::node::recovery::poll::{PortProbe, check_silent};
-use crate::text::escape;
 use crate::types::{Nanos, NodeId, Timestamp};
 
 /// A plan that nobody has asked for during this time is dropped.
@@ -28,10 +26,20 @@ const HELD_NS: u64 = 10 * Nanos::SECOND;
 
 /// A plan whose silent members are being checked.
 struct HeldPlan {
-    argument: String,
+    request: PlanRequest,
+    is_take_over: bool,
     asked_at: Nanos,
-    answer: Value,
+    plan: OfferedPlan,
     probe: PortProbe,
+}
+
+/// What a plan needs of the node.
+pub(crate) struct Survivor<'a> {
+    pub(crate) controller: &'a mut Controller,
+    pub(crate) words: &'a SharedWords,
+    pub(crate) addresses: &'a AddressBook,
+    /// An earlier recovery was interrupted here.
+    pub(crate) is_astray: bool,
 }
 
 pub(crate) struct RecoveryHandler {
@@ -54,56 +62,60 @@ impl RecoveryHandler {
         }
     }
 
-    /// `recover plan [JSON]`, `recover confirm PLAN` or `recover result`. `astray` says that an
-    /// earlier recovery was interrupted here.
-    pub(crate) fn request(
+    /// The admin commands `recover plan` and `recover take-over`.
+    pub(crate) fn plan(
         &mut self,
         now: Nanos,
-        (argument, who): (&str, &str),
-        controller: &mut Controller,
-        (words, addresses, astray): (&SharedWords, &AddressBook, bool),
-    ) -> Result<Value, Value> {
-        let (step, rest) = argument.split_once(' ').unwrap_or((argument, ""));
-        match (step, rest.trim()) {
-            // The node would stop for the recovery, and could not start again.
-            ("plan" | "take-over" | "confirm", _)
-                if controller.election().disk() >= DiskState::Full =>
-            {
-                Err(refused("this node's disk is full or stalled; free space, or repair the disk"))
-            }
-            ("plan" | "take-over", rest) => {
-                let (request, down) = parse(rest)?;
-                if let Some(held) = self.held.take()
-                    && held.argument == argument
-                    && now.since(held.asked_at) < HELD_NS
-                {
-                    return self.release(now, held);
-                }
-                let plan = if step == "plan" {
-                    controller.plan_recovery(now, request, astray, random_u64())
-                } else if controller.members().list().sites().is_some() {
-                    controller.plan_take_over(now, request, astray, random_u64())
-                } else {
-                    return Err(refused("this group has no sites"));
-                };
-                let Some(plan) = plan.map_err(refused)? else { return Ok(json!({"waits": true})) };
-                let probe = self.check_silent(&plan, &down, addresses).map_err(refused)?;
-                self.state.lock().assumed_down = down;
-                let (argument, answer) = (argument.to_owned(), self.describe(&plan, words));
-                self.release(now, HeldPlan { argument, asked_at: now, answer, probe })
-            }
-            ("confirm", token) => {
-                controller.confirm_recovery(now, token, who).map_err(refused)?;
-                self.state.lock().progress = Progress::Running;
-                Ok(json!({"recovering": true}))
-            }
-            ("result", "") => Ok(answer(&self.state.lock().progress)),
-            _ => Err(invalid(format!(
-                "invalid argument {}; expected `recover plan [JSON]`, `recover take-over [JSON]`, \
-                 `recover confirm PLAN` or `recover result`",
-                escape::quoted(argument)
-            ))),
+        request: PlanRequest,
+        is_take_over: bool,
+        node: Survivor<'_>,
+    ) -> Answer {
+        let Survivor { controller, words, addresses, is_astray } = node;
+        check_disk(controller)?;
+        let required = usize::from(request.required.unwrap_or(1));
+        if !(1..=NODES_MAX).contains(&required) {
+            return Err(Refusal::Invalid(format!(
+                "required must be 1 to {NODES_MAX}, not {required}"
+            )));
         }
+        if let Some(held) = self.held.take()
+            && (&held.request, held.is_take_over) == (&request, is_take_over)
+            && now.since(held.asked_at) < HELD_NS
+        {
+            return self.release(now, held);
+        }
+        let terms = Request { required, overwrite: request.overwrite };
+        let plan = if !is_take_over {
+            controller.plan_recovery(now, terms, is_astray, random_u64())
+        } else if controller.members().list().sites().is_some() {
+            controller.plan_take_over(now, terms, is_astray, random_u64())
+        } else {
+            return Err(Refusal::declined("this group has no sites"));
+        };
+        let Some(plan) = plan.map_err(Refusal::declined)? else { return Ok(Response::Waiting) };
+        let probe =
+            self.check_silent(&plan, &request.down, addresses).map_err(Refusal::declined)?;
+        self.state.lock().assumed_down.clone_from(&request.down);
+        let plan = self.describe(&plan, words);
+        self.release(now, HeldPlan { request, is_take_over, asked_at: now, plan, probe })
+    }
+
+    /// The admin command `recover confirm`.
+    pub(crate) fn confirm(
+        &self,
+        now: Nanos,
+        token: &str,
+        who: &str,
+        controller: &mut Controller,
+    ) -> Answer {
+        check_disk(controller)?;
+        controller.confirm_recovery(now, token, who).map_err(Refusal::declined)?;
+        self.state.lock().progress = Progress::Running;
+        Ok(Response::Recovering)
+    }
+
+    pub(crate) fn result(&self) -> Progress {
+        self.state.lock().progress.clone()
     }
 
     /// Starts the checks that the silent members of a plan are down. The confirmation repeats
@@ -124,15 +136,15 @@ impl RecoveryHandler {
     }
 
     /// Answers with the plan once its checks have passed.
-    fn release(&mut self, now: Nanos, held: HeldPlan) -> Result<Value, Value> {
-        if held.probe.has_passed().map_err(refused)? {
-            return Ok(held.answer);
+    fn release(&mut self, now: Nanos, held: HeldPlan) -> Answer {
+        if held.probe.has_passed().map_err(Refusal::declined)? {
+            return Ok(Response::Plan(Box::new(held.plan)));
         }
         self.held = Some(HeldPlan { asked_at: now, ..held });
-        Ok(json!({"waits": true}))
+        Ok(Response::Waiting)
     }
 
-    fn describe(&self, plan: &survivor::Plan, words: &SharedWords) -> Value {
+    fn describe(&self, plan: &survivor::Plan, words: &SharedWords) -> OfferedPlan {
         let survivor::Plan { token, members, answers, log } = plan;
         let planned = |member: &ListedMember| {
             let reply = answers.iter().find(|(from, _)| *from == member.node());
@@ -149,20 +161,16 @@ impl RecoveryHandler {
             commit: words.commit.load(Ordering::Relaxed),
             members: members.members().map(planned).collect(),
         };
-        let mut reply = answer(&plan);
-        reply["text"] = plan.to_string().into();
-        reply["plan"] = token.as_str().into();
-        reply
+        OfferedPlan { text: plan.to_string(), token: token.as_str().to_owned(), plan }
     }
 }
 
-fn parse(argument: &str) -> Result<(Request, Vec<u16>), Value> {
-    let parsed = serde_json::from_str(if argument.is_empty() { "{}" } else { argument });
-    let PlanRequest { required, overwrite, down } =
-        parsed.map_err(|error| invalid(format!("invalid recovery request: {error}")))?;
-    let required = usize::from(required.unwrap_or(1));
-    if !(1..=NODES_MAX).contains(&required) {
-        return Err(invalid(format!("required must be 1 to {NODES_MAX}, not {required}")));
+/// With a full disk the node would stop for the recovery, and could not start again.
+fn check_disk(controller: &Controller) -> Result<(), Refusal> {
+    let why = "this node's disk is full or stalled; free space, or repair the disk";
+    if controller.election().disk() >= DiskState::Full {
+        Err(Refusal::declined(why))
+    } else {
+        Ok(())
     }
-    Ok((Request { required, overwrite }, down))
 }

@@ -1,35 +1,22 @@
 //! The service version: the admin command that raises it, its part of the status, and its events.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control::controller::Controller;
 use crate::frame::controls::Who;
-use crate::frame::versions::{ApplyStop, SERVICE_VERSION_NAME, VersionRange};
+use crate::frame::versions::{ApplyStop, VersionRange};
 use crate::link::CoreToControl;
-use crate::runtime::admin::commands::{NOT_LEADER, invalid, refused};
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::status;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::text::escape;
 use crate::types::Sequence;
 
-/// The value in the argument of `set`, if the setting is the service version.
-pub(crate) fn value_in(argument: &str) -> Option<&str> {
-    let (name, value) = argument.trim().split_once(' ').unwrap_or((argument.trim(), ""));
-    (name == SERVICE_VERSION_NAME).then(|| value.trim())
-}
-
 /// The admin command `set service-version N`. The status shows when it takes effect.
-pub(crate) fn request(controller: &mut Controller, value: &str, who: &str) -> Value {
-    let Ok(version) = value.parse::<u32>() else {
-        return invalid(format!("{}: expected a version number", escape::quoted(value)));
-    };
-    if !controller.election().leads() {
-        return refused(NOT_LEADER);
-    }
-    match controller.raise_version(version, Who::new(who.as_bytes())) {
-        Ok(()) => json!({"control": SERVICE_VERSION_NAME, "asked": version.to_string()}),
-        Err(refusal) => refused(format!("cannot switch to service version {version}: {refusal}")),
-    }
+pub(crate) fn request(controller: &mut Controller, version: u32, by: Who) -> Answer {
+    let decline =
+        |why| Refusal::Declined(format!("cannot switch to service version {version}: {why}"));
+    controller.raise_version(version, by).map_err(decline)?;
+    Ok(Response::ServiceVersionAccepted(version))
 }
 
 pub(crate) fn report(notification: &CoreToControl, events: &mut EventSink) {

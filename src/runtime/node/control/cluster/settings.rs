@@ -3,17 +3,14 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::control::controller::Controller;
-use crate::control::controls::ControlError;
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::link::{CoreToControl, Durability};
-use crate::runtime::admin::commands::{invalid, refused};
+use crate::runtime::admin::protocol::{Answer, Refusal, Response, Setting};
 use crate::runtime::admin::status::{Control, Controls};
 use crate::service::Service;
 use crate::session::State;
-use crate::text::escape;
 
 /// The current value of each setting, and who set it.
 #[derive(Debug)]
@@ -34,26 +31,19 @@ impl ClusterSettings {
         }
     }
 
-    /// The admin command `set NAME VALUE`. The answer confirms only the request; the status shows when it takes effect.
-    pub(crate) fn set(controller: &mut Controller, argument: &str, who: &str) -> Value {
-        match parse(argument) {
-            Ok((control, value)) => {
-                match controller.set(control, value, Who::new(who.as_bytes())) {
-                    Ok(()) => accepted(control, value),
-                    Err(refusal) => refused(refusal),
-                }
-            }
-            Err((word, error)) => invalid(format!("{}: {error}", escape::quoted(word))),
-        }
-    }
-
-    /// `set durability VALUE` of an operator who may not lower it.
-    pub(crate) fn raise(controller: &mut Controller, argument: &str, who: &str) -> Value {
-        let Some(to) = requested_durability(argument) else {
-            return invalid("expected `set durability VALUE`");
+    /// The admin command `set NAME VALUE`. The status shows when it takes effect. Unless the caller
+    /// `may_lower` the durability, the core drops a change that would.
+    pub(crate) fn set(
+        controller: &mut Controller,
+        setting: Setting,
+        may_lower: bool,
+        by: Who,
+    ) -> Answer {
+        let proposed = match requested_durability(setting) {
+            Some(to) if !may_lower => controller.raise_durability(to, by),
+            _ => controller.set(setting.control, setting.value, by),
         };
-        let raised = controller.raise_durability(to, Who::new(who.as_bytes()));
-        raised.map_or_else(refused, |()| accepted(GroupControl::Durability, to.value()))
+        proposed.map(|()| Response::SettingAccepted(setting)).map_err(|_| Refusal::NotLeader)
     }
 
     /// Whether an operator has set the durability since the group was bootstrapped.
@@ -87,19 +77,7 @@ impl ClusterSettings {
     }
 }
 
-/// Parses `NAME VALUE`. The error comes with the offending word.
-fn parse(argument: &str) -> Result<(GroupControl, u64), (&str, ControlError)> {
-    let (name, value) = argument.trim().split_once(' ').unwrap_or((argument.trim(), ""));
-    let control = GroupControl::of_name(name).map_err(|error| (name, error))?;
-    Ok((control, control.parse(value.trim()).map_err(|error| (value, error))?))
-}
-
-/// The policy that `set` with this argument asks for, if it sets the durability.
-pub(crate) fn requested_durability(argument: &str) -> Option<Durability> {
-    let Ok((GroupControl::Durability, value)) = parse(argument) else { return None };
-    Durability::of_value(value)
-}
-
-fn accepted(control: GroupControl, value: u64) -> Value {
-    json!({"control": control.name(), "asked": control.text(value)})
+/// The policy that a setting asks for, if it is the durability.
+pub(crate) fn requested_durability(setting: Setting) -> Option<Durability> {
+    Durability::of_value(setting.value).filter(|_| setting.control == GroupControl::Durability)
 }

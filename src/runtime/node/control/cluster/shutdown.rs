@@ -4,12 +4,12 @@
 //! proof therefore polls `status stopping`. The leader then stays, and so do its followers, until
 //! the caller has read the result and sent `status stopped`.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control::controller::{ClusterStopRefusal, Controller};
 use crate::control::output::Stop;
 use crate::frame::controls::Who;
-use crate::runtime::admin::commands::{NOT_LEADER, refused};
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::status;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Position, Sequence};
@@ -28,25 +28,31 @@ pub(crate) struct GroupStop {
 }
 
 impl GroupStop {
-    pub(crate) fn request(&mut self, now: Nanos, who: &str, controller: &mut Controller) -> Value {
-        match controller.stop_cluster(now, Who::new(who.as_bytes())) {
+    pub(crate) fn request(&mut self, now: Nanos, by: Who, controller: &mut Controller) -> Answer {
+        match controller.stop_cluster(now, by) {
             Ok(()) => {
                 self.failure = None;
-                json!({"stopping": "group"})
+                Ok(Response::StoppingCluster)
             }
-            Err(ClusterStopRefusal::NotLeader) => refused(NOT_LEADER),
+            Err(ClusterStopRefusal::NotLeader) => Err(Refusal::NotLeader),
             Err(ClusterStopRefusal::Absent(nodes)) => {
-                refused(format!("no response from {}; nothing was stopped", names(&nodes)))
+                let absent = names(&nodes);
+                Err(Refusal::Declined(format!("no response from {absent}; nothing was stopped")))
             }
         }
     }
 
-    /// Handles the argument of the admin command `status`.
-    pub(crate) fn on_status(&mut self, now: Nanos, argument: &str) {
-        match (argument, self.end) {
-            ("stopping", None) => self.awaited_until = now.plus(CALLER_NS),
-            ("stopped", Some(_)) => self.awaited_until = now,
-            _ => {}
+    /// The admin command `status stopping`.
+    pub(crate) fn wait_for_caller(&mut self, now: Nanos) {
+        if self.end.is_none() {
+            self.awaited_until = now.plus(CALLER_NS);
+        }
+    }
+
+    /// The admin command `status stopped`.
+    pub(crate) fn release(&mut self, now: Nanos) {
+        if self.end.is_some() {
+            self.awaited_until = now;
         }
     }
 

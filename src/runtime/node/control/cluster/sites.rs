@@ -10,11 +10,10 @@ use crate::control::sites::edit::SiteEdit;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::members::MemberList;
 use crate::frame::members::sites::{SiteName, Sites};
-use crate::runtime::admin::commands::{NOT_LEADER, answer, invalid, refused};
 use crate::runtime::admin::members::ChangeAccepted;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::sites::{Site, SiteList};
 use crate::runtime::telemetry::event_sink::EventCode;
-use crate::text::escape;
 use crate::types::{Nanos, NodeId};
 
 /// How long a change of the site record may take to commit.
@@ -57,52 +56,53 @@ fn state(list: &MemberList, sites: Sites, site: SiteName, is_switching: bool) ->
     }
 }
 
-pub(crate) fn list(now: Nanos, controller: &Controller) -> Value {
+pub(crate) fn list(now: Nanos, controller: &Controller) -> SiteList {
     let switch = controller.site_switch();
-    answer(&SiteList {
+    SiteList {
         sites: status(now, controller),
         checking: switch.checking().map(|site| site.to_string()),
         refusal: switch.refusal().map(|why| why.to_string()),
-    })
+    }
 }
 
-/// `site switch NAME`, `site rename OLD NEW` or `site-rejoin NAME`.
-pub(crate) fn request(now: Nanos, line: &str, controller: &mut Controller) -> Result<Value, Value> {
-    let name = |text| requested_name(text, controller);
-    let edit = match line.split(' ').collect::<Vec<_>>()[..] {
-        ["site", "switch", text] => {
-            let site = name(text)?;
-            controller.switch_site(now, site).map_err(refused)?;
-            return Ok(json!({"checking": text}));
-        }
-        ["site", "rename", from, to] => SiteEdit::Rename(name(from)?, name(to)?),
-        ["site-rejoin", site] => rejoin(now, name(site)?, controller)?,
-        _ => {
-            return Err(invalid(format!(
-                "invalid command {}; expected `site switch NAME`, `site rename OLD NEW` or \
-                 `site-rejoin NAME`",
-                escape::quoted(line)
-            )));
-        }
-    };
+pub(crate) fn switch(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {
+    check_level(controller)?;
+    controller.switch_site(now, site).map_err(Refusal::declined)?;
+    Ok(Response::CheckingSite(site.to_string()))
+}
+
+pub(crate) fn rename(
+    now: Nanos,
+    old: SiteName,
+    new: SiteName,
+    controller: &mut Controller,
+) -> Answer {
+    propose(now, SiteEdit::Rename(old, new), controller)
+}
+
+fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
+    check_level(controller)?;
     let changes = controller.members_mut();
     let own = changes.own();
-    let number = changes.ask(now, Wish::Sites(own), EDIT_NS).map_err(refused)?;
+    let number = changes.ask(now, Wish::Sites(own), EDIT_NS).map_err(Refusal::declined)?;
     changes.set_site_edit(edit);
-    Ok(answer(&ChangeAccepted { number, node: own.0 }))
+    Ok(Response::ChangeAccepted(ChangeAccepted { number, node: own.0 }))
 }
 
-fn rejoin(now: Nanos, site: SiteName, controller: &Controller) -> Result<SiteEdit, Value> {
+pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {
     let members = controller.members().list().sites().into_iter().flat_map(|all| all.members(site));
-    match members.filter_map(|node| controller.site_progress().compare_history(now, node)).max() {
-        None | Some(Ordering::Less) => Ok(SiteEdit::Rejoin(site)),
-        Some(Ordering::Equal) => Err(refused(format!(
+    let histories =
+        members.filter_map(|node| controller.site_progress().compare_history(now, node));
+    let newest = histories.max();
+    match newest {
+        None | Some(Ordering::Less) => propose(now, SiteEdit::Rejoin(site), controller),
+        Some(Ordering::Equal) => Err(Refusal::Declined(format!(
             "site {site} has a separate history, and either site may have the right one; compare \
              them with `quorate-log info`. If one was started with empty disks, stop it, empty its \
              data directories, and start it again. Otherwise stop both, and run `quorate recover \
              --overwrite` at the one to keep"
         ))),
-        Some(Ordering::Greater) => Err(refused(format!(
+        Some(Ordering::Greater) => Err(Refusal::Declined(format!(
             "site {site} has taken over, and cannot rejoin this history. Run `quorate site \
              rejoin` there for this site; or, to keep this one, stop both sites and run \
              `quorate recover --overwrite` here"
@@ -110,17 +110,10 @@ fn rejoin(now: Nanos, site: SiteName, controller: &Controller) -> Result<SiteEdi
     }
 }
 
-/// Checks a site's name in a request, and that this node can log it.
-pub(crate) fn requested_name(text: &str, controller: &Controller) -> Result<SiteName, Value> {
-    let wrong = || invalid(format!("{}: {}", escape::quoted(text), SiteName::RULE));
-    let name = SiteName::new(text).ok_or_else(wrong)?;
-    if !controller.election().leads() {
-        Err(refused(NOT_LEADER))
-    } else if controller.levels().in_use() < LEVEL_4 {
-        Err(refused("sites need feature level 4; upgrade and start every member first"))
-    } else {
-        Ok(name)
-    }
+/// Fails unless the log can hold sites.
+pub(super) fn check_level(controller: &Controller) -> Result<(), Refusal> {
+    let why = "sites need feature level 4; upgrade and start every member first";
+    if controller.levels().in_use() < LEVEL_4 { Err(Refusal::declined(why)) } else { Ok(()) }
 }
 
 /// The code, text and details of an event about a switch.

@@ -3,13 +3,14 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control::controller::{Controller, Resolved};
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
 use crate::frame::skip::{Resolution, Skipped};
-use crate::runtime::admin::commands::{NOT_LEADER, invalid, refused};
+use crate::runtime::admin::protocol::response::Resolving;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::node::threads::panic_guard::PanicGuard;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Position;
@@ -70,21 +71,12 @@ impl SkipHandler {
 }
 
 /// The admin commands `skip ENTRY` and `resume ENTRY`.
-pub(crate) fn request(controller: &mut Controller, skip: bool, argument: &str, who: &str) -> Value {
-    if !controller.election().leads() {
-        return refused(NOT_LEADER);
-    }
-    let entry = match argument.parse() {
-        Ok(entry) => entry,
-        Err(error) => return invalid(error),
-    };
-    match controller.resolve(Resolution { entry, skip }, Who::new(who.as_bytes())) {
-        Ok(Resolved::Skipped) if !skip => refused("the entry has already been skipped"),
-        Ok(state) => json!({"done": state == Resolved::Skipped}),
-        Err(why) => {
-            let mut answer = refused(why);
-            answer["retry"] = why.may_pass().into();
-            answer
+pub(crate) fn request(controller: &mut Controller, resolution: Resolution, by: Who) -> Answer {
+    match controller.resolve(resolution, by) {
+        Ok(Resolved::Skipped) if !resolution.skip => {
+            Err(Refusal::declined("the entry has already been skipped"))
         }
+        Ok(state) => Ok(Response::Resolving(Resolving { done: state == Resolved::Skipped })),
+        Err(why) => Err(Refusal::CannotSkip { why: why.to_string(), is_temporary: why.may_pass() }),
     }
 }

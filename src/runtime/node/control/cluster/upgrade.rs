@@ -3,16 +3,14 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde_json::{Value, json};
-
 use crate::control::cluster::feature_level::Obstacle;
 use crate::control::controller::Controller;
 use crate::control::message::FEATURE_LEVEL;
 use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::link::{OldClientWords, SharedWords};
-use crate::runtime::admin::commands::{NOT_LEADER, refused};
 use crate::runtime::admin::members::Member;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::status::Upgrade;
 use crate::runtime::admin::upgrade::{
     EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus,
@@ -100,11 +98,9 @@ impl View<'_> {
     }
 
     /// Whether an operator's request to finalize has anything to do; or else the refusal.
-    pub(crate) fn may_finalize(self) -> Result<bool, Value> {
+    pub(crate) fn may_finalize(self) -> Result<bool, Refusal> {
         let state = self.summary().state;
-        if !self.leads() {
-            return Err(refused(NOT_LEADER));
-        } else if matches!(state, UpgradeState::Finalized | UpgradeState::Finalizing) {
+        if matches!(state, UpgradeState::Finalized | UpgradeState::Finalizing) {
             return Ok(false);
         }
         let blockers = self.blockers(state);
@@ -112,9 +108,10 @@ impl View<'_> {
             return Ok(true);
         }
         let texts: Vec<_> = blockers.iter().map(|blocker| blocker.text.as_str()).collect();
-        let mut refusal = refused(format!("cannot finalize the upgrade: {}", texts.join("; ")));
-        refusal["temporary"] = blockers.iter().all(|blocker| blocker.is_temporary).into();
-        Err(refusal)
+        Err(Refusal::CannotFinalize {
+            why: format!("cannot finalize the upgrade: {}", texts.join("; ")),
+            is_temporary: blockers.iter().all(|blocker| blocker.is_temporary),
+        })
     }
 
     fn leads(self) -> bool {
@@ -191,11 +188,11 @@ impl View<'_> {
 }
 
 /// Carries out a request that [`View::may_finalize`] has allowed. The status shows when it is done.
-pub(crate) fn finalize(controller: &mut Controller, is_needed: bool) -> Value {
+pub(crate) fn finalize(controller: &mut Controller, is_needed: bool) -> Answer {
     if is_needed && !controller.finalize_upgrade() {
-        return refused(NOT_LEADER);
+        return Err(Refusal::NotLeader);
     }
-    json!({"feature_level": FEATURE_LEVEL})
+    Ok(Response::Finalizing { feature_level: FEATURE_LEVEL })
 }
 
 fn old_client(row: &OldClientWords) -> Option<OldClient> {

@@ -1,7 +1,7 @@
 //! Counts and reports the datagrams at the control port that are not a member's message.
 
 use crate::control::message::{CONTROL_VERSION, ControlError};
-use crate::runtime::admin::commands::answer;
+use crate::runtime::admin::protocol::codec::to_json;
 use crate::runtime::admin::status::ControlDropped;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
@@ -41,7 +41,7 @@ impl DropStats {
     /// Reports new drops: the first at once, later ones at most once a minute.
     pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {
         if let Some(text) = self.due_report(now) {
-            events.emit(EventCode::CONTROL_DATAGRAMS_DROPPED, text, answer(&self.counts));
+            events.emit(EventCode::CONTROL_DATAGRAMS_DROPPED, text, to_json(&self.counts));
         }
     }
 

@@ -12,7 +12,10 @@ use crate::io::random::random_u64;
 use crate::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use crate::link::ControlToCore;
 use crate::replica::clients::identities::IdentityLink;
-use crate::runtime::admin::commands::{ALL_STREAMS, NOT_LEADER, invalid, refused};
+use crate::runtime::admin::protocol::response::{
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
+};
+use crate::runtime::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use crate::runtime::node::control::core_link::CoreLink;
 use crate::runtime::security::credential::{Credential, hmac_sha256, soup_user};
 use crate::runtime::security::directory::{Contents, Directory};
@@ -21,7 +24,6 @@ use crate::service::identities::{Issued, Registry};
 use crate::stream::auth::identity_keys::IdentityKeys;
 use crate::stream::auth::keys::Keyring;
 use crate::stream::auth::proof::Issuers;
-use crate::text::escape;
 use crate::types::GroupId;
 
 /// Changes that may wait for the core.
@@ -120,156 +122,138 @@ impl IdentityHandler {
 
     /// The admin command `credential NAME`: derives a new credential, which is not valid until it is
     /// issued. The answer is secret, so the command is never forwarded.
-    pub(crate) fn derive(&self, argument: &str) -> Result<Value, Value> {
-        let (name, contents) = (name(argument)?, self.directory.read());
+    pub(crate) fn derive(&self, name: IdentityName) -> Answer {
+        let contents = self.directory.read();
         let key = contents.keys.first().ok_or_else(|| {
-            refused(
+            Refusal::declined(
                 "this node has no identity key: run `quorate key add --identity`, copy the key \
                  file to every node, and run `quorate key reload` on each",
             )
         })?;
         let id = random_u64().max(1);
         let file = Credential::derive(&key, contents.group, name, id).to_toml();
-        Ok(json!({"id": hex(id), "key": hex(key.fingerprint()), "file": file}))
+        Ok(Response::Credential(DerivedCredential {
+            id: Hex(id),
+            key: Hex(key.fingerprint()),
+            file,
+        }))
     }
 
-    /// The admin commands `identities list [AFTER]` and `identities show NAME [OWNER]`.
-    pub(crate) fn view(&self, argument: &str) -> Result<Value, Value> {
+    pub(crate) fn list(&self, after: Option<IdentityName>) -> Response {
         let contents = self.directory.read();
-        let registry = &contents.registry;
-        match argument.split_whitespace().collect::<Vec<_>>()[..] {
-            ["list", ref after @ ..] if after.len() <= 1 => {
-                let after = after.first().map(|after| name(after)).transpose()?;
-                let all = registry.credentials();
-                let rest = &all[all.partition_point(|issued| Some(issued.name) <= after)..];
-                let page: Vec<_> = rest.iter().take(PAGE).map(|one| row(&contents, one)).collect();
-                Ok(json!({"identities": page, "more": rest.len() > PAGE}))
-            }
-            ["show", reader, ref owners @ ..] if owners.len() <= 1 => {
-                let reader = name(reader)?;
-                let owner = owners.first().map(|text| owner(text)).transpose()?;
-                Ok(json!({
-                    "changed": registry.changed().0,
-                    "id": registry.find(reader).map(|issued| hex(issued.id)),
-                    "granted": owner.map(|owner| registry.has_grant(reader, owner)),
-                }))
-            }
-            _ => Err(usage("identities list [AFTER] | show NAME [OWNER]", argument)),
-        }
+        let all = contents.registry.credentials();
+        let rest = &all[all.partition_point(|issued| Some(issued.name) <= after)..];
+        let identities = rest.iter().take(PAGE).map(|one| row(&contents, one)).collect();
+        Response::Identities(IdentityPage { identities, more: rest.len() > PAGE })
     }
 
-    /// The admin command `identity`. The answer confirms only the request; `identities show` reports
-    /// when it has taken effect.
-    pub(crate) fn request(
+    pub(crate) fn show(&self, reader: IdentityName, owner: Option<Owner>) -> Response {
+        let registry = &self.directory.read().registry;
+        Response::Identity(IdentityState {
+            changed: registry.changed().0,
+            id: registry.find(reader).map(|issued| Hex(issued.id)),
+            granted: owner.map(|owner| registry.has_grant(reader, owner.0)),
+        })
+    }
+
+    /// Gives the core the change that `check` returns. `identities show` reports when it has taken effect.
+    pub(crate) fn propose(
         &self,
-        (argument, who): (&str, &str),
-        (leads, feature_level): (bool, u64),
+        check: &dyn Fn(&Contents) -> Result<Change, Refusal>,
+        by: Who,
+        feature_level: u64,
         core: &CoreLink,
-    ) -> Result<Value, Value> {
-        if !leads {
-            return Err(refused(NOT_LEADER));
-        }
+    ) -> Answer {
         if feature_level < OUTPUT_LEVEL {
-            return Err(refused(format!(
+            return Err(Refusal::Declined(format!(
                 "identities need feature level {OUTPUT_LEVEL}; upgrade and start every member"
             )));
         }
         let (change, changed) = {
             let contents = self.directory.read();
-            (parse(&contents, argument)?, contents.registry.changed())
+            (check(&contents)?, contents.registry.changed().0)
         };
+        let accepted = IdentityAccepted { id: Hex(change.id), changed };
         // After a timeout the caller repeats the request, like any that the core drops.
-        let _ = self.changes.send_timeout((change, Who::new(who.as_bytes())), SEND_TIMEOUT);
+        let _ = self.changes.send_timeout((change, by), SEND_TIMEOUT);
         core.send(ControlToCore::Identities);
-        Ok(json!({"id": hex(change.id), "changed": changed.0}))
+        Ok(Response::IdentityAccepted(accepted))
     }
 }
 
-/// Parses the argument of `identity`, and checks it against the registry.
-fn parse(contents: &Contents, argument: &str) -> Result<Change, Value> {
-    let registry = &contents.registry;
-    let wrong = || {
-        usage(
-            "identity issue|replace NAME ID KEY | revoke NAME | grant|withdraw NAME OWNER",
-            argument,
-        )
-    };
-    let words: Vec<_> = argument.split_whitespace().collect();
-    let [verb, subject, ref rest @ ..] = words[..] else { return Err(wrong()) };
-    let name = name(subject)?;
-    let current = registry.find(name).map(|issued| issued.id);
-    let action = match (verb, rest) {
-        ("issue" | "replace", [id, key]) => {
-            let number = |text: &str| u64::from_str_radix(text, 16).map_err(|_| wrong());
-            let (id, key) = (number(id)?, number(key)?);
-            if id == 0 {
-                return Err(wrong());
-            }
-            if verb == "issue" && current.is_some_and(|current| current != id) {
-                return Err(refused(format!("{name} already has a credential; use --replace")));
-            }
-            if current.is_none() && registry.credentials().len() == IDENTITIES_MAX {
-                return Err(refused(format!(
-                    "the limit of {IDENTITIES_MAX} identities is reached"
-                )));
-            }
-            if contents.keys.find(key).is_none() {
-                return Err(refused(
-                    "the leader lacks this node's identity key: copy the key file to every node, \
-                     and run `quorate key reload` on each",
-                ));
-            }
-            let action = Action::Issue { key, replaces: current.unwrap_or(0) };
-            return Ok(Change { name, id, action });
-        }
-        ("revoke", []) => Action::Revoke,
-        ("grant", [text]) => {
-            let owner = owner(text)?;
-            if registry.grant_count() == GRANTS_MAX && !registry.has_grant(name, owner) {
-                return Err(refused(format!("the limit of {GRANTS_MAX} grants is reached")));
-            }
-            Action::Grant(owner)
-        }
-        ("withdraw", [text]) => {
-            let owner = owner(text)?;
-            if current.is_some() && !registry.has_grant(name, owner) {
-                let stream = owner.map_or("all streams".to_owned(), |owner| format!("@{owner}"));
-                return Err(refused(format!("{name} has no grant for {stream}")));
-            }
-            Action::Withdraw(owner)
-        }
-        _ => return Err(wrong()),
-    };
-    let id = current.ok_or_else(|| refused(format!("{name} has no credential")))?;
-    Ok(Change { name, id, action })
+pub(crate) fn issue(
+    all: &Contents,
+    name: IdentityName,
+    id: Hex,
+    key: Hex,
+) -> Result<Change, Refusal> {
+    if all.registry.find(name).is_some_and(|current| current.id != id.0) {
+        return Err(Refusal::Declined(format!("{name} already has a credential; use --replace")));
+    }
+    replace(all, name, id, key)
+}
+
+pub(crate) fn replace(
+    all: &Contents,
+    name: IdentityName,
+    Hex(id): Hex,
+    Hex(key): Hex,
+) -> Result<Change, Refusal> {
+    let current = all.registry.find(name).map(|issued| issued.id);
+    if id == 0 {
+        return Err(Refusal::invalid("the id of a credential is never 0"));
+    }
+    if current.is_none() && all.registry.credentials().len() == IDENTITIES_MAX {
+        return Err(Refusal::Declined(format!(
+            "the limit of {IDENTITIES_MAX} identities is reached"
+        )));
+    }
+    if all.keys.find(key).is_none() {
+        return Err(Refusal::declined(
+            "the leader lacks this node's identity key: copy the key file to every node, and run \
+             `quorate key reload` on each",
+        ));
+    }
+    Ok(Change { name, id, action: Action::Issue { key, replaces: current.unwrap_or(0) } })
+}
+
+pub(crate) fn revoke(all: &Contents, name: IdentityName) -> Result<Change, Refusal> {
+    change_existing(all, name, Action::Revoke)
+}
+
+pub(crate) fn grant(all: &Contents, name: IdentityName, owner: Owner) -> Result<Change, Refusal> {
+    if all.registry.grant_count() == GRANTS_MAX && !all.registry.has_grant(name, owner.0) {
+        return Err(Refusal::Declined(format!("the limit of {GRANTS_MAX} grants is reached")));
+    }
+    change_existing(all, name, Action::Grant(owner.0))
+}
+
+pub(crate) fn withdraw(
+    all: &Contents,
+    name: IdentityName,
+    owner: Owner,
+) -> Result<Change, Refusal> {
+    let change = change_existing(all, name, Action::Withdraw(owner.0))?;
+    if !all.registry.has_grant(name, owner.0) {
+        return Err(Refusal::Declined(format!("{name} has no grant for {}", owner.streams())));
+    }
+    Ok(change)
+}
+
+fn change_existing(all: &Contents, name: IdentityName, action: Action) -> Result<Change, Refusal> {
+    let missing = || Refusal::Declined(format!("{name} has no credential"));
+    Ok(Change { name, id: all.registry.find(name).ok_or_else(missing)?.id, action })
 }
 
 fn row(contents: &Contents, issued: &Issued) -> Value {
-    let owner =
-        |owner: Option<IdentityName>| owner.map_or(ALL_STREAMS.to_owned(), |n| n.to_string());
+    let owner = |owner| Owner(owner).to_string();
     let time = jiff::Timestamp::UNIX_EPOCH + Duration::from_nanos(issued.time.0);
     json!({
         "name": issued.name.as_str(),
-        "id": hex(issued.id),
+        "id": Hex(issued.id),
         "soup_user": String::from_utf8_lossy(&soup_user(issued.name, issued.id)).trim_end(),
         "key": contents.keys.find(issued.key).map(|(number, _)| number),
         "issued": format!("{time:.0}"),
         "reads": contents.registry.grants(issued.name).map(owner).collect::<Vec<_>>(),
     })
-}
-
-fn name(text: &str) -> Result<IdentityName, Value> {
-    text.parse().map_err(|why| invalid(format!("{}: {why}", escape::quoted(text))))
-}
-
-fn owner(text: &str) -> Result<Option<IdentityName>, Value> {
-    if text == ALL_STREAMS { Ok(None) } else { name(text).map(Some) }
-}
-
-fn hex(number: u64) -> String {
-    format!("{number:016x}")
-}
-
-fn usage(form: &str, argument: &str) -> Value {
-    invalid(format!("invalid argument {}; expected `{form}`", escape::quoted(argument)))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::{Value, json};
+use serde_json::json;
 use zerocopy::FromBytes;
 
 use super::certificates::CertificateHandler;
@@ -14,7 +14,8 @@ use super::encryption::{EncryptionSwitch, PeerMode};
 use crate::control::message::is_ours;
 use crate::io::net::cipher::{Cipher, Port, is_encrypted};
 use crate::link::SharedWords;
-use crate::runtime::admin::commands::invalid;
+use crate::runtime::admin::protocol::response::KeysInUse;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response, codec};
 use crate::runtime::admin::status::{self, Counts};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
@@ -178,7 +179,7 @@ impl KeyHandler {
     pub(crate) fn advance(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
         self.feature_level = feature_level;
         if self.reload_requested.swap(false, Ordering::AcqRel) {
-            self.reload(events);
+            let _ = self.reload(events); // it reports its result
         }
         if self.switch.update(now, self.can_encrypt && feature_level >= ENCRYPTION_LEVEL) {
             self.send_to_core();
@@ -209,11 +210,16 @@ impl KeyHandler {
     }
 
     /// Reloads the key and certificate files, reports the result, and returns the answer to `reload-keys`.
-    pub(crate) fn reload(&mut self, events: &mut EventSink) -> Value {
+    pub(crate) fn reload(&mut self, events: &mut EventSink) -> Answer {
         if let Err(why) = self.renew() {
             let text = format!("cannot reload the keys, so the old ones stay in use: {why}");
-            events.emit_as(Severity::Warning, EventCode::KEYS_RELOADED, text, invalid(&why));
-            return invalid(why);
+            events.emit_as(
+                Severity::Warning,
+                EventCode::KEYS_RELOADED,
+                text,
+                json!({"error": why}),
+            );
+            return Err(Refusal::Invalid(why));
         }
         let ([group, client], until) = (
             [KeyKind::Group, KeyKind::Client].map(|kind| self.ids(kind)),
@@ -222,10 +228,10 @@ impl KeyHandler {
         let certificate = until.as_ref().map(|until| format!("; certificate valid until {until}"));
         let certificate = certificate.unwrap_or_default();
         let text = format!("reloaded the keys: group {group:?}, client {client:?}{certificate}");
-        let mut in_use = json!({"group": group, "client": client, "certificate_until": until});
-        in_use["encryption"] = if self.switch.configured { "on" } else { "off" }.into();
-        events.emit(EventCode::KEYS_RELOADED, text, in_use.clone());
-        in_use
+        let encryption = Some(if self.switch.configured { "on" } else { "off" }.to_owned());
+        let in_use = KeysInUse { group, client, certificate_until: until, encryption };
+        events.emit(EventCode::KEYS_RELOADED, text, codec::to_json(&in_use));
+        Ok(Response::KeysReloaded(in_use))
     }
 
     /// Puts the keys and the certificate from the files into use. Nothing changes if either is unusable.

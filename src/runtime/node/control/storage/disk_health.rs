@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control::disk::{DiskFacts, DiskWatch};
 use crate::journal::segment::allocator::{KeeperEvent, KeeperStep};
 use crate::link::SharedWords;
+use crate::runtime::admin::protocol::response::Queued;
 use crate::runtime::admin::status;
 use crate::runtime::node::threads::disk_activity::DiskActivity;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -33,8 +34,8 @@ pub(crate) fn status(
 }
 
 /// The admin command `probe-disk`. The status reports the returned number as `probed` once a write is synced.
-pub(crate) fn request_probe(activity: &DiskActivity) -> Value {
-    json!({"request": activity.probes_asked.fetch_add(1, Relaxed) + 1})
+pub(crate) fn request_probe(activity: &DiskActivity) -> Queued {
+    Queued { request: activity.probes_asked.fetch_add(1, Relaxed) + 1 }
 }
 
 pub(crate) fn report_allocator(

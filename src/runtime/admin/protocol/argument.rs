@@ -1,0 +1,256 @@
+//! The codec's part for arguments: how each type appears in a request line.
+
+use core::fmt::{self, Display};
+use core::str::FromStr;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
+
+use super::request::{Addresses, Hex, MemberAction, MemberRequest, Owner, Setting};
+use crate::frame::controls::GroupControl;
+use crate::frame::entry_id::EntryId;
+use crate::frame::locations::{RecordId, is_id};
+use crate::frame::members::sites::SiteName;
+use crate::frame::output::IdentityName;
+use crate::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
+use crate::runtime::admin::members::ChangeRequest;
+use crate::runtime::admin::recovery::PlanRequest;
+use crate::runtime::names::Endpoint;
+use crate::text::escape;
+use crate::types::{Chain, NodeId, Position, Sequence};
+
+/// The part of a line that has not been read yet, without white space at its ends.
+pub(super) struct Words<'a>(pub(super) &'a str);
+
+impl<'a> Words<'a> {
+    pub(super) fn word(&mut self) -> Result<&'a str, String> {
+        let (word, rest) = self.0.split_once(char::is_whitespace).unwrap_or((self.0, ""));
+        self.0 = rest.trim_start();
+        if word.is_empty() { Err("an argument is missing".to_owned()) } else { Ok(word) }
+    }
+
+    fn rest(&mut self) -> &'a str {
+        core::mem::take(&mut self.0)
+    }
+}
+
+pub(super) trait Argument: Sized {
+    /// The error says what is wrong with the argument.
+    fn read(words: &mut Words<'_>) -> Result<Self, String>;
+    fn write(&self) -> String;
+}
+
+/// Arguments of one word, which `Display` writes.
+macro_rules! words {
+    ($($type:ty => $parse:expr;)*) => {$(
+        impl Argument for $type {
+            fn read(words: &mut Words<'_>) -> Result<Self, String> {
+                let parse: fn(&str) -> Result<Self, String> = $parse;
+                parse(words.word()?)
+            }
+            fn write(&self) -> String {
+                self.to_string()
+            }
+        }
+    )*};
+}
+
+words! {
+    u32 => parse;
+    u64 => parse;
+    String => parse;
+    EntryId => parse;
+    IdentityName => parse;
+    NodeId => |word| parse(word).map(NodeId);
+    Position => |word| parse(word).map(Position);
+    Sequence => |word| parse(word).map(Sequence);
+    Chain => |word| parse(word).map(Chain);
+    SiteName => site;
+    RecordId => |word| RecordId::new(word).filter(is_id).ok_or_else(|| "invalid location id".into());
+    Hex => hex;
+    Owner => |word| (word != ALL_STREAMS).then(|| parse(word)).transpose().map(Owner);
+}
+
+const ALL_STREAMS: &str = "*";
+
+fn parse<T: FromStr<Err: Display>>(word: &str) -> Result<T, String> {
+    word.parse::<T>().map_err(|why| why.to_string())
+}
+
+fn site(word: &str) -> Result<SiteName, String> {
+    SiteName::new(word).ok_or_else(|| SiteName::RULE.to_owned())
+}
+
+fn hex(word: &str) -> Result<Hex, String> {
+    u64::from_str_radix(word, 16).map(Hex).map_err(|why| why.to_string())
+}
+
+impl Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.as_ref().map_or(ALL_STREAMS, IdentityName::as_str))
+    }
+}
+
+impl Display for Hex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl Serialize for Hex {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        output.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Hex {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        hex(&String::deserialize(input)?).map_err(serde::de::Error::custom)
+    }
+}
+
+impl<T: Argument> Argument for Option<T> {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        (!words.0.is_empty()).then(|| T::read(words)).transpose()
+    }
+    fn write(&self) -> String {
+        self.as_ref().map(T::write).unwrap_or_default()
+    }
+}
+
+impl Argument for Setting {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let control = GroupControl::of_name(words.word()?).map_err(|why| why.to_string())?;
+        Ok(Self { control, value: control.parse(words.rest()).map_err(|why| why.to_string())? })
+    }
+    fn write(&self) -> String {
+        format!("{} {}", self.control.name(), self.control.text(self.value))
+    }
+}
+
+impl Argument for Value {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        parse(words.rest())
+    }
+    fn write(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Argument for PlanRequest {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let text = if words.0.is_empty() { "{}" } else { words.rest() };
+        serde_json::from_str(text).map_err(|why| why.to_string())
+    }
+    fn write(&self) -> String {
+        json!(self).to_string()
+    }
+}
+
+impl Argument for Box<MemberRequest> {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let fields: ChangeRequest =
+            serde_json::from_str(words.rest()).map_err(|why| why.to_string())?;
+        let (action, wait_ms) = (read_action(&fields)?, fields.wait_ms.unwrap_or(0));
+        Ok(Self::new(MemberRequest { action, wait_ms }))
+    }
+    fn write(&self) -> String {
+        let fields = ChangeRequest { wait_ms: Some(self.wait_ms), ..write_action(&self.action) };
+        json!(fields).to_string()
+    }
+}
+
+fn read_action(fields: &ChangeRequest) -> Result<MemberAction, String> {
+    let node = || {
+        let node = fields.node.filter(|node| *node < NODES_MAX as u64);
+        let wrong = || format!("node must be a number below {NODES_MAX}");
+        node.map(|node| NodeId(node as u16)).ok_or_else(wrong)
+    };
+    let priority = |default| {
+        let priority = fields.priority.or(default).and_then(|value| u8::try_from(value).ok());
+        priority.ok_or("priority must be a number from 0 to 255")
+    };
+    Ok(match fields.action.as_str() {
+        "add" => MemberAction::Add {
+            node: fields.node.map(|_| node()).transpose()?,
+            name: fields.name.clone(),
+            priority: fields.priority.map(|_| priority(None)).transpose()?,
+            site: fields.site.as_deref().map(site).transpose()?,
+            at: read_addresses(fields)?,
+            again: fields.again == Some(true),
+        },
+        "address" => MemberAction::Move(node()?, read_addresses(fields)?),
+        "promote" => MemberAction::Promote(node()?, priority(Some(1))?),
+        "demote" => MemberAction::Demote(node()?),
+        "remove" => MemberAction::Remove(node()?),
+        "priority" => MemberAction::Priority(node()?, priority(None)?),
+        "site" => MemberAction::Site(node()?, site(fields.site.as_deref().unwrap_or_default())?),
+        "solo" => {
+            let after_s = u16::try_from(fields.after_s.unwrap_or(SOLO_WAIT_S_DEFAULT.into())).ok();
+            let after_s = after_s.filter(|seconds| (1..=SOLO_WAIT_S_MAX).contains(seconds));
+            let wrong = || format!("after_s must be 1 to {SOLO_WAIT_S_MAX} whole seconds");
+            let after_s = after_s.ok_or_else(wrong)?;
+            MemberAction::Solo(node()?, (fields.may == Some(true)).then_some(after_s))
+        }
+        other => {
+            return Err(format!(
+                "unknown member change {}, which is not add, promote, demote, remove, priority, \
+                 address, site or solo",
+                escape::quoted(other)
+            ));
+        }
+    })
+}
+
+fn read_addresses(fields: &ChangeRequest) -> Result<Addresses, String> {
+    let endpoint = |key: &str, text: Option<&str>| {
+        let text = text.unwrap_or_default();
+        let wrong = |why: &str| format!("{key} {}: {why}", escape::quoted(text));
+        let at: Endpoint = parse(text).map_err(|why| wrong(&why))?;
+        if at.host().is_none() && at.address().ip().is_unspecified() {
+            return Err(wrong("other nodes cannot reach a wildcard address"));
+        }
+        Ok(at)
+    };
+    Ok(Addresses {
+        data: endpoint("data", fields.data.as_deref())?,
+        control: endpoint("control", fields.control.as_deref())?,
+        catch_up: endpoint("catch_up", fields.catch_up.as_deref())?,
+    })
+}
+
+fn write_action(action: &MemberAction) -> ChangeRequest {
+    let of = |action: &str, node: Option<NodeId>, priority: Option<u8>| ChangeRequest {
+        action: action.to_owned(),
+        node: node.map(|node| node.0.into()),
+        priority: priority.map(u64::from),
+        ..ChangeRequest::default()
+    };
+    let located = |at: &Addresses, fields| ChangeRequest {
+        data: Some(at.data.to_string()),
+        control: Some(at.control.to_string()),
+        catch_up: Some(at.catch_up.to_string()),
+        ..fields
+    };
+    match *action {
+        MemberAction::Add { node, ref name, priority, site, ref at, again } => ChangeRequest {
+            name: name.clone(),
+            site: site.map(|site| site.to_string()),
+            again: Some(again),
+            ..located(at, of("add", node, priority))
+        },
+        MemberAction::Move(node, ref at) => located(at, of("address", Some(node), None)),
+        MemberAction::Promote(node, priority) => of("promote", Some(node), Some(priority)),
+        MemberAction::Demote(node) => of("demote", Some(node), None),
+        MemberAction::Remove(node) => of("remove", Some(node), None),
+        MemberAction::Priority(node, priority) => of("priority", Some(node), Some(priority)),
+        MemberAction::Site(node, site) => {
+            ChangeRequest { site: Some(site.to_string()), ..of("site", Some(node), None) }
+        }
+        MemberAction::Solo(node, after_s) => ChangeRequest {
+            may: Some(after_s.is_some()),
+            after_s: after_s.map(u64::from),
+            ..of("solo", Some(node), None)
+        },
+    }
+}

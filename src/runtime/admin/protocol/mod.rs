@@ -1,0 +1,35 @@
+//! The admin protocol: a [`Request`] gets a [`Response`] or a [`Refusal`].
+//!
+//! On the wire a request is one line of text, and an answer is one JSON object. Programs and nodes
+//! of different releases talk to each other, so that form never changes. Only `codec` knows it, and
+//! only `codec` may recognise an error by its text.
+//!
+//! A request takes this path:
+//!
+//! 1. `AdminClient` gives it to an `AdminChannel`, which writes its line to the socket or to HTTPS.
+//! 2. The control thread's `commands` parses the line, authorizes it, and forwards it or calls a handler.
+//! 3. The handler returns an [`Answer`], which is audited and encoded.
+//! 4. The channel decodes a refusal, and `AdminClient` decodes the response that its caller expects.
+//!
+//! To add a command, add a row to the table in `request`, an arm to `ControlThread::execute`, and a
+//! row to `docs/reference/status.md`.
+
+mod argument;
+pub(crate) mod codec;
+mod request;
+pub(crate) mod response;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::request::{
+    Addresses, Form, Hex, MemberAction, MemberRequest, Owner, Request, Route, Scope, Setting,
+};
+pub(crate) use self::response::{Answer, Refusal, Response};
+
+/// The path at which the HTTP server takes admin commands.
+#[cfg(feature = "http")]
+pub(crate) const HTTP_PATH: &str = "/admin";
+
+/// An HTTPS client that offers this ALPN protocol always gets the node's certificate.
+#[cfg(feature = "http")]
+pub(crate) const NODE_PROTOCOL: &[u8] = b"quorate";

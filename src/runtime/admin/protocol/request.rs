@@ -1,0 +1,220 @@
+//! The admin requests, each with its line, the role that it needs, and the node that answers it.
+
+use serde_json::Value;
+
+use super::argument::{Argument, Words};
+use crate::frame::controls::GroupControl;
+use crate::frame::entry_id::EntryId;
+use crate::frame::locations::RecordId;
+use crate::frame::members::sites::SiteName;
+use crate::frame::output::IdentityName;
+use crate::runtime::admin::authorization::Role;
+use crate::runtime::admin::recovery::PlanRequest;
+use crate::runtime::names::Endpoint;
+use crate::types::{Chain, NodeId, Position, Sequence};
+
+/// Which node the caller wants an answer from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Route {
+    /// The node that receives the request.
+    Direct,
+    /// The leader, to which another node forwards the request.
+    Leader,
+}
+
+/// Which nodes answer a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scope {
+    /// The node that receives it. It is never forwarded.
+    Local,
+    /// Any node. It can be forwarded to the leader.
+    Any,
+    /// Only the leader.
+    Leader,
+}
+
+/// What is known of a request apart from its arguments.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Form {
+    /// The words of the line in lower case, and then its arguments in upper case.
+    pub(crate) usage: &'static str,
+    /// The least role that may send it.
+    pub(crate) role: Role,
+    pub(crate) scope: Scope,
+    pub(crate) is_audited: bool,
+}
+
+type Reader = fn(&mut Words<'_>) -> Result<Request, String>;
+
+macro_rules! requests {
+    ($(
+        $(#[$about:meta])*
+        $variant:ident $(($($argument:ident: $type:ty),+))?
+            = $usage:literal, $role:ident, $scope:ident $(, $audited:ident)?;
+    )*) => {
+        /// An admin command with its arguments.
+        #[derive(Clone, PartialEq, Debug)]
+        pub(crate) enum Request {
+            $($(#[$about])* $variant $(($($type),+))?,)*
+        }
+
+        /// Each form, and the function that reads its arguments.
+        #[allow(unused_variables)] // not every form has arguments
+        pub(super) const FORMS: &[(Form, Reader)] = &[$((
+            requests!(@form $usage $role $scope $($audited)?),
+            |words| Ok(Request::$variant $(($(<$type>::read(words)?),+))?),
+        ),)*];
+
+        impl Request {
+            pub(crate) const fn form(&self) -> Form {
+                match self {
+                    $(Self::$variant { .. } => requests!(@form $usage $role $scope $($audited)?),)*
+                }
+            }
+
+            pub(super) fn arguments(&self) -> Vec<String> {
+                match self {
+                    $(Self::$variant $(($($argument),+))? => vec![$($($argument.write()),+)?],)*
+                }
+            }
+        }
+    };
+    (@form $usage:literal $role:ident $scope:ident) => {
+        Form { usage: $usage, role: Role::$role, scope: Scope::$scope, is_audited: false }
+    };
+    (@form $usage:literal $role:ident $scope:ident audited) => {
+        Form { is_audited: true, ..requests!(@form $usage $role $scope) }
+    };
+}
+
+// A line gets the first form that fits, so a longer form stands before its prefix.
+requests! {
+    /// The status. After `StopCluster`, it also keeps the node from exiting for a few seconds.
+    AwaitStop = "status stopping", View, Any;
+    /// The status. It also lets the node exit after `AwaitStop`.
+    ConfirmStop = "status stopped", View, Any;
+    Status = "status", View, Any;
+    Members = "members", View, Any;
+    Group = "group", View, Local;
+    Sites = "sites", View, Any;
+    Upgrade = "upgrade", View, Any;
+    /// Fetches the answer to a request that was sent to other nodes.
+    Relayed(number: u64) = "relayed NUMBER", View, Local;
+    Frame(node: NodeId, position: Position) = "frame NODE POSITION", View, Local;
+    Stages(node: NodeId, entry: Sequence, checksum: Chain)
+        = "stages NODE ENTRY CHECKSUM", View, Local;
+    /// What `Stages` asks the other node.
+    OwnStages(entry: Sequence, checksum: Chain) = "stages ENTRY CHECKSUM", View, Local;
+    ProbeDisk = "probe-disk", View, Local;
+    /// The HTTP thread answers this and `Outage` itself.
+    Events(cursor: Option<String>) = "events [CURSOR]", View, Local;
+    Outage = "outage", View, Local;
+
+    ExportConfiguration = "export configuration", Operate, Local, audited;
+    ExportTrust = "export trust", Operate, Local, audited;
+    ExportGuardKey(location: RecordId) = "export guard-key LOCATION", Operate, Local, audited;
+    Snapshot = "snapshot", Operate, Local, audited;
+    ReloadKeys = "reload-keys", Operate, Local, audited;
+    StopCluster = "stop group", Operate, Leader, audited;
+    Stop = "stop", Operate, Local, audited;
+
+    StepDown = "step-down", Operate, Leader, audited;
+    Transfer(to: NodeId) = "transfer NODE", Operate, Leader, audited;
+    Member(change: Box<MemberRequest>) = "member JSON", Operate, Leader, audited;
+    SetServiceVersion(version: u32) = "set service-version VERSION", Operate, Leader, audited;
+    Set(setting: Setting) = "set NAME VALUE", Operate, Leader, audited;
+    FinalizeUpgrade = "upgrade-finalize", Operate, Leader, audited;
+    Skip(entry: EntryId) = "skip ENTRY", Unsafe, Leader, audited;
+    Resume(entry: EntryId) = "resume ENTRY", Operate, Leader, audited;
+    SwitchSite(site: SiteName) = "site switch NAME", Operate, Leader, audited;
+    RenameSite(old: SiteName, new: SiteName) = "site rename OLD NEW", Operate, Leader, audited;
+    RejoinSite(site: SiteName) = "site-rejoin NAME", Unsafe, Leader, audited;
+
+    PlanRecovery(request: PlanRequest) = "recover plan [JSON]", Unsafe, Local;
+    PlanTakeOver(request: PlanRequest) = "recover take-over [JSON]", Unsafe, Local;
+    ConfirmRecovery(token: String) = "recover confirm PLAN", Unsafe, Local, audited;
+    RecoveryResult = "recover result", Unsafe, Local;
+
+    ListIdentities(after: Option<IdentityName>) = "identities list [AFTER]", View, Local;
+    ShowIdentity(name: IdentityName, owner: Option<Owner>)
+        = "identities show NAME [OWNER]", View, Local;
+    /// The answer is secret, and any viewer can fetch a forwarded answer.
+    DeriveCredential(name: IdentityName) = "credential NAME", Operate, Local, audited;
+    Issue(name: IdentityName, id: Hex, key: Hex)
+        = "identity issue NAME ID KEY", Operate, Leader, audited;
+    Replace(name: IdentityName, id: Hex, key: Hex)
+        = "identity replace NAME ID KEY", Operate, Leader, audited;
+    Revoke(name: IdentityName) = "identity revoke NAME", Operate, Leader, audited;
+    Grant(name: IdentityName, owner: Owner) = "identity grant NAME OWNER", Operate, Leader, audited;
+    Withdraw(name: IdentityName, owner: Owner)
+        = "identity withdraw NAME OWNER", Operate, Leader, audited;
+
+    /// One record, or else all of them.
+    Locations(kind: Option<String>, id: Option<String>) = "locations [KIND ID]", View, Any;
+    /// Programs build this JSON themselves. Any node can tell that a repeated change is done.
+    Location(change: Value) = "location JSON", Operate, Any, audited;
+    Task(task: Value) = "task JSON", Operate, Leader, audited;
+    /// Uploads a piece of a later `Task`.
+    Part(task: Value) = "part JSON", Operate, Leader;
+    /// A task that changes nothing.
+    Look(task: Value) = "look JSON", View, Leader;
+    TaskResult(number: u64) = "tasks NUMBER", View, Any;
+}
+
+/// A value for a cluster setting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Setting {
+    pub(crate) control: GroupControl,
+    pub(crate) value: u64,
+}
+
+/// The id of a credential, or the fingerprint of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Hex(pub(crate) u64);
+
+/// The identity whose private stream a grant covers. `None` stands for all.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Owner(pub(crate) Option<IdentityName>);
+
+impl Owner {
+    /// The streams, for messages.
+    pub(crate) fn streams(self) -> String {
+        self.0.map_or_else(|| "all streams".to_owned(), |owner| format!("@{owner}"))
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct MemberRequest {
+    pub(crate) action: MemberAction,
+    /// How long the leader keeps the change open.
+    pub(crate) wait_ms: u64,
+}
+
+/// A change of the member list.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum MemberAction {
+    /// The leader chooses what is `None`. `again` allows the id or name of a removed node.
+    Add {
+        node: Option<NodeId>,
+        name: Option<String>,
+        priority: Option<u8>,
+        site: Option<SiteName>,
+        at: Addresses,
+        again: bool,
+    },
+    Move(NodeId, Addresses),
+    Promote(NodeId, u8),
+    Demote(NodeId),
+    Remove(NodeId),
+    Priority(NodeId, u8),
+    Site(NodeId, SiteName),
+    /// Lets the node continue alone after so many seconds, or ends that agreement.
+    Solo(NodeId, Option<u16>),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Addresses {
+    pub(crate) data: Endpoint,
+    pub(crate) control: Endpoint,
+    pub(crate) catch_up: Endpoint,
+}

@@ -1,0 +1,151 @@
+//! What a node answers to an admin request.
+
+use core::fmt::Display;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::request::{Hex, Setting};
+use crate::runtime::admin::group::GroupStatus;
+use crate::runtime::admin::members::{ChangeAccepted, Members};
+use crate::runtime::admin::recovery::{Plan, Progress};
+use crate::runtime::admin::sites::SiteList;
+use crate::runtime::admin::status::Status;
+use crate::runtime::admin::upgrade::UpgradeStatus;
+use crate::types::{NodeId, Sequence};
+
+pub(crate) type Answer = Result<Response, Refusal>;
+
+/// The answer to an accepted request. For a change it confirms only that the change has begun.
+#[derive(Clone, Debug)]
+pub(crate) enum Response {
+    Status(Box<Status>),
+    Members(Members),
+    Group(Box<GroupStatus>),
+    Sites(SiteList),
+    Upgrade(Box<UpgradeStatus>),
+    /// Other nodes have been asked. `Request::Relayed` with this number fetches the answer.
+    Relayed(u64),
+    /// There is no answer yet, so the caller repeats the request.
+    Waiting,
+    Exported(Exported),
+    Queued(Queued),
+    KeysReloaded(KeysInUse),
+    Stopping,
+    StoppingCluster,
+    Transferring(Transferring),
+    ChangeAccepted(ChangeAccepted),
+    SettingAccepted(Setting),
+    ServiceVersionAccepted(u32),
+    Finalizing {
+        feature_level: u64,
+    },
+    Resolving(Resolving),
+    /// The leader checks whether it can switch to this site.
+    CheckingSite(String),
+    Plan(Box<OfferedPlan>),
+    Recovering,
+    RecoveryResult(Progress),
+    Identities(IdentityPage),
+    Identity(IdentityState),
+    Credential(DerivedCredential),
+    IdentityAccepted(IdentityAccepted),
+    /// A task, or a change of a location's owner, has begun.
+    Started,
+    LocationProposed {
+        warnings: Vec<String>,
+    },
+    /// This entry has already made the change.
+    LocationChanged(Sequence),
+    /// JSON whose form another module defines, or the answer of another node.
+    Json(Value),
+}
+
+/// Why a node has not run a request. It displays as the text for the operator.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    /// The node's release does not have the command.
+    #[error("{0}")]
+    UnknownCommand(String),
+    /// The request is malformed, or it failed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The request is valid, but the node declines it.
+    #[error("{0}")]
+    Declined(String),
+    /// Released programs look for these words, and then append the leader's id.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// The node is not the leader, and hears none.
+    #[error(
+        "this node does not lead and has no quorum: it hears no leader that a majority of the \
+         voters follow. Try again if an election is under way, or check `quorate status --group`"
+    )]
+    NoQuorum,
+    #[error(
+        "below feature level 4 only the leader can authorize this command, and {}",
+        Self::NotLeader
+    )]
+    OnlyLeaderAuthorizes,
+    /// The request was forwarded to this node, and may have run there.
+    #[error("node {0} did not answer")]
+    NoAnswer(NodeId),
+    #[error("{why}")]
+    CannotSkip { why: String, is_temporary: bool },
+    #[error("{why}")]
+    CannotFinalize { why: String, is_temporary: bool },
+    /// The control thread has not answered the HTTP thread.
+    #[error("{why}")]
+    Unavailable { why: String, may_have_run: bool },
+}
+
+impl Refusal {
+    pub(crate) fn invalid(why: impl Display) -> Self {
+        Self::Invalid(why.to_string())
+    }
+
+    pub(crate) fn declined(why: impl Display) -> Self {
+        Self::Declined(why.to_string())
+    }
+}
+
+/// Declares the small responses that a caller reads. The field names are the JSON keys.
+macro_rules! objects {
+    ($($(#[$about:meta])* $name:ident { $($field:ident: $type:ty),* })*) => {$(
+        $(#[$about])*
+        #[derive(Clone, Debug, Serialize, Deserialize)]
+        pub(crate) struct $name {
+            $(pub(crate) $field: $type,)*
+        }
+    )*};
+}
+
+objects! {
+    /// `text` is `None` for a guard key if the node has none.
+    Exported { text: Option<String> }
+    /// The status reports this number when the snapshot, or the probe of the disk, is done.
+    Queued { request: u64 }
+    /// The numbers of the keys. Release 0.1.0 does not report `encryption`.
+    KeysInUse {
+        group: Vec<u8>, client: Vec<u8>, certificate_until: Option<String>, encryption: Option<String>
+    }
+    Transferring { handing_to: u16 }
+    /// Whether the entry has been skipped.
+    Resolving { done: bool }
+    IdentityPage { identities: Vec<Value>, more: bool }
+    /// `changed` is the entry that last changed any identity.
+    IdentityState { changed: u64, id: Option<Hex>, granted: Option<bool> }
+    IdentityAccepted { id: Hex, changed: u64 }
+    /// `file` is the secret text of the credential file.
+    DerivedCredential { id: Hex, key: Hex, file: String }
+}
+
+/// The plan of a forced recovery, its text for people, and the token that confirms it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OfferedPlan {
+    #[serde(flatten)]
+    pub(crate) plan: Plan,
+    pub(crate) text: String,
+    #[serde(rename = "plan")]
+    pub(crate) token: String,
+}
