@@ -4,6 +4,7 @@
 //! module of the test program `library`.
 #![cfg(test)]
 
+mod error_texts;
 mod layers;
 mod manual;
 mod names;

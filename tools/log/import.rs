@@ -194,7 +194,8 @@ fn parse_line<T: DeserializeOwned>(line: &str) -> Result<T, Failure> {
         let (cause, column) = (escape::excerpt(cause), error.column());
         Failure::failed(if error.is_eof() {
             "the JSON object is incomplete; the export is probably truncated".to_owned()
-        } else if cause.starts_with("missing field") {
+        } else if error.is_data() && column == line.trim_end().len() {
+            // Only a missing key is noticed as late as the closing brace.
             format!("{cause}; {EXPECTED}")
         } else {
             let before = line.get(..column).unwrap_or(line);

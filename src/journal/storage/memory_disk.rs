@@ -132,6 +132,12 @@ impl MemoryDisk {
         self.lock().failing_syncs.clear();
     }
 
+    /// Whether the syncs of any file are set to fail.
+    #[must_use]
+    pub fn has_failing_syncs(&self) -> bool {
+        !self.lock().failing_syncs.is_empty()
+    }
+
     /// Makes reads that overlap `range` fail, in the file now called `name`.
     pub fn fail_reads(&self, name: &str, range: Range<u64>) {
         let mut world = self.lock();

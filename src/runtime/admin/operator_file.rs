@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::operators::{Operator, SECRET_DIGITS, is_hex};
 use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::read_secret;
+use crate::runtime::security::key_file::{read_secret, toml_problem};
 use crate::text::escape;
 
 /// All that another host needs to administer a group, except a node's address.
@@ -36,19 +36,13 @@ impl OperatorFile {
 
     /// Reads a file of at most 64 KiB that is not world-accessible. Errors never quote it.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
-        let text = read_secret(path)
-            .map_err(|error| error.to_string().replacen("key file", "operator file", 1))?;
+        let text = read_secret(path).map_err(|error| error.describe("operator file"))?;
         Self::parse(&text).map_err(|why| format!("operator file {}: {why}", escape::path(path)))
     }
 
     fn parse(text: &str) -> Result<Self, String> {
         let fields: Fields = toml::from_str(text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            let why = if error.message().starts_with("missing field") {
-                error.message().to_owned()
-            } else {
-                format!("line {}: invalid TOML", before.matches('\n').count() + 1)
-            };
+            let why = toml_problem(text, &error, &["secret", "trust"]);
             format!("{why}; `quorate operator issue` writes an operator file")
         })?;
         let secret = fields.secret.trim().to_owned();
@@ -83,7 +77,7 @@ mod tests {
             assert_eq!(OperatorFile::parse(&text).unwrap().secret, secret);
         }
         for (old, new, expected) in [
-            ("secret = \"", "secret = ", "line 2: invalid TOML"),
+            ("secret = \"", "secret = ", "line 2: expected KEY"),
             ("secret = \"", "secret = \"0", "secret: expected 64"),
             ("trust =", "other =", "missing field `trust`"),
             (certificate, "", "trust: the file has no CA certificate"),

@@ -55,7 +55,7 @@ impl OperatorList {
             Err(KeyFileError::Host { error, .. }) if error.kind() == ErrorKind::NotFound => {
                 Ok(Vec::new())
             }
-            Err(error) => Err(error.to_string().replacen("key file", "operator list", 1)),
+            Err(error) => Err(error.describe("operator list")),
         }
     }
 

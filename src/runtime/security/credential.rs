@@ -6,7 +6,7 @@ use std::path::Path;
 use ring::hmac;
 use serde::Deserialize;
 
-use super::key_file::read_secret;
+use super::key_file::{read_secret, toml_problem};
 use crate::frame::output::IdentityName;
 use crate::stream::auth::proof::{Prover, Secret};
 use crate::text::escape;
@@ -54,7 +54,7 @@ impl Credential {
     pub fn load(path: impl AsRef<Path>) -> Result<Self, CredentialError> {
         let path = path.as_ref();
         let text = read_secret(path).map_err(|error| {
-            let error = error.to_string().replacen("key file", "credential file", 1);
+            let error = error.describe("credential file");
             CredentialError(escape::text(&error).into_owned())
         })?;
         text.parse().map_err(|error| {
@@ -118,17 +118,8 @@ impl std::str::FromStr for Credential {
 
     fn from_str(text: &str) -> Result<Self, CredentialError> {
         let fields: Fields = toml::from_str(text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            let line = before.matches('\n').count() + 1;
-            // The parser's other messages can quote the file.
-            let why = if error.message().starts_with("missing field") {
-                error.message().to_owned()
-            } else {
-                format!(
-                    "line {line}: expected KEY = \"VALUE\", once for each of group, name, id, \
-                     secret, soup_user and soup_password"
-                )
-            };
+            let keys = ["group", "name", "id", "secret", "soup_user", "soup_password"];
+            let why = toml_problem(text, &error, &keys);
             CredentialError(format!("{why}; `quorate identity issue` writes a credential file"))
         })?;
         let name = fields.name.trim().parse::<IdentityName>();

@@ -24,10 +24,10 @@ const OTHERS: u32 = 0o007;
 
 /// Why a key file cannot be used. The message never quotes the file's contents.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.describe("key file"))]
 #[non_exhaustive]
 pub enum KeyFileError {
     /// The file cannot be read or written, is not text, or exceeds 64 KiB.
-    #[error("key file {}: {error}", path.display())]
     Host {
         /// The key file.
         path: PathBuf,
@@ -36,7 +36,6 @@ pub enum KeyFileError {
         error: io::Error,
     },
     /// The file is world-accessible.
-    #[error("key file {}: mode {mode:04o} gives every user access; run `chmod 600` on it", path.display())]
     Open {
         /// The key file.
         path: PathBuf,
@@ -44,7 +43,6 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// A line is malformed, or a required key is missing.
-    #[error("key file {}{}: {fault}", path.display(), at_line(*line))]
     Content {
         /// The key file.
         path: PathBuf,
@@ -54,8 +52,19 @@ pub enum KeyFileError {
     },
 }
 
-fn at_line(line: usize) -> String {
-    if line == 0 { String::new() } else { format!(", line {line}") }
+impl KeyFileError {
+    /// The message for a file that people know as a `noun`, such as "credential file".
+    pub(crate) fn describe(&self, noun: &str) -> String {
+        let (path, problem) = match self {
+            Self::Host { path, error } => (path, format!(": {error}")),
+            Self::Open { path, mode } => {
+                (path, format!(": mode {mode:04o} gives every user access; run `chmod 600` on it"))
+            }
+            Self::Content { path, line: 0, fault } => (path, format!(": {fault}")),
+            Self::Content { path, line, fault } => (path, format!(", line {line}: {fault}")),
+        };
+        format!("{noun} {}{problem}", path.display())
+    }
 }
 
 /// Reads a text file of at most 64 KiB that is not world-accessible.
@@ -78,6 +87,17 @@ pub(crate) fn read_protected(path: &Path, forbidden: u32) -> Result<String, KeyF
     File::open(path)
         .and_then(|file| text::read_to_string(file, SECRET_FILE_BYTES_MAX))
         .map_err(host)
+}
+
+/// Why TOML `text` lacks the form of a secret file with these keys. The parser's own message could quote a secret.
+pub(crate) fn toml_problem(text: &str, error: &toml::de::Error, keys: &[&str]) -> String {
+    let table = text.parse::<toml::Table>().ok();
+    if let Some(key) = table.and_then(|table| keys.iter().find(|key| !table.contains_key(**key))) {
+        return format!("missing field `{key}`");
+    }
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let (line, keys) = (before.matches('\n').count() + 1, keys.join(", "));
+    format!("line {line}: expected KEY = \"VALUE\", once for each of {keys}")
 }
 
 /// Reads a key file that must have keys of these kinds.

@@ -300,7 +300,9 @@ impl World {
                 Ok(())
             }
             // An injected sync failure has hit the recovery. The operator repairs the disk.
-            Err(error) if error.to_string().ends_with("sync failed") => {
+            Err(RecoveryError::Io { .. } | RecoveryError::NodeState(_))
+                if self.machines[node].disk.has_failing_syncs() =>
+            {
                 self.machines[node].disk.syncs_succeed();
                 self.schedule(self.now.plus(SUPERVISOR_NS), Event::Start(node));
                 Ok(())

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 
 use crate::types::NodeId;
 
-const NOT_LEADER: &str = "not the leader";
-
 /// The outcomes of the current round, and the last explanation that was printed.
 #[derive(Debug, Default)]
 pub(super) struct DialReport {
     outcomes: BTreeMap<NodeId, (SocketAddr, String)>,
+    /// A node has answered in this round that it is not the leader.
+    found_follower: bool,
     printed: Option<String>,
 }
 
@@ -18,7 +18,7 @@ impl DialReport {
     /// Starts a round in which these nodes are dialled.
     pub(super) fn begin(&mut self, nodes: &[(NodeId, SocketAddr)]) {
         let silent = nodes.iter().map(|(node, at)| (*node, (*at, "no answer".to_owned())));
-        self.outcomes = silent.collect();
+        (self.outcomes, self.found_follower) = (silent.collect(), false);
     }
 
     pub(super) fn failed(&mut self, node: NodeId, cause: String) {
@@ -28,7 +28,8 @@ impl DialReport {
     }
 
     pub(super) fn not_leader(&mut self, node: NodeId) {
-        self.failed(node, NOT_LEADER.into());
+        self.found_follower |= self.outcomes.contains_key(&node);
+        self.failed(node, "not the leader".into());
     }
 
     /// The round needs no explanation: it succeeded, or its failure has a message of its own.
@@ -42,7 +43,7 @@ impl DialReport {
         if outcomes.is_empty() {
             return None;
         }
-        let summary = if outcomes.values().any(|(_, outcome)| outcome == NOT_LEADER) {
+        let summary = if self.found_follower {
             "cannot reach a leader of the cluster"
         } else {
             "cannot reach the cluster"
