@@ -1,15 +1,16 @@
 //! The events of the election, catch-up and disk state machines.
 
 pub(crate) mod code;
+mod describe;
+#[cfg(feature = "io")]
+pub(crate) mod fields;
 
 use core::fmt;
 
 use crate::control::admission::Difference;
-use crate::control::event::code::EventCode;
 use crate::frame::controls::{GroupControl, InForce};
 use crate::frame::loss::Loss;
 use crate::link::CoreEvent;
-use crate::text::counted;
 use crate::types::{Generation, Leadership, NodeId, Position, Sequence, Tail};
 
 /// A consensus, catch-up or disk event with typed fields.
@@ -309,51 +310,6 @@ impl Event {
         self.event_code().number()
     }
 
-    /// The event's stable code.
-    #[must_use]
-    pub const fn event_code(&self) -> EventCode {
-        match self {
-            Self::Joined { .. } => EventCode::MEMBER_REACHABLE,
-            Self::Left { .. } => EventCode::MEMBER_UNREACHABLE,
-            Self::TransferRequested { .. } => EventCode::TRANSFER_STARTED,
-            Self::Intruder { .. } => EventCode::PEER_REJECTED,
-            Self::InsufficientNodes => EventCode::QUORUM_LOST,
-            Self::RoleChange { .. } => EventCode::ROLE_CHANGED,
-            Self::Discarded { .. } => EventCode::LOG_TRUNCATED,
-            Self::Updated { .. } => EventCode::SETTING_CHANGED,
-            Self::QuorumRegained => EventCode::QUORUM_REACHED,
-            Self::CatchUpNeeded { .. } => EventCode::CATCH_UP_NEEDED,
-            Self::Diverged { .. } => EventCode::LOG_DIVERGED,
-            Self::PossiblyCommitted { .. } => EventCode::TAIL_DISCARDED,
-            Self::StateHashMismatch { .. } => EventCode::STATE_HASH_MISMATCH,
-            Self::NoMajorityState { .. } => EventCode::NO_MAJORITY_STATE,
-            Self::DiskFailed => EventCode::DISK_FAILED,
-            Self::SpaceLow { .. } => EventCode::SEGMENT_ALLOCATION_FAILED,
-            Self::SpaceBack => EventCode::SEGMENT_ALLOCATION_RESUMED,
-            Self::Foreign { .. } => EventCode::FOREIGN_DATAGRAMS,
-            Self::BadFrame { .. } => EventCode::BAD_FRAME,
-            Self::MayNotLead { .. } => EventCode::NODE_RECOVERING,
-            Self::Founded { .. } => EventCode::GROUP_BOOTSTRAPPED,
-            Self::Transferred { .. } => EventCode::TRANSFER_COMPLETED,
-            Self::TransferFailed { .. } => EventCode::TRANSFER_FAILED,
-            Self::Readmitted => EventCode::NODE_READMITTED,
-            Self::LeaderSync { .. } => EventCode::LOG_SYNC_STARTED,
-            Self::CatchUpStarted { .. } => EventCode::CATCH_UP_STARTED,
-            Self::CaughtUp { .. } => EventCode::CATCH_UP_COMPLETED,
-            Self::CatchUpFailed { .. } => EventCode::CATCH_UP_FAILED,
-            Self::Lost { .. } | Self::Replaced { .. } => EventCode::TRUNCATION_REPORT,
-            Self::SnapshotFetched { .. } => EventCode::SNAPSHOT_FETCH_STARTED,
-            Self::GenerationLeft { .. } => EventCode::GENERATION_JOINED,
-            Self::KeepsLog { .. } => EventCode::GENERATION_CONFLICT,
-            Self::DiskLow { .. } => EventCode::DISK_LOW,
-            Self::DiskFull { .. } => EventCode::DISK_FULL,
-            Self::DiskRoom { .. } => EventCode::DISK_SPACE_RECOVERED,
-            Self::DiskStalled { .. } => EventCode::DISK_STALLED,
-            Self::DiskMoves { .. } => EventCode::DISK_RESUMED,
-            Self::GaveUpLead { .. } => EventCode::LEADER_DISK_STALLED,
-        }
-    }
-
     /// The event's description, without its code.
     #[must_use]
     pub fn text(&self) -> impl fmt::Display + '_ {
@@ -400,166 +356,8 @@ impl fmt::Display for Event {
 struct Text<'a>(&'a Event);
 
 impl fmt::Display for Text<'_> {
-    #[allow(clippy::too_many_lines)] // one arm per event, so that a new event cannot lack a text
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Event::Joined { node } => write!(f, "node {node} is reachable"),
-            Event::Left { node } => write!(f, "node {node} stopped responding"),
-            Event::TransferRequested { to } => write!(f, "transferring leadership to node {to}"),
-            Event::Intruder { node, why } => write!(f, "node {node} {why}; ignoring its messages"),
-            Event::InsufficientNodes => {
-                write!(f, "this leader lost its quorum; refusing commands (NO_QUORUM)")
-            }
-            Event::RoleChange { leadership, leads, tail } => {
-                let role = if *leads { "leader" } else { "follower" };
-                write!(f, "this node is {role} in leadership {leadership}; its log ends at {tail}")
-            }
-            Event::Discarded { from, to, entries } => write!(
-                f,
-                "truncated {} from {from} to {to} in conflict with the leader's log; saved in \
-                 quarantine/",
-                counted(*entries, "entry")
-            ),
-            Event::Updated { control, before, now } => {
-                let (before, value) = (control.text(*before), control.text(now.value));
-                let (name, entry) = (control.name(), now.sequence);
-                write!(f, "{name} changed from {before} to {value} at entry {entry}")?;
-                if now.by.bytes().is_empty() { Ok(()) } else { write!(f, ", set by {}", now.by) }
-            }
-            Event::QuorumRegained => write!(f, "this leader has a quorum"),
-            Event::CatchUpNeeded { needed, lowest } => write!(
-                f,
-                "this node needs the log from {needed}, but the leader's memory starts at \
-                 {lowest}; switching to TCP catch-up"
-            ),
-            Event::Diverged { position } => write!(
-                f,
-                "this node's log contradicts the leader's at committed position {position}; not \
-                 following. Keep both logs and report this"
-            ),
-            Event::PossiblyCommitted { bytes } => write!(
-                f,
-                "{bytes} of the truncated bytes had been acknowledged and may have been committed"
-            ),
-            Event::StateHashMismatch { sequence, own, majority } => write!(
-                f,
-                "the state hash after entry {sequence} is {own:016x}, but the majority has \
-                 {majority:016x}; halting. Check that the service is deterministic"
-            ),
-            Event::NoMajorityState { sequence } => write!(
-                f,
-                "no majority agrees on the state hash after entry {sequence}; all nodes halt. \
-                 Check that the service is deterministic"
-            ),
-            Event::DiskFailed => {
-                write!(f, "a disk write or sync failed; this node stops acknowledging entries")
-            }
-            Event::SpaceLow { position } => write!(
-                f,
-                "cannot allocate the log segment after {position} in time; rejecting commands. The \
-                 disk is slower than the load, or node.data_dir or node.hot_dir is full"
-            ),
-            Event::SpaceBack => write!(f, "a log segment is available again; accepting commands"),
-            Event::Foreign { version: Some((found, own)), .. } => write!(
-                f,
-                "ignoring datagrams of protocol version {found}; this node uses version {own}"
-            ),
-            Event::Foreign { group: Some(group), .. } => {
-                write!(f, "ignoring datagrams of another group ({group:016x})")
-            }
-            Event::Foreign { .. } => write!(f, "ignoring foreign datagrams"),
-            Event::BadFrame { position } => {
-                write!(f, "the frame at {position} failed its checksum; requesting it again")
-            }
-            Event::MayNotLead { stateless } => {
-                let why = if *stateless {
-                    "has no stored state, but other nodes do"
-                } else {
-                    "may have lost acknowledged entries"
-                };
-                write!(f, "this node {why}; if there is no leader, start all voters to elect one")
-            }
-            Event::Founded { generation } => {
-                write!(f, "group bootstrapped, generation {generation}")
-            }
-            Event::Transferred { to } => write!(f, "transferred leadership to node {to}"),
-            Event::TransferFailed { to, why } => {
-                write!(f, "cannot transfer leadership to node {to}: {why}")
-            }
-            Event::Readmitted => write!(f, "this node was readmitted as a voter"),
-            Event::LeaderSync { from, tail } => write!(
-                f,
-                "node {from} has the newest log but cannot become leader; copying its log up to \
-                 {tail} before the election"
-            ),
-            Event::CatchUpStarted { from, position, goal } => {
-                write!(f, "catching up from node {from}: positions {position} to {goal}")
-            }
-            Event::CaughtUp { from, position, bytes, passed_ms } => write!(
-                f,
-                "{bytes} bytes copied from node {from} in {passed_ms} ms; caught up to {position}"
-            ),
-            Event::CatchUpFailed { from, why } => {
-                write!(f, "cannot catch up from node {from}: {why}")
-            }
-            Event::Lost { loss, file } => write!(f, "truncated {loss}; saved in {file}"),
-            Event::Replaced { loss } => write!(
-                f,
-                "the snapshot replaces entries that this node did not know to be committed: \
-                 {loss}; saved in quarantine/"
-            ),
-            Event::SnapshotFetched { from, position } => write!(
-                f,
-                "the other nodes have purged the entries that this node needs; fetching the \
-                 snapshot at {position} from node {from}"
-            ),
-            Event::GenerationLeft { from, to } => write!(
-                f,
-                "leaving generation {from} for the forced generation {to}; this node is an \
-                 observer until it is promoted"
-            ),
-            Event::KeepsLog { position, sequence, bound } => write!(
-                f,
-                "the group continued without this node's entries after {sequence}, at position \
-                 {position}. This node may have reported them as committed up to {bound}, so it \
-                 does not follow. To discard them, stop it and run `quorate recover --discard`"
-            ),
-            Event::DiskLow { free_bytes } => write!(
-                f,
-                "disk space is low ({}); this node leads only if no node with more space can",
-                Free(*free_bytes)
-            ),
-            Event::DiskFull { free_bytes } => write!(
-                f,
-                "no disk space for another segment ({}); commands are refused (NO_SPACE) once the \
-                 allocated segments are full",
-                Free(*free_bytes)
-            ),
-            Event::DiskRoom { free_bytes } => {
-                write!(f, "the disk has enough space again ({})", Free(*free_bytes))
-            }
-            Event::DiskStalled { passed_ms } => {
-                write!(f, "the disk is stalled: no write became durable for {passed_ms} ms")
-            }
-            Event::DiskMoves { passed_ms } => {
-                write!(f, "the disk resumed after a stall of {passed_ms} ms")
-            }
-            Event::GaveUpLead { to } => {
-                write!(f, "stepping down because the disk is stalled; asking node {to} to lead")
-            }
-        }
-    }
-}
-
-/// Displays an amount of free disk space that may be unknown.
-struct Free(Option<u64>);
-
-impl fmt::Display for Free {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(bytes) => write!(f, "{bytes} bytes free"),
-            None => write!(f, "free space unknown"),
-        }
+        self.0.write_text(f)
     }
 }
 

@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use self::snapshot::SnapshotFallback;
 use crate::control::catch_up::{LaneAnswer, LaneInput, LaneRequest, RangeRequest};
-use crate::control::event::code::EventCode;
 use crate::link::{Purpose, RepairOrder, RepairReport};
 use crate::types::{Nanos, NodeId, Position};
 
@@ -504,53 +503,13 @@ impl RepairEvent {
     /// The stable code.
     #[must_use]
     pub const fn code(&self) -> u16 {
-        let code = match self {
-            Self::Repaired { .. } => EventCode::SEGMENT_REPAIRED,
-            Self::NotRepaired { .. } => EventCode::REPAIR_FAILED,
-            Self::Waits { .. } => EventCode::REPAIR_DEFERRED,
-            Self::Unfit { .. } => EventCode::REPAIR_DATA_MISMATCH,
-            Self::Covered { .. } => EventCode::SEGMENT_SUPERSEDED,
-        };
-        code.number()
+        self.event_code().number()
     }
 }
 
 impl fmt::Display for RepairEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Repaired { base, bytes, nodes, kept_at } => {
-                write!(f, "the segment at {base} is repaired")?;
-                if !nodes.is_empty() {
-                    let nodes: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
-                    write!(f, " with {bytes} bytes from {}", nodes.join(", "))?;
-                }
-                match kept_at {
-                    Some(name) => write!(f, "; the damaged file is kept in {name}"),
-                    None => write!(f, "; its file was missing"),
-                }
-            }
-            Self::NotRepaired { base, why, again_ms } => {
-                write!(f, "cannot repair the segment at {base}: {why}; retrying in {again_ms} ms")
-            }
-            Self::Waits { base } => write!(
-                f,
-                "the segment at {base} is still being written; it will be repaired once the damaged \
-                 range is synced and committed"
-            ),
-            Self::Covered { base, by, node, segments } => {
-                let owner = node.map_or("this node".to_owned(), |node| format!("node {node}"));
-                write!(
-                    f,
-                    "no peer retains the damaged segment at {base}; the snapshot at {by} from {owner} \
-                     supersedes it, and {segments} segments were moved to quarantine/"
-                )
-            }
-            Self::Unfit { base, node } => write!(
-                f,
-                "the data that node {node} sent for the segment at {base} does not match this log; \
-                 the log of node {node} may be damaged too"
-            ),
-        }
+        self.write_text(f)
     }
 }
 

@@ -3,13 +3,12 @@
 use core::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::protocol::Refusal;
 use crate::io::net::peer::{Peer, group_number, user_number};
 use crate::limits::WHO_BYTES_MAX;
 use crate::runtime::config::AccessSettings;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::text::escape;
 use crate::types::Nanos;
 
@@ -93,9 +92,7 @@ impl Access {
         let why = format!("permission denied for {who}: {command} needs the role {needed}");
         if now >= self.report_at {
             self.report_at = now.plus(REPORT_NS);
-            let (count, role) = (self.denied, needed.to_string());
-            let fields = json!({"who": who, "order": command, "role": role, "count": count});
-            events.emit(EventCode::ADMIN_DENIED, format!("{why} ({count} denied so far)"), fields);
+            events.admin_denied(who, command, &needed, self.denied, &why);
         }
         Refusal::Declined(why)
     }

@@ -23,7 +23,7 @@ use crate::runtime::admin::status::Status;
 use crate::runtime::admin::vitals::{Phase, Vitals};
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::roster::Roster;
-use crate::runtime::telemetry::event_sink::EventCode;
+use crate::runtime::telemetry::event_sink::EventSink;
 
 /// Jobs that wait for the control thread.
 const JOBS_MAX: usize = 64;
@@ -102,6 +102,9 @@ impl Refusal {
     ];
 }
 
+/// The method that publishes a problem.
+pub(crate) type Report = fn(&mut EventSink, &str);
+
 /// What both threads use.
 #[derive(Default)]
 pub(crate) struct SharedState {
@@ -124,7 +127,7 @@ impl SharedState {
 pub(crate) struct ControlEnd {
     pub(crate) jobs: Receiver<Job>,
     /// Problems of `http.certificate`.
-    pub(crate) certificate_events: Receiver<(EventCode, String)>,
+    pub(crate) certificate_events: Receiver<(Report, String)>,
     /// The address and the cause of a failed login.
     pub(crate) login_failures: Receiver<(IpAddr, String)>,
     pub(crate) state: Arc<SharedState>,
@@ -146,7 +149,7 @@ type Cached = Option<(Instant, Result<Arc<Sample>, BridgeError>)>;
 /// The HTTP thread's end.
 pub(crate) struct Bridge {
     jobs: Sender<Job>,
-    certificate_events: Sender<(EventCode, String)>,
+    certificate_events: Sender<(Report, String)>,
     login_failures: Sender<(IpAddr, String)>,
     pub(super) state: Arc<SharedState>,
     pub(super) vitals: Arc<Vitals>,
@@ -267,8 +270,8 @@ impl Bridge {
         let _ = self.login_failures.try_send((address, why));
     }
 
-    pub(super) fn report_certificate(&self, code: EventCode, text: String) {
+    pub(super) fn report_certificate(&self, report: Report, text: String) {
         // A full queue already holds a report about the same file.
-        let _ = self.certificate_events.try_send((code, text));
+        let _ = self.certificate_events.try_send((report, text));
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::bridge::Bridge;
 use crate::runtime::admin::protocol::NODE_PROTOCOL;
 use crate::runtime::security::certificates::{CertificateFileError, WebCertificate};
-use crate::runtime::telemetry::event_sink::EventCode;
+use crate::runtime::telemetry::event_sink::EventSink;
 
 /// How long after the start of a read requests wait for it. Then they use the previous certificate.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
@@ -77,7 +77,7 @@ impl Certificates {
                 watch.refused = version;
                 let text =
                     format!("cannot reload http.certificate, so the old one stays in use: {why}");
-                bridge.report_certificate(EventCode::HTTP_CERTIFICATE_UNUSABLE, text);
+                bridge.report_certificate(EventSink::http_certificate_unusable, text);
             }
             _ => {}
         }
@@ -86,7 +86,7 @@ impl Certificates {
             let (current, now) = (current.borrow(), SystemTime::now());
             if let Some(why) = current.check(now).err().or_else(|| current.expiry.warning(now)) {
                 let text = format!("http.certificate: {why}");
-                bridge.report_certificate(EventCode::CERTIFICATE_PROBLEM, text);
+                bridge.report_certificate(EventSink::http_certificate_problem, text);
             }
         }
     }

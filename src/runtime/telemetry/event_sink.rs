@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::{Instant, SystemTime};
 
 use crossbeam_channel::{Sender, TrySendError};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::event_file::EventFile;
 use super::event_queue::EventQueue;
-pub use super::node_event::{NodeEvent, loss_json};
-use super::node_event::{control_fields, repair_fields};
+pub use super::node_event::NodeEvent;
 use crate::control::event::Event;
+pub use crate::control::event::fields::loss_json;
 pub use crate::control::event_code::{EventCode, EventInfo, Severity};
 use crate::control::repair::RepairEvent;
 use crate::io::disk::host_files;
@@ -22,7 +22,6 @@ use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use crate::runtime::terminal::stderr_writer;
-use crate::text::counted;
 use crate::text::escape;
 use crate::types::{NodeId, Position, Sequence};
 
@@ -119,22 +118,18 @@ impl EventSink {
         self.listener = Some(listener);
     }
 
-    /// Publishes an event with the catalogue's severity. `fields` is a JSON object with the values in `text`.
-    pub(crate) fn emit(&mut self, code: EventCode, text: impl Into<String>, fields: Value) {
-        let severity = code.info().map_or(Severity::Info, |info| info.severity);
-        self.emit_as(severity, code, text, fields);
-    }
-
-    /// Publishes an event whose severity differs from the catalogue's.
-    pub(crate) fn emit_as(
+    /// Publishes an event. `fields` is a JSON object with the values in `text`. Without a `severity`,
+    /// the event has the catalogue's.
+    pub(super) fn publish(
         &mut self,
-        severity: Severity,
+        severity: Option<Severity>,
         code: EventCode,
-        text: impl Into<String>,
+        text: String,
         fields: Value,
     ) {
+        let severity = severity.or_else(|| Some(code.info()?.severity)).unwrap_or(Severity::Info);
         let fields = if let Value::Object(fields) = fields { fields } else { Map::new() };
-        let (time, node, text) = (SystemTime::now(), self.node, text.into());
+        let (time, node) = (SystemTime::now(), self.node);
         let event = NodeEvent { time, node, code, severity, text, fields };
         if let Some(shared) = &self.counters {
             let ns = u64::try_from(event.timestamp().as_nanosecond()).unwrap_or(0);
@@ -159,7 +154,7 @@ impl EventSink {
 
     /// As [`EventSink::event`], with the additional field `leader`.
     pub(crate) fn event_with_leader(&mut self, event: &Event, leader: Option<NodeId>) {
-        let mut fields = control_fields(event);
+        let mut fields = event.fields();
         if let Some(leader) = leader {
             fields["leader"] = leader.0.into();
         }
@@ -169,18 +164,14 @@ impl EventSink {
     /// As [`EventSink::event`], for a count of lost entries that may be incomplete.
     pub(crate) fn loss(&mut self, event: &Event, uncounted: Option<Uncounted>) {
         let Some(uncounted) = uncounted else { return self.event(event) };
-        let mut fields = control_fields(event);
+        let mut fields = event.fields();
         fields["incomplete"] = true.into();
         self.publish_event(event, format!("{}; {uncounted}", event.text()), fields);
     }
 
     fn publish_event(&mut self, event: &Event, text: String, fields: Value) {
-        let code = event.event_code();
-        if let Event::PossiblyCommitted { .. } = event {
-            self.emit_as(Severity::Error, code, text, fields);
-        } else {
-            self.emit(code, text, fields);
-        }
+        let severity = matches!(event, Event::PossiblyCommitted { .. }).then_some(Severity::Error);
+        self.publish(severity, event.event_code(), text, fields);
         if let Some(listener) = &self.listener
             && let Err(TrySendError::Disconnected(_)) = listener.try_send(event.clone())
         {
@@ -190,12 +181,7 @@ impl EventSink {
 
     /// Publishes an event of the repair state machine.
     pub(crate) fn repair(&mut self, event: &RepairEvent) {
-        self.emit(EventCode::new(event.code()), event.to_string(), repair_fields(event));
-    }
-
-    /// Publishes that the host refused something that the node can run without.
-    pub(crate) fn host_refused(&mut self, text: impl Into<String>) {
-        self.emit(EventCode::HOST_REFUSED, text, json!({}));
+        self.publish(None, event.event_code(), event.to_string(), event.fields());
     }
 
     /// Publishes the audit record of an admin command and its answer.
@@ -208,22 +194,19 @@ impl EventSink {
             }
             None => ("taken".to_owned(), Some("accepted")),
         };
-        let text = format!("{who} sent admin command {order:?}: {}", result.unwrap_or(&outcome));
-        let fields = json!({"who": who, "order": order, "outcome": outcome});
-        self.emit(EventCode::ADMIN_COMMAND, text, fields);
+        self.admin_command(who, order, &outcome, result.unwrap_or(&outcome));
     }
 
     /// Publishes that the whole group stops after this entry.
     pub fn group_stops(&mut self, position: Position, sequence: Sequence) {
-        let text = format!("the group stops after entry {sequence}, at position {position}");
-        let fields = json!({"position": position.0, "entry": sequence.0});
-        self.emit(EventCode::GROUP_STOPPED, text, fields);
+        self.group_stopped(position, sequence);
     }
 
     /// Publishes an event of the calling program, without fields.
     pub fn line(&mut self, code: u16, text: &str) {
         let code = EventCode::new(code);
-        self.emit(code, text.strip_prefix(&format!("{code} ")).unwrap_or(text), Value::Null);
+        let text = text.strip_prefix(&format!("{code} ")).unwrap_or(text);
+        self.publish(None, code, text.to_owned(), Value::Null);
     }
 
     /// Reports the events that an output has dropped, once that output works again.
@@ -235,12 +218,7 @@ impl EventSink {
             ("node_events", self.queue.as_ref().and_then(EventQueue::take_dropped)),
         ] {
             let Some(dropped) = dropped else { continue };
-            let text = format!(
-                "dropped {} because {output} was blocked or failing",
-                counted(dropped, "event")
-            );
-            let fields = json!({"output": output, "dropped": dropped});
-            self.emit(EventCode::EVENTS_DROPPED, text, fields);
+            self.events_dropped(output, dropped);
         }
     }
 
@@ -270,6 +248,8 @@ impl Drop for EventSink {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -280,11 +260,11 @@ mod tests {
         sink.queue = Some(queue);
         let capacity = events.capacity().unwrap();
         for number in 0..capacity + 7 {
-            sink.emit(EventCode::SNAPSHOT_TAKEN, "taken", json!({"number": number}));
+            sink.output_purged(number as u64);
         }
         sink.report_dropped();
         let numbers: Vec<_> =
-            events.try_iter().map(|event| event.fields["number"].clone()).collect();
+            events.try_iter().map(|event| event.fields["segments"].clone()).collect();
         assert_eq!(numbers, (0..capacity).collect::<Vec<_>>());
         sink.report_dropped();
         sink.report_dropped();

@@ -1,6 +1,7 @@
 //! What a node reports: events, counters and latency trace points.
 
 pub mod counters;
+mod declared;
 pub(crate) mod event_file;
 #[cfg(feature = "http")]
 pub(crate) mod event_page;

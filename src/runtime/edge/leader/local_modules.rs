@@ -1,8 +1,6 @@
 //! Runs modules on this node for locations that the cluster owns and for systems without a
 //! location, and sends each edge its location's records.
 
-use serde_json::json;
-
 use super::ownership::location;
 use super::state::LocationHandler;
 use super::unassigned;
@@ -11,7 +9,7 @@ use crate::frame::locations::{Record, RecordId, RecordKind};
 use crate::runtime::edge::net::listener::ListenerCommand;
 use crate::runtime::edge::supervisor::want;
 use crate::runtime::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::session::Locations;
 use crate::types::Nanos;
 
@@ -64,7 +62,7 @@ impl LocationHandler {
         events: &mut EventSink,
     ) {
         if let Some(text) = token.and_then(|_| self.lacks_drivers(place)) {
-            events.emit_as(Severity::Warning, EventCode::MODULE_REPORT, text, json!({}));
+            events.module_warning(&text);
         }
         self.drive(now, place, token);
     }
@@ -193,8 +191,7 @@ impl LocationHandler {
             let any_settings =
                 |all: &Vec<Record>| all.iter().any(|one| one.module_settings().is_some());
             if any_settings(&records) && !before.is_some_and(any_settings) {
-                let fields = json!({"location": id.as_str()});
-                events.emit(EventCode::EDGE_IGNORES_SETTINGS, old_edge_text(id), fields);
+                events.edge_ignores_settings(*id, &old_edge_text(id));
             }
             readable = records.iter().map(Record::without_module_settings).collect();
         }

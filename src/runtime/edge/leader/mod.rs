@@ -17,7 +17,7 @@ mod unassigned;
 
 use std::collections::{BTreeMap, HashMap};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use self::ownership::report_ownership;
 use self::ownership::wish_of;
@@ -34,7 +34,7 @@ use crate::frame::output::OUTPUT_LEVEL;
 use crate::link::ControlLink;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::{Locations, RecordRefusal, State};
 use crate::types::{Nanos, Sequence};
@@ -318,10 +318,7 @@ impl LocationHandler {
                 (true, 0) => "created",
                 (true, _) => "changed",
             };
-            let (id, by, entry) = (head.id, kept.record.by(), kept.sequence);
-            let text = format!("{by} {done} {what} {id:?}, entry {entry}");
-            let fields = json!({"kind": what, "id": id.as_str(), "change": done, "by": by.to_string(), "entry": entry.0});
-            events.emit(EventCode::LOCATION_CHANGED, text, fields);
+            events.location_changed(what, head.id, done, &kept.record.by(), kept.sequence);
         }
         if changed {
             self.has_unassigned = unassigned::exist(&self.known);
@@ -335,6 +332,8 @@ impl LocationHandler {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::edge::CALLS_MAX;
     use crate::runtime::edge::supervisor::TASKS_MAX;

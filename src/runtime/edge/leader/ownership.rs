@@ -17,7 +17,7 @@ use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::edge::api::views::{EdgeStatus, LogProgress, ownership};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
 use crate::runtime::security::certificates::Credentials;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Leadership, Nanos};
 
 /// Shortest time between two looks at windows: each costs a search in time, ns.
@@ -119,12 +119,7 @@ impl LocationHandler {
                 ListenerEvent::Refused(from, id, as_what) => {
                     if self.refused_at == Nanos(0) || now.since(self.refused_at) >= REFUSED_NS {
                         self.refused_at = now;
-                        let text = format!(
-                            "rejected {from}, claiming to be {as_what} of location {id:?}: \
-                             {REJECTION_REASON}"
-                        );
-                        let fields = json!({"location": id.as_str(), "from": from});
-                        events.emit(EventCode::EDGE_REJECTED, text, fields);
+                        events.edge_rejected(id, from, as_what, REJECTION_REASON);
                     }
                 }
                 ListenerEvent::Word(link, word) => self.masters.hear(now, link, word),
@@ -246,7 +241,7 @@ impl LocationHandler {
         self.keep_places(now, core);
         let crew = self.poll_supervisor(now);
         for text in crew {
-            events.emit(EventCode::MODULE_REPORT, text, json!({}));
+            events.module_report(&text);
         }
         self.look_at_windows(now);
         self.look_at_tasks(now);
@@ -267,9 +262,7 @@ impl LocationHandler {
                 MastersOutput::Decided(place, verdict) => {
                     let id =
                         self.known.at(place).map(|kept| kept.record.head().id).unwrap_or_default();
-                    let text = format!("location {id:?}: {verdict}");
-                    let fields = json!({"location": id.as_str(), "owner": verdict.owner.name()});
-                    events.emit(EventCode::EDGE_CONNECTED, text, fields);
+                    events.edge_connected(id, verdict.owner.name(), &verdict);
                 }
                 MastersOutput::AskGuards(place, epoch, silence_ns) => {
                     self.ask_guards(place, epoch, silence_ns);
@@ -317,16 +310,10 @@ pub(super) fn report_ownership(before: &Kept, now: &Kept, events: &mut EventSink
     }
     let id = now.record.head().id;
     if before.is_there() && has(before) != has(now) {
-        let fields = json!({"location": id.as_str(), "in_charge": ownership(&now.assigned)});
-        events.emit(EventCode::LOCATION_OWNER_CHANGED, charge_text(now), fields);
+        events.location_owner_changed(id, &json!(ownership(&now.assigned)), &charge_text(now));
     }
     let incidents = now.assigned.record.incidents.get();
     if before.is_there() && incidents > before.assigned.record.incidents.get() {
-        let text = format!(
-            "location {id:?}: the edge and the cluster were both active ({incidents} \
-                 open incidents); see `quorate location incidents`"
-        );
-        let fields = json!({"location": id.as_str(), "incidents": incidents});
-        events.emit(EventCode::LOCATION_CONFLICT, text, fields);
+        events.location_conflict(id, incidents);
     }
 }

@@ -1,13 +1,11 @@
 //! The releases of the connected edges, which matter for an upgrade. Only the leader knows them.
 
-use serde_json::json;
-
 use super::state::{LocationHandler, OldEdge};
 use crate::edge::{LinkId, TIMEOUT_MIN_NS};
 use crate::frame::levels::LEVEL_5;
 use crate::frame::locations::{RecordId, RecordKind};
 use crate::frame::output::OUTPUT_LEVEL;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 impl LocationHandler {
@@ -46,12 +44,7 @@ impl LocationHandler {
                 continue;
             };
             edge.is_reported = true;
-            let text = format!(
-                "the edge of location {id:?} runs a release before 0.1.3, and this leader packs \
-                 commands into runs. An edge before 0.1.2 stops copying the log at the first run; \
-                 upgrade the edge"
-            );
-            events.emit(EventCode::EDGE_MAY_NOT_READ_RUNS, text, json!({"location": id.as_str()}));
+            events.edge_may_not_read_runs(id);
         }
     }
 }

@@ -17,7 +17,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
-use serde_json::json;
 
 use super::cluster::{membership, service_version, upgrade};
 use super::ended::Ended;
@@ -38,7 +37,6 @@ use crate::link::{ControlToCore, CoreToControl, ThreadOf};
 use crate::runtime::admin::protocol::{Request, codec};
 use crate::runtime::admin::vitals::Phase;
 use crate::runtime::node::threads::cycle_timer::Cycles;
-use crate::runtime::telemetry::event_sink::{EventCode, Severity};
 use crate::types::{Commit, Nanos, Timestamp};
 
 /// Longest sleep, ns. The clock is anchored and the stop flag is checked at least this often.
@@ -60,8 +58,7 @@ impl ControlThread {
             cycles.took(true, done.since(now));
             self.publish_liveness(&cycles, done);
             if let Err(error) = sources.wait(self.sleep(done)) {
-                let text = format!("the control thread cannot poll its sockets: {error}");
-                self.events.emit(EventCode::POLL_FAILED, text, json!({"error": error.to_string()}));
+                self.events.poll_failed(&error);
                 break Ended::Halted;
             }
             now = HostClock.now();
@@ -79,13 +76,10 @@ impl ControlThread {
         } else {
             Phase::Stopping
         });
-        let failed = matches!(ended, Ended::Unsynced | Ended::Halted);
-        self.events.emit_as(
-            if failed { Severity::Error } else { Severity::Info },
-            EventCode::NODE_STOPPED,
-            format!("stopped: {}", ended.text()),
-            json!({"synced": !failed, "restart": restarts}),
-        );
+        match ended {
+            Ended::Unsynced | Ended::Halted => self.events.node_failed(ended.text()),
+            _ => self.events.node_stopped(restarts, ended.text()),
+        }
         self.ended.store(true, Ordering::Release);
         self.sleepers.iter().for_each(Waker::wake);
         self.catch_up.wake();
@@ -328,7 +322,7 @@ impl ControlThread {
                 let Err(error) = self.monitor.probes.vitals.on_disk(write) else {
                     return Ended::Orderly;
                 };
-                self.report_state_failure("the clean-shutdown mark", &error);
+                self.events.write_failed(&error, "the clean-shutdown mark");
                 break;
             }
         }

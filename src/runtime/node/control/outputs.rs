@@ -3,10 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use serde_json::json;
 use zerocopy::IntoBytes;
 
-use super::cluster::{overwrite, sites};
 use super::sources::ControlPort;
 use super::thread::ControlThread;
 use crate::control::controller::Input;
@@ -14,7 +12,6 @@ use crate::control::event::Event;
 use crate::control::output::{Output, Record, Report, Stop};
 use crate::io::clock::{HostClock, wall_time};
 use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::runtime::telemetry::event_sink::EventCode;
 use crate::types::{Durable, Position};
 
 impl ControlThread {
@@ -74,7 +71,7 @@ impl ControlThread {
             Record::HardState(state) => {
                 let durable = self.durable();
                 let stored = self.storage.disk.update_state(&|stored| stored.keep(&state, durable));
-                stored.map_err(|error| self.report_state_failure("the node state", &error)).is_ok()
+                stored.map_err(|error| self.events.write_failed(&error, "the node state")).is_ok()
             }
             Record::FeatureLevel(level) => {
                 self.cluster.levels.store_marker(level, &mut self.events)
@@ -90,106 +87,37 @@ impl ControlThread {
         }
     }
 
-    pub(super) fn report_state_failure(&mut self, what: &str, error: &impl ToString) {
-        let error = error.to_string();
-        let text = format!("cannot write {what}: {error}");
-        self.events.emit(EventCode::DISK_FAILED, text, json!({"error": error}));
-    }
-
     fn report(&mut self, report: Report) {
-        let (code, text, fields) = match report {
-            Report::Event(event) => return self.report_event(&event),
+        let events = &mut self.events;
+        match report {
+            Report::Event(event) => self.report_event(&event),
             // The election reports what follows from it.
-            Report::LogSynced => return,
-            Report::OverwriteIgnored(why) => {
-                return overwrite::report_ignored(why, &mut self.events);
-            }
+            Report::LogSynced => {}
             Report::ClusterStopFailed { absent } => {
-                return self.cluster.group_stop.report_failure(&absent, &mut self.events);
+                self.cluster.group_stop.report_failure(&absent, events);
             }
-            Report::Removed { by } => (
-                EventCode::NODE_REMOVED,
-                format!("this node was removed from the group, according to node {by}"),
-                json!({"peer": by.0}),
-            ),
-            Report::FewVoters { voters, configured } => (
-                EventCode::FEW_VOTERS,
-                format!(
-                    "only {voters} of {configured} voters can vote, so committed entries \
-                     have fewer copies than intended; run `quorate member promote` for the others"
-                ),
-                json!({"voters": voters, "configured": configured}),
-            ),
-            Report::SplitBrain { node, generation } => (
-                EventCode::SPLIT_BRAIN,
-                format!(
-                    "split brain: node {node} is in generation {generation}, which has its own \
-                     leader; run `quorate stop --group` on one side, and choose a history"
-                ),
-                json!({"peer": node.0, "generation": generation.to_string()}),
-            ),
-            Report::SplitBrainEnded => (
-                EventCode::SPLIT_BRAIN_ENDED,
-                "this node no longer hears two leaders".to_owned(),
-                json!({}),
-            ),
-            Report::PeerExcluded { node, level, in_use } => (
-                EventCode::PEER_REJECTED,
-                format!(
-                    "ignoring node {node}: its release supports feature level {level}, but the log \
-                     uses level {in_use}. Stop it, empty its data directory, and start it with this \
-                     release"
-                ),
-                json!({"peer": node.0, "feature_level": level, "in_use": in_use}),
-            ),
-            Report::LevelRaised(level) => (
-                EventCode::FEATURE_LEVEL_RAISED,
-                format!("feature level {level} is in force: releases without it cannot join"),
-                json!({"level": level}),
-            ),
-            Report::EntrySkipped(entry) => (
-                EventCode::ENTRY_SKIPPED,
-                format!("the group skips entry {entry}"),
-                json!({"id": entry.to_string()}),
-            ),
-            Report::ApplyResumed(entry) => (
-                EventCode::APPLY_RESUMED,
-                format!("applying resumes at entry {entry}"),
-                json!({"id": entry.to_string()}),
-            ),
-            Report::OverwriteUsed { leader, generation } => (
-                EventCode::STARTUP_OVERWRITE_USED,
-                format!(
-                    "{}=YES: this node cannot join generation {generation}, led by node {leader}, \
-                     and overwrites it with its own log",
-                    overwrite::VARIABLE
-                ),
-                json!({"peer": leader.0, "generation": generation.to_string()}),
-            ),
-            Report::IntakeSlowed { node, bytes_per_second } => (
-                EventCode::INTAKE_SLOWED,
-                format!(
-                    "slowing commands to {bytes_per_second} bytes of log a second, so that the \
-                     snapshots of node {node} keep up"
-                ),
-                json!({"peer": node.0, "bytes_per_second": bytes_per_second}),
-            ),
-            Report::SiteSwitchBegun(site) => {
-                sites::event(EventCode::SITE_SWITCH_BEGUN, site, "has begun")
+            Report::Removed { by } => events.removal_reported(by),
+            Report::FewVoters { voters, configured } => events.few_voters(voters, configured),
+            Report::SplitBrain { node, generation } => events.split_brain(node, generation),
+            Report::SplitBrainEnded => events.split_brain_ended(),
+            Report::PeerExcluded { node, level, in_use } => {
+                events.peer_too_old(node, level, in_use);
             }
-            Report::SiteSwitchDone(site) => {
-                sites::event(EventCode::SITE_SWITCH_DONE, site, "is complete")
+            Report::LevelRaised(level) => events.feature_level_raised(level),
+            Report::EntrySkipped(entry) => events.entry_skipped(entry),
+            Report::ApplyResumed(entry) => events.apply_resumed(entry),
+            Report::OverwriteIgnored(why) => events.overwrite_ignored(why),
+            Report::OverwriteUsed { leader, generation } => {
+                events.overwrite_used(leader, generation);
             }
-            Report::SiteSwitchStalled(site) => sites::event(
-                EventCode::SITE_SWITCH_STALLED,
-                site,
-                "makes no progress; check `quorate site list`",
-            ),
-            Report::IntakeRestored => {
-                (EventCode::INTAKE_RESTORED, "commands are no longer slowed".to_owned(), json!({}))
+            Report::IntakeSlowed { node, bytes_per_second } => {
+                events.intake_slowed(node, bytes_per_second);
             }
-        };
-        self.events.emit(code, text, fields);
+            Report::IntakeRestored => events.intake_restored(),
+            Report::SiteSwitchBegun(site) => events.site_switch_begun(site.as_str()),
+            Report::SiteSwitchDone(site) => events.site_switch_done(site.as_str()),
+            Report::SiteSwitchStalled(site) => events.site_switch_stalled(site.as_str()),
+        }
     }
 
     fn report_event(&mut self, event: &Event) {

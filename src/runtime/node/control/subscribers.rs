@@ -1,7 +1,5 @@
 //! The control thread's side of the output server: passes it keys and members, and reports its problems.
 
-use serde_json::json;
-
 use super::security::keys::KeyHandler;
 use crate::frame::members::MemberList;
 use crate::runtime::admin::status::{Mold, Subscribers};
@@ -10,7 +8,7 @@ use crate::runtime::config::inherit::output_addresses;
 use crate::runtime::names::{Endpoint, data_endpoints};
 use crate::runtime::subscription::access::KeyPasswords;
 use crate::runtime::subscription::state::SharedState;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::subscription::currency::{Stale, Verdict};
 use crate::types::{Nanos, NodeId};
 
@@ -70,26 +68,19 @@ impl SubscriberHandler {
         if let Some(text) = shortage {
             events.host_refused(text);
         }
-        let problems = [
-            (
-                EventCode::SUBSCRIBER_REFUSED,
-                "refused subscribers",
-                counters.refusals,
-                counters.last_refusal,
-            ),
-            (
-                EventCode::MOLD_FAILED,
-                "cannot publish over MoldUDP64",
-                counters.mold_failures,
-                counters.last_mold_failure,
-            ),
-        ];
-        for ((code, what, count, last), reported) in problems.into_iter().zip(&mut self.reported) {
-            if count > reported.0 && now >= reported.1 {
+        let mut is_due = |problem: usize, count| {
+            let reported = &mut self.reported[problem];
+            let is_due = count > reported.0 && now >= reported.1;
+            if is_due {
                 *reported = (count, now.plus(REPORT_NS));
-                let text = format!("{what}, {count} so far; the latest: {last}");
-                events.emit(code, text, json!({"count": count, "last": last}));
             }
+            is_due
+        };
+        if is_due(0, counters.refusals) {
+            events.subscribers_refused(counters.refusals, &counters.last_refusal);
+        }
+        if is_due(1, counters.mold_failures) {
+            events.mold_failed(counters.mold_failures, &counters.last_mold_failure);
         }
     }
 

@@ -4,13 +4,11 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serde_json::json;
-
 use crate::control::monitor::backlog::{BacklogPolicy, ReplayProgress};
 use crate::io::clock::HostClock;
 use crate::io::process::background;
 use crate::link::Shared;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, Position};
 
 /// A log that grows by this many bytes within [`SAMPLE_NS`] keeps the CPUs too busy for a thread that yields.
@@ -118,11 +116,7 @@ impl BacklogHandler {
         if !policy.is_urgent(backlog) {
             self.warned = false;
         } else if policy.is_excessive(backlog) && !core::mem::replace(&mut self.warned, true) {
-            let text = format!(
-                "snapshots are {backlog} bytes of log behind; the log on disk grows until they \
-                 catch up"
-            );
-            events.emit(EventCode::SNAPSHOTS_BEHIND, text, json!({"backlog_bytes": backlog}));
+            events.snapshots_behind(backlog);
         }
     }
 }

@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::json;
 
 use crate::control::event::Event;
 use crate::journal::Disk;
 use crate::replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
 use crate::replica::snapshotter::Snapshotter;
 use crate::runtime::node::recovery::divergence;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::Checkpoint;
 use crate::types::Sequence;
@@ -22,8 +21,7 @@ pub(crate) fn read_records(disk: &impl Disk, events: &mut EventSink) -> Records 
         Ok((records, corrupt)) => (records, format!("{corrupt} corrupt records")),
         Err(error) => (Records::default(), error.to_string()),
     };
-    let text = format!("cannot read all of {HASHES_NAME}: {problem}; replay is not fully checked");
-    events.emit(EventCode::REPLAY_UNCHECKED, text, json!({"error": problem}));
+    events.replay_hashes_unread(&problem, HASHES_NAME);
     records
 }
 
@@ -92,17 +90,13 @@ impl RecordingHandler {
         if matches!(event, Event::StateHashMismatch { .. } | Event::NoMajorityState { .. })
             && let Err(error) = divergence::record(&self.data_dir, agreed)
         {
-            let text = format!("cannot record the divergence: {error}; do not restart this node");
-            events.emit(EventCode::DISK_FAILED, text, json!({"error": error.to_string()}));
+            events.divergence_not_recorded(&error);
         }
     }
 
     pub(crate) fn report(&self, events: &mut EventSink) {
         for error in self.failures.try_iter() {
-            let text = format!(
-                "cannot write {HASHES_NAME}: {error}; a replay of the newest entries would not be checked"
-            );
-            events.emit(EventCode::REPLAY_UNCHECKED, text, json!({"error": error}));
+            events.replay_hashes_unwritten(&error, HASHES_NAME);
         }
     }
 }

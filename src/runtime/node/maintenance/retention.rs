@@ -4,9 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::json;
 
-use super::snapshots::report_unusable;
 use crate::control::holdings::Holdings;
 use crate::control::message::Envelope;
 use crate::io::disk::archive::{ArchiveFolder, Archiver};
@@ -18,8 +16,7 @@ use crate::replica::maintenance::retainer::{
 use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
 use crate::runtime::config::Settings;
 use crate::runtime::node::threads::checked_time::CheckedTime;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-use crate::text::counted;
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId};
 
 /// Events that wait for control, at most.
@@ -128,23 +125,11 @@ impl RetentionHandler {
         self.report_release(events);
         for event in self.events.try_iter() {
             match event {
-                RetentionEvent::Left { segments, first } => events.emit(
-                    EventCode::SEGMENTS_PURGED,
-                    format!("purged {}; the log begins at {first}", counted(segments, "segment")),
-                    json!({"segments": segments, "first": first.0}),
-                ),
-                RetentionEvent::NotArchived { base, error } => events.emit(
-                    EventCode::ARCHIVE_FAILED,
-                    format!("cannot archive the segment at {base}, so it is kept: {error}"),
-                    json!({"segment": base.0, "error": error.to_string()}),
-                ),
-                RetentionEvent::NotRemoved { error } => events.emit(
-                    EventCode::PURGE_FAILED,
-                    format!("cannot purge old segments: {error}"),
-                    json!({"error": error.to_string()}),
-                ),
+                RetentionEvent::Left { segments, first } => events.segments_purged(segments, first),
+                RetentionEvent::NotArchived { base, error } => events.archive_failed(base, &error),
+                RetentionEvent::NotRemoved { error } => events.purge_failed(&error),
                 RetentionEvent::Damaged { position, error, kept_at } => {
-                    report_unusable(position, &error, kept_at.as_deref(), events);
+                    events.snapshot_unusable(position, &error, kept_at.as_deref());
                 }
             }
         }
@@ -157,12 +142,7 @@ impl RetentionHandler {
         let is_new = core::mem::replace(&mut seen.reported, member) != member;
         drop(seen);
         if let Some(Released { member, free_bytes }) = released.filter(|_| is_new) {
-            let text = format!(
-                "the disk is short of space, so log that node {member} lacks is no longer kept for it; \
-                 that node may have to catch up from a snapshot"
-            );
-            let fields = json!({"peer": member.0, "free_bytes": free_bytes});
-            events.emit(EventCode::MEMBER_LOG_RELEASED, text, fields);
+            events.member_log_released(member, free_bytes);
         }
     }
 

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::json;
 
 use super::truncation_report::{TruncationCounter, TruncationReporter, losses};
 use crate::control::lane::{LaneInput, LaneRequest};
@@ -18,7 +17,7 @@ use crate::runtime::admin::status::{Scrub, ScrubRound};
 use crate::runtime::config::Settings;
 use crate::runtime::node::catch_up::transport::TransferCommand;
 use crate::runtime::node::start::settings::{mender, repairs_machine};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Position};
 
 /// Orders and reports on their way, at most: there is one question at a time.
@@ -239,18 +238,9 @@ impl RepairHandler {
         match event {
             ScrubEvent::Flaw(flaw) => {
                 self.found += 1;
-                let Flaw { file, offset, base, position, .. } = flaw;
-                events.emit(
-                    EventCode::CORRUPTION_FOUND,
-                    format!("corruption found: {flaw}"),
-                    json!({"file": file, "offset": offset, "segment": base.0, "position": position.0}),
-                );
+                events.corruption_found(&flaw.file, flaw.offset, flaw.base, flaw.position, flaw);
             }
-            ScrubEvent::Mended(base) => events.emit(
-                EventCode::CORRUPTION_VANISHED,
-                format!("the segment at {base} reads correctly again without a repair"),
-                json!({"segment": base.0}),
-            ),
+            ScrubEvent::Mended(base) => events.corruption_vanished(*base),
             ScrubEvent::Round(_) => self.rounds += 1,
         }
     }

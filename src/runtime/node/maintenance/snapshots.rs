@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::{Value, json};
 
 use super::backlog::{BacklogHandler, BacklogMeter, backlog};
 use super::recording::Recording;
@@ -22,14 +21,13 @@ use crate::journal::repair::scrub::trouble_in;
 use crate::journal::snapshot::Stamp;
 use crate::link::{Shared, ThreadOf};
 use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
-use crate::runtime::admin::protocol::codec::to_json;
 use crate::runtime::admin::protocol::response::Queued;
 use crate::runtime::admin::status::{Snapshot, Snapshots};
 use crate::runtime::config::SnapshotSettings;
 use crate::runtime::erased::{AnyDisk, AnyService};
 use crate::runtime::node::threads::Common;
 use crate::runtime::node::threads::cycle_timer::Cycles;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Position};
 
 /// How often the worker looks whether there is something to do, ns: who asks it for a snapshot wakes it, and the end of the node.
@@ -273,8 +271,7 @@ impl SnapshotHandler {
         while let Ok(event) = self.events.try_recv() {
             match event {
                 SnapshotEvent::Taken { stamp, answers } => {
-                    let text = format!("took a snapshot {}", describe(&stamp));
-                    events.emit(EventCode::SNAPSHOT_TAKEN, text, snapshot_fields(&stamp));
+                    events.snapshot_taken(&stamp);
                     (self.newest, self.answered) = (Some(stamp), answers);
                     self.failure = None;
                 }
@@ -282,15 +279,10 @@ impl SnapshotHandler {
                     (self.answered, self.failure) = (answers, None);
                 }
                 SnapshotEvent::Damaged { position, error, kept_at } => {
-                    report_unusable(position, &error, kept_at.as_deref(), events);
+                    events.snapshot_unusable(position, &error, kept_at.as_deref());
                 }
                 SnapshotEvent::Failed { error, answers } => {
-                    let text = format!("cannot take a snapshot: {error}");
-                    events.emit(
-                        EventCode::SNAPSHOT_FAILED,
-                        text,
-                        json!({"error": error.to_string()}),
-                    );
+                    events.snapshot_failed(&error);
                     (self.answered, self.failure) = (answers, Some(error.to_string()));
                 }
             }
@@ -317,29 +309,6 @@ fn summary(stamp: &Stamp) -> Snapshot {
     }
 }
 
-/// The fields of an event about a snapshot.
-pub(crate) fn snapshot_fields(stamp: &Stamp) -> Value {
-    to_json(&summary(stamp))
-}
-
-/// A phrase that follows the word "snapshot".
-pub(crate) fn describe(stamp: &Stamp) -> String {
-    let Snapshot { position, sequence, state_hash, bytes } = summary(stamp);
-    format!("at entry {sequence}, position {position}: {bytes} bytes, state hash {state_hash}")
-}
-
 pub(crate) fn unusable(position: Position, error: &dyn std::error::Error) -> String {
     format!("the snapshot at {position} cannot be used: {error}")
-}
-
-/// Reports an unusable snapshot, and the quarantine `file` that it was moved to.
-pub(crate) fn report_unusable(
-    position: Position,
-    error: &dyn std::error::Error,
-    file: Option<&str>,
-    events: &mut EventSink,
-) {
-    let moved = file.map_or_else(String::new, |file| format!("; moved to {file}"));
-    let fields = json!({"position": position.0, "error": error.to_string(), "file": file});
-    events.emit(EventCode::SNAPSHOT_UNUSABLE, unusable(position, error) + &moved, fields);
 }

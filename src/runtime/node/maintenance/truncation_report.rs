@@ -3,7 +3,6 @@
 use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::json;
 
 use crate::control::event::Event;
 use crate::journal::Disk;
@@ -11,7 +10,7 @@ use crate::journal::recovery::RecoveryReport;
 use crate::journal::sync::loss;
 use crate::journal::sync::loss::Uncounted;
 use crate::link::{CoreEvent, CoreToControl};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, Position};
 
 /// Cuts that wait to be counted, at most: a node cuts once in a leadership.
@@ -116,25 +115,11 @@ impl TruncationReporter {
             match report {
                 Report::Counted(event, uncounted) => events.loss(&event, uncounted),
                 Report::Failed(Cut { from, to, .. }, error) => {
-                    report_failure(from, to, &error, events);
+                    events.truncation_report_failed(from, to, &error);
                 }
             }
         }
     }
-}
-
-/// Reports that the entries between `from` and `to` could not be counted.
-pub(crate) fn report_failure(
-    from: Position,
-    to: Position,
-    error: &io::Error,
-    events: &mut EventSink,
-) {
-    events.emit(
-        EventCode::TRUNCATION_REPORT_FAILED,
-        format!("cannot count the entries truncated from {from} to {to}: {error}"),
-        json!({"from": from.0, "to": to.0, "error": error.to_string()}),
-    );
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Lets an operator accept that a stopped sole voter has lost synced entries, so that it starts again.
 
-use serde_json::json;
-
 use super::force_new_cluster::SurvivorError;
 use crate::io::disk::files::HostDisk;
 use crate::journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
@@ -10,7 +8,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::Storage;
 use crate::runtime::node::start::open::{boot, recovery};
 use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::subscription::history::may_be_recovery_of;
 
 pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> VoterHints {
@@ -49,14 +47,15 @@ pub(crate) fn accept(
     } else {
         format!("{superseded_segments} old segments, which a snapshot replaces")
     };
-    let fields = json!({
-        "by": by, "entry": last.0, "position": end.0, "truncated": truncated, "file": kept_at,
-        "superseded_segments": superseded_segments,
-    });
-    events.emit(
-        EventCode::LOSS_ACCEPTED,
-        format!("{by} accepted the loss of {what}: {evidence}"),
-        fields,
+    let (file, superseded) = (kept_at.as_deref(), *superseded_segments);
+    events.loss_accepted(
+        by,
+        *last,
+        *end,
+        *truncated,
+        file,
+        superseded,
+        &format!("{what}: {evidence}"),
     );
     Ok(Some(loss))
 }

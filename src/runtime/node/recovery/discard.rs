@@ -3,8 +3,6 @@
 //! The node keeps its term and vote. It becomes provisional, because it may discard entries that
 //! it acknowledged.
 
-use serde_json::json;
-
 use super::force_new_cluster::{StoppedNode, SurvivorError};
 use super::poll::ask_peers;
 use crate::control::event::Event;
@@ -23,7 +21,7 @@ use crate::runtime::environment::Host;
 use crate::runtime::node::recovery::divergence;
 use crate::runtime::node::start::open::{Handles, Opened, boot, recovery};
 use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::types::{NodeId, Position};
 
@@ -187,11 +185,7 @@ pub(super) fn discard(
 /// Writes the events of a discard. This precedes the discard, so a crash can repeat the report but
 /// cannot lose it.
 fn report(surplus: &Surplus, by: &str, kept_at: Option<&str>, events: &mut EventSink) {
-    let what = if surplus.all { "the whole log" } else { "the divergent entries" };
-    let behind = surplus.at.sequence;
-    let text = format!("{by} discarded {what} of this node, after entry {behind}");
-    let fields = json!({ "by": by, "all": surplus.all, "entry": behind.0 });
-    events.emit(EventCode::LOG_DISCARDED, text, fields);
+    events.log_discarded(by, surplus.all, surplus.at.sequence);
     if surplus.loss.entries > 0 {
         let (from, to) = (surplus.at.position, surplus.tail.position);
         events.event(&Event::Discarded { from, to, entries: surplus.loss.entries });

@@ -3,8 +3,6 @@
 //! Two entries are appended to its log: the start of a term in the new generation, and the new
 //! member list. After a crash, the next start finds both and leads, or undoes the recovery.
 
-use serde_json::json;
-
 use super::dry_run::DryRun;
 use super::poll::ask_peers;
 use crate::control::disk::DiskState;
@@ -34,7 +32,7 @@ use crate::runtime::node::start::bring_up;
 use crate::runtime::node::start::open::{Handles, Opened, Opener, boot, recovery};
 use crate::runtime::node::start::settings::{node_settings, state_limits};
 use crate::runtime::node::{NodeError, NodeOptions, host};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::State;
 use crate::subscription::history::random_for_recovery;
@@ -216,20 +214,14 @@ pub(crate) fn take_over<S: Service>(
     let events = stopped.opened.outputs.open(settings);
     let mut events = events.map_err(host("cannot open events.jsonl"))?;
     let Some(alone) = stopped.agreed.filter(|_| able) else {
-        let text = "this node does not continue alone: its log no longer shows it as the designated primary, or it is provisional";
-        events.emit(EventCode::SOLO_REFUSED, text, json!({}));
+        events.solo_refused();
         stopped.close()?;
         return Ok(false);
     };
     let leadership = next_leadership(settings.node.id, node_state, last);
     let behind = recovered.tail.sequence;
     stopped.append(settings, leadership, &alone)?;
-    let generation = leadership.generation;
-    let text = format!(
-        "the other voter is unreachable: this node, the designated primary, continues alone after entry {behind} in generation {generation}"
-    );
-    let fields = json!({ "generation": generation.to_string(), "entry": behind.0 });
-    events.emit(EventCode::SOLO_STARTED, text, fields);
+    events.solo_started(leadership.generation, behind);
     Ok(true)
 }
 
@@ -345,11 +337,7 @@ impl StoppedNode {
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
         let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };
         self.append(settings, leadership, &list)?;
-        let text = format!(
-            "{by} forced a new cluster: this node is the only voter of generation {generation}, which continues after entry {entry}"
-        );
-        let fields = json!({ "by": by, "generation": generation.to_string(), "entry": entry.0 });
-        events.emit(EventCode::NEW_CLUSTER_FORCED, text, fields);
+        events.new_cluster_forced(by, generation, entry);
         Ok(generation)
     }
 

@@ -1,7 +1,5 @@
 //! Carries out an [`Order`] between two starts of a node, with the steps of `quorate recover`.
 
-use serde_json::json;
-
 use super::discard::{NeedsAll, discard, measure};
 use super::force_new_cluster::{StoppedNode, SurvivorError};
 use super::poll::ask_peers;
@@ -14,7 +12,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::erased::{AnyEnvironment, AnyService};
 use crate::runtime::node::start::open::Handles;
 use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::types::{Generation, NodeId, Position};
 
@@ -64,8 +62,7 @@ impl Stopped<'_> {
         if let Err(error) = result
             && let Ok(mut events) = self.events()
         {
-            let text = format!("{action} failed: {error}");
-            events.emit(EventCode::RECOVERY_FAILED, text, json!({"error": error.to_string()}));
+            events.recovery_failed(&error, action);
         }
     }
 
@@ -124,11 +121,7 @@ impl Stopped<'_> {
 
     fn give_way(&self, leader: NodeId, conflict: Conflict) -> Result<(), OrderError> {
         let mut events = self.events()?;
-        let text = format!(
-            "a start-up overwrite or `site rejoin` replaces this node's history: it discards the \
-             entries that the leader, node {leader}, lacks"
-        );
-        events.emit(EventCode::LOG_OVERWRITTEN, text, json!({"peer": leader.0}));
+        events.log_overwritten(leader);
         let mut attempt = |all| -> Result<(), SurvivorError> {
             let node = self.open()?;
             let surplus = measure(self.settings, &node, all, || Ok(leader))?;

@@ -3,8 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use serde_json::json;
-
 use crate::io::disk::files::HostDisk;
 use crate::journal::output::{OutputSettings, OutputStore, QueueWakers};
 use crate::journal::segment::files::gone_below;
@@ -12,7 +10,7 @@ use crate::journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapsho
 use crate::link::NoWake;
 use crate::runtime::config::Settings;
 use crate::runtime::node::recovery::divergence;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Position, Sequence};
 
 /// The snapshot that the state is rebuilt from, or the start of the log.
@@ -59,8 +57,7 @@ impl Base {
         let wakers = QueueWakers { core: Arc::new(NoWake), writer: Arc::new(NoWake) };
         OutputStore::open(disk, output, wakers, (group.segment_bytes, self.position))?;
         divergence::clear(&node.data_dir, disk)?;
-        let text = format!("{by} reset the diverged state to entry {entry}; the log is replayed");
-        events.emit(EventCode::STATE_RESET, text, json!({"by": by, "entry": entry.0}));
+        events.state_reset(by, entry);
         Ok(())
     }
 }

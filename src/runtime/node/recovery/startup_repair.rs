@@ -11,8 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::json;
-
 use crate::control::lane::LaneRequest;
 use crate::control::repair::RepairOutput;
 use crate::control::repair::startup::{Progress, StartupRepair, peers};
@@ -32,7 +30,7 @@ use crate::runtime::node::control::cluster::address_book::reachable;
 use crate::runtime::node::start::open::recovery;
 use crate::runtime::node::start::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Outputs};
+use crate::runtime::telemetry::event_sink::{EventSink, Outputs};
 use crate::types::{Generation, NodeId};
 
 /// Sleep when there is nothing to do.
@@ -65,10 +63,7 @@ pub(crate) fn mend(
     let mut events = outputs.open(settings).map_err(host("opening events.jsonl"))?;
     for range in ranges {
         let segment = range.from.segment_base(settings.group.segment_bytes);
-        let fields = json!({
-            "file": range.file, "offset": range.offset, "segment": segment.0, "position": range.from.0,
-        });
-        events.emit(EventCode::CORRUPTION_FOUND, format!("corruption found: {range}"), fields);
+        events.corruption_found(&range.file, range.offset, segment, range.from, range);
     }
     let logged =
         readable_members(disk, &recovery(settings), certain.position).map_err(|error| {
@@ -146,8 +141,7 @@ fn drive<D: Disk + Clone>(
         }
         for (who, fault) in link.unproven.try_iter() {
             if reported.insert((who.clone(), discriminant(&fault))) {
-                let text = format!("no catch-up connection: {who} {fault}");
-                events.emit(EventCode::CERTIFICATE_PROBLEM, text, json!({ "peer": who }));
+                events.repair_peer_unproven(&who, &fault);
             }
         }
         let progress = machine.tick(now);

@@ -33,14 +33,12 @@ use crate::runtime::erased::{AnyDisk, AnyEnvironment};
 use crate::runtime::node::control::cluster::service_version::report_stop;
 use crate::runtime::node::control::cluster::skip::SkipHandler;
 use crate::runtime::node::maintenance::recording::read_records;
-use crate::runtime::node::maintenance::snapshots::{
-    describe, report_unusable, snapshot_fields, unusable,
-};
+use crate::runtime::node::maintenance::snapshots::unusable;
 use crate::runtime::node::recovery::skip_files::{DataDirectory, skip_files};
 use crate::runtime::node::threads::output::report_start;
 use crate::runtime::node::threads::panic_guard::{Activity, PanicGuard};
 use crate::runtime::node::threads::placement::Placement;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::State;
 use crate::types::Applied;
@@ -192,11 +190,10 @@ fn replay_and_report<S: Service>(
         }
     })?;
     for ((position, error), kept) in replay.replayed.refused.iter().zip(&replay.set_aside) {
-        report_unusable(*position, error, kept.as_deref(), events);
+        events.snapshot_unusable(*position, error, kept.as_deref());
     }
     if let Some(stamp) = &replay.replayed.snapshot {
-        let text = format!("restored the snapshot {}", describe(stamp));
-        events.emit(EventCode::NODE_STARTED, text, snapshot_fields(stamp));
+        events.snapshot_restored(stamp);
     }
     Ok(replay)
 }

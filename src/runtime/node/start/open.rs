@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::Receiver;
-use serde_json::json;
 
 use crate::io::disk::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::disk::read_only::BesideDisk;
@@ -35,9 +34,8 @@ use crate::runtime::node::{MARKER_NAMES, NodeError, NodeOptions, description, ho
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
-    EVENTS_ASIDE_NAME, EVENTS_NAME, EventCode, EventSink, NodeEvent, Outputs, Severity,
+    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
 };
-use crate::text::counted;
 use crate::types::{CutEpoch, Generation, Incarnation, Position};
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
@@ -193,8 +191,7 @@ impl Opened {
         if let Err(lost @ RecoveryError::SyncedEntriesLost { last, end, .. }) = &recovered
             && let Ok(mut events) = outputs.open(settings)
         {
-            let fields = json!({"entry": last.0, "position": end.0});
-            events.emit(EventCode::SYNCED_ENTRIES_LOST, lost.to_string(), fields);
+            events.synced_entries_lost(*last, *end, lost);
         }
         let Recovery { recovered, rollback, is_observer } = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
@@ -318,53 +315,24 @@ impl Front {
 fn announce(events: &mut EventSink, opened: &Opened, network: &dyn AnyNetwork) {
     let recovered = &opened.recovered;
     if opened.created {
-        let text = "created a new node: the data directory had no node state";
-        events.emit(EventCode::NODE_CREATED, text, json!({}));
+        events.node_created();
     }
-    let fields = json!({"tail": recovered.tail.position.0, "entry": recovered.tail.sequence.0});
-    let (entry, report) = (recovered.tail.sequence, &recovered.report);
-    let text = format!("started: the log ends at entry {entry} (diagnostics: {report})");
-    events.emit(EventCode::NODE_STARTED, text, fields);
+    events.node_started(recovered.tail.position, recovered.tail.sequence, &recovered.report);
     if let Some(rollback) = opened.rollback {
-        events.emit(EventCode::DATA_ROLLED_BACK, rollback.to_string(), json!({}));
+        events.data_rolled_back(&rollback);
     }
     if let Some(position) = opened.installed {
-        let text = format!("installed another node's snapshot; the log continues at {position}");
-        events.emit(EventCode::NODE_STARTED, text, json!({"position": position.0}));
+        events.started_from_peer_snapshot(position);
     }
     if let Some(before) = opened.interrupted_in {
         let generation = recovered.state.leadership.generation;
-        let is_finished = generation != before;
-        let outcome = if is_finished {
-            "This start has finished it, and the node is the only voter of generation"
-        } else {
-            "This start has undone it, and the node is still in generation"
-        };
-        events.emit_as(
-            Severity::Warning,
-            EventCode::RECOVERY_INTERRUPTED,
-            format!("a forced recovery on this node was interrupted. {outcome} {generation}"),
-            json!({"generation": generation.to_string(), "finished": is_finished}),
-        );
+        events.interrupted_recovery_settled(generation, generation != before);
     }
     if recovered.state.is_astray(recovered.last) {
-        let generation = recovered.state.leadership.generation.to_string();
-        let text = format!(
-            "forcing generation {generation} on this node was interrupted, so it follows no \
-             leader. Run `quorate recover` again; a designated primary does so automatically"
-        );
-        events.emit(EventCode::RECOVERY_INTERRUPTED, text, json!({"generation": generation}));
+        events.recovery_interrupted(recovered.state.leadership.generation);
     }
     if let Some(cut) = &recovered.report.cut {
-        let (entries, from, to, file) = (cut.entries, cut.from.0, cut.to.0, &cut.kept_at);
-        events.emit(
-            EventCode::TAIL_DISCARDED,
-            format!(
-                "truncated a torn write: {} from {from} to {to}; saved in {file}",
-                counted(entries, "entry")
-            ),
-            json!({"from": from, "to": to, "entries": entries, "file": file}),
-        );
+        events.torn_write_truncated(cut.from, cut.to, cut.entries, &cut.kept_at);
     }
     for warning in opened.warnings.iter().chain(&network.warnings()) {
         events.host_refused(warning);

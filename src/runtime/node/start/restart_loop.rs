@@ -3,8 +3,6 @@
 
 use std::sync::atomic::Ordering;
 
-use serde_json::json;
-
 use super::application::Application;
 use super::open::Handles;
 use crate::runtime::config::Settings;
@@ -13,7 +11,6 @@ use crate::runtime::node::control::Ended;
 use crate::runtime::node::recovery::force_new_cluster::take_over;
 use crate::runtime::node::recovery::ordered::Stopped;
 use crate::runtime::node::{Node, NodeError, NodeOptions};
-use crate::runtime::telemetry::event_sink::EventCode;
 
 /// Everything that starts a node, the first time and again.
 pub(crate) struct Launcher {
@@ -92,7 +89,7 @@ impl Launcher {
     pub(crate) fn report(&self, text: &str) {
         // If the event file cannot be opened, the next start or the final result shows the failure.
         if let Ok(mut events) = self.handles.outputs(self.options.quiet).open(&self.settings) {
-            events.emit(EventCode::RESTART_FAILED, text, json!({}));
+            events.restart_failed(text);
         }
     }
 }

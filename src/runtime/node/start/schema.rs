@@ -1,12 +1,10 @@
 //! What a starting node says about the types of its service.
 
-use serde_json::json;
-
 use crate::frame::versions::ApplyStop;
 use crate::runtime::config::Settings;
 use crate::runtime::node::NodeError;
 use crate::runtime::node::control::cluster::service_version::report_stop;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::service::schema::unreadable_types;
 use crate::session::State;
@@ -32,15 +30,17 @@ pub(crate) fn report<S: Service>(
     }
     let faults = build.faults();
     let missing = state.schema().difference().map(str::to_owned).into_iter().collect();
-    for (code, what, places) in [
-        (EventCode::SCHEMA_RISK, "types that can be written but not read", faults.unreadable),
-        (EventCode::SCHEMA_RISK, "types that a restart does not reproduce", faults.incomplete),
-        (EventCode::SCHEMA_RISK, "this build stops if data uses what it lacks", missing),
-        (EventCode::SCHEMA_PARTIAL, "the schema does not cover these types", faults.unchecked),
+    for (what, places) in [
+        ("types that can be written but not read", faults.unreadable),
+        ("types that a restart does not reproduce", faults.incomplete),
+        ("this build stops if data uses what it lacks", missing),
     ] {
         if !places.is_empty() {
-            events.emit(code, format!("{what}: {}", places.join("; ")), json!({"places": places}));
+            events.schema_risk(&places, what);
         }
+    }
+    if !faults.unchecked.is_empty() {
+        events.schema_partial(&faults.unchecked);
     }
     Ok(())
 }

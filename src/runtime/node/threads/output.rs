@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::Receiver;
-use serde_json::json;
 
 use super::checked_time::CheckedTime;
 use crate::io::clock::HostClock;
@@ -17,7 +16,7 @@ use crate::journal::output::{
 use crate::link::Wake;
 use crate::replica::maintenance::output_start::OutputReport;
 use crate::runtime::admin::status::OutputHistory;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 /// How the store's threads sleep.
@@ -45,24 +44,10 @@ pub(crate) fn report_start(report: &OutputReport, events: &mut EventSink) {
     let OutputReport { reopened, rebuilt, missing: (missing, entry) } = *report;
     let (damaged, foreign) = (reopened.damaged_bytes, reopened.foreign_bytes);
     if damaged + foreign + rebuilt > 0 {
-        let text = format!(
-            "repaired the output files: removed {damaged} torn or corrupt bytes and {foreign} bytes \
-             of a discarded history, and rebuilt {rebuilt} messages from before the newest snapshot"
-        );
-        let fields =
-            json!({"damaged_bytes": damaged, "discarded_bytes": foreign, "rebuilt": rebuilt});
-        events.emit(EventCode::OUTPUT_REPAIRED, text, fields);
+        events.output_repaired(damaged, foreign, rebuilt);
     }
     if missing > 0 {
-        let text = format!(
-            "this node lacks {missing} output messages up to entry {entry}, and its log cannot \
-             rebuild them; it will fetch them from the other members"
-        );
-        events.emit(
-            EventCode::OUTPUT_MISSING,
-            text,
-            json!({"messages": missing, "entry": entry.0}),
-        );
+        events.output_missing(missing, entry);
     }
 }
 
@@ -162,58 +147,18 @@ impl OutputHandler {
 
     pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {
         if let Some(full_ns) = self.stall.poll(now) {
-            let ms = full_ns / Nanos::MILLISECOND;
-            let text = format!(
-                "the output queue has been full for {ms} ms; this node applies entries only as \
-                 fast as the disk of output/ accepts their messages"
-            );
-            events.emit(EventCode::OUTPUT_STALLED, text, json!({"full_ms": ms}));
+            events.output_stalled(full_ns / Nanos::MILLISECOND);
         }
         for event in self.events.try_iter() {
-            let (code, text, fields) = match event {
-                OutputEvent::Failed { action, error } => (
-                    EventCode::OUTPUT_FAILED,
-                    format!("cannot {action} an output file, and will try again: {error}"),
-                    json!({"action": action, "error": error.to_string()}),
-                ),
-                OutputEvent::Dropped { messages } => (
-                    EventCode::OUTPUT_DROPPED,
-                    format!(
-                        "dropped {messages} output messages that cannot be written, and will drop \
-                         more until the disk works; the log is kept to rebuild them"
-                    ),
-                    json!({"messages": messages}),
-                ),
-                OutputEvent::Corrupt { file, offset } => (
-                    EventCode::OUTPUT_CORRUPT,
-                    format!("{file} is corrupt at offset {offset}"),
-                    json!({"file": file, "offset": offset}),
-                ),
-                OutputEvent::Deleted { file } => (
-                    EventCode::OUTPUT_CORRUPT,
-                    format!("{file} was deleted by another program"),
-                    json!({"file": file, "offset": 0}),
-                ),
-                OutputEvent::Filled { messages, source } => (
-                    EventCode::OUTPUT_REPAIRED,
-                    format!("restored {messages} missing output messages from {source}"),
-                    json!({"rebuilt": messages, "source": source}),
-                ),
-                OutputEvent::Lost { messages } => (
-                    EventCode::OUTPUT_MISSING,
-                    format!(
-                        "{messages} output messages are lost: the log cannot rebuild them, and no \
-                         other member has them"
-                    ),
-                    json!({"messages": messages}),
-                ),
-                OutputEvent::Purged { segments } => (
-                    EventCode::OUTPUT_PURGED,
-                    format!("purged {segments} output segments"),
-                    json!({"segments": segments}),
-                ),
-            };
-            events.emit(code, text, fields);
+            match event {
+                OutputEvent::Failed { action, error } => events.output_failed(action, &error),
+                OutputEvent::Dropped { messages } => events.output_dropped(messages),
+                OutputEvent::Corrupt { file, offset } => events.output_corrupt(&file, offset),
+                OutputEvent::Deleted { file } => events.output_deleted(&file),
+                OutputEvent::Filled { messages, source } => events.output_filled(messages, &source),
+                OutputEvent::Lost { messages } => events.output_lost(messages),
+                OutputEvent::Purged { segments } => events.output_purged(segments),
+            }
         }
     }
 }

@@ -9,14 +9,12 @@ use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
-use serde_json::json;
-
 use crate::io::process::panic_shield::{self, Panic};
 use crate::link::{Shared, SharedWords};
 use crate::replica::apply::current_entry;
 use crate::replica::maintenance::skip_files::Unapplied;
 use crate::runtime::node::recovery::skip_files::DataDirectory;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 
 /// Where the service runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,17 +117,8 @@ impl PanicGuard {
             |entry| format!("while applying entry {entry}"),
         );
         let text = format!("the {thread} thread panicked {during}: {cause}");
-        let fields = json!({
-            "thread": thread,
-            "id": entry.map(|entry| entry.to_string()),
-            "entry": entry.map(|entry| entry.sequence.0),
-            "position": entry.map(|entry| entry.position.0),
-            "checksum": entry.map(|entry| format!("{:08x}", entry.checksum.0)),
-            "message": cause.message,
-            "location": cause.location,
-        });
         let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
-        events.emit(EventCode::SERVICE_PANICKED, &text, fields);
+        events.service_panicked(thread, entry, &cause.message, cause.location.as_deref(), &text);
         events.flush();
         text
     }

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value, json};
-
 use crate::journal::output::OutputReader;
 use crate::link::Wake;
 use crate::runtime::http::bridge::{ControlEnd, Job};
 use crate::runtime::node::control::security::keys::KeyHandler;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 /// The shortest time between two events about refusals.
@@ -56,15 +54,14 @@ impl HttpHandler {
     }
 
     fn report(&mut self, now: Nanos, events: &mut EventSink) {
-        if let Ok((code, text)) = self.end.certificate_events.try_recv() {
-            events.emit(code, &text, json!({"error": text}));
+        if let Ok((report, text)) = self.end.certificate_events.try_recv() {
+            report(events, &text);
         }
         if now >= self.report_login_at
             && let Ok((address, why)) = self.end.login_failures.try_recv()
         {
             self.report_login_at = now.plus(LOGIN_REPORT_NS);
-            let text = format!("refused an operator login from {address}: {why}");
-            events.emit(EventCode::LOGIN_FAILED, text, json!({"remote": address, "error": why}));
+            events.login_failed(address, &why);
         }
         let refusals = self.end.state.refusals();
         let total: u64 = refusals.iter().map(|(_, count)| count).sum();
@@ -72,10 +69,6 @@ impl HttpHandler {
             return;
         }
         (self.reported, self.report_at) = (total, now.plus(REPORT_NS));
-        let counts = refusals.map(|(why, count)| format!("{count} {why}")).join(", ");
-        let fields = refusals.map(|(why, count)| (why.to_owned(), Value::from(count)));
-        let fields: Map<String, Value> = fields.into_iter().collect();
-        let text = format!("refused HTTP requests: so far {counts}");
-        events.emit(EventCode::HTTP_REFUSED, text, fields.into());
+        events.http_refused(&refusals);
     }
 }

@@ -8,8 +8,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde_json::json;
-
 use crate::control::changes::Changes;
 use crate::frame::levels::LEVEL_5_MARKER;
 use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
@@ -18,7 +16,7 @@ use crate::link::{ControlToCore, Wake};
 use crate::replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names, Resolution};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.
@@ -140,13 +138,7 @@ fn differences(configured: &MemberList, logged: &MemberList) -> Vec<String> {
 fn report_differences(configured: &MemberList, logged: &MemberList, events: &mut EventSink) {
     let differences = differences(configured, logged);
     if !logged.is_empty() && !differences.is_empty() {
-        let text = format!(
-            "the configuration file and the log disagree about members, and the log is used: {}. \
-             Update the file; or, if all addresses have changed, stop the nodes and run \
-             `quorate readdress` on each",
-            differences.join("; ")
-        );
-        events.emit(EventCode::MEMBERS_DISAGREE, text, json!({"differences": differences}));
+        events.members_disagree(&differences);
     }
 }
 
@@ -170,9 +162,7 @@ impl AddressBook {
         let configured = configured(settings);
         if readdressing {
             changes.set_readdressed(Some(&configured));
-            let text =
-                "using the member addresses of the configuration file until the log has them";
-            events.emit(EventCode::READDRESSED, text, json!({"committed": false}));
+            events.readdressing();
         } else {
             report_differences(&configured, logged, events);
         }
@@ -226,16 +216,8 @@ impl AddressBook {
         for Resolution { node, host, result, rotated } in &changes {
             match result {
                 Ok(_) if *rotated => {}
-                Ok(ip) => events.emit(
-                    EventCode::NAME_RESOLVED,
-                    format!("node {node}: {host} resolves to {ip}"),
-                    json!({"peer": node.0, "host": host, "address": ip}),
-                ),
-                Err(why) => {
-                    let text = format!("node {node}: cannot resolve {host}, retrying: {why}");
-                    let fields = json!({"peer": node.0, "host": host, "error": why});
-                    events.emit(EventCode::NAME_UNRESOLVED, text, fields);
-                }
+                Ok(ip) => events.name_resolved(*node, host, *ip),
+                Err(why) => events.name_unresolved(*node, host, why),
             }
         }
         !changes.is_empty()
@@ -266,12 +248,7 @@ impl AddressBook {
         let Some(expected) = expected.filter(|_| self.names.is_named(node)) else { return true };
         if now.since(*contact.misplaced.get_or_insert(now)) >= MISPLACED_NS {
             contact.misplaced = Some(Nanos(u64::MAX));
-            let text = format!(
-                "node {node} sends from {from}, but its name resolves to {expected} on this host; \
-                 ignoring its messages. Check DNS and /etc/hosts on both hosts"
-            );
-            let fields = json!({"peer": node.0, "sender": from, "address": expected});
-            events.emit(EventCode::NAME_UNRESOLVED, text, fields);
+            events.member_misplaced(node, from, expected);
         }
         false
     }
@@ -293,11 +270,7 @@ impl AddressBook {
         changes.set_readdressed(None);
         let path = self.data_dir.join(READDRESS_MARKER);
         match fs::remove_file(&path).and_then(|()| File::open(&self.data_dir)?.sync_all()) {
-            Ok(()) => events.emit(
-                EventCode::READDRESSED,
-                "the new member addresses are committed",
-                json!({"committed": true}),
-            ),
+            Ok(()) => events.readdressed(),
             Err(error) => events.host_refused(format!("cannot remove {}: {error}", path.display())),
         }
     }

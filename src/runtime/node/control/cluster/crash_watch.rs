@@ -11,7 +11,6 @@ use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use serde_json::json;
 use socket2::SockRef;
 
 use crate::control::controller::Controller;
@@ -19,7 +18,7 @@ use crate::control::election::Election;
 use crate::frame::members::MemberList;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::lane::dial;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// Lifetime of one connection. The leader closes a connection that is silent for three seconds.
@@ -90,11 +89,7 @@ impl CrashWatch {
             && let Some((_, leadership)) = election.watched_leader()
             && self.reported.replace(leadership) != Some(leadership)
         {
-            let text = format!(
-                "the leader, node {node}, refused a connection and does not answer; \
-                 not waiting for the leader timeout"
-            );
-            events.emit(EventCode::LEADER_PROCESS_GONE, text, json!({"peer": node.0}));
+            events.leader_process_gone(node);
         }
     }
 

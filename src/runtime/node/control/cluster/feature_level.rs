@@ -3,15 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use serde_json::json;
-
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
 use crate::control::cluster::feature_level::SERVICE_LEVEL;
 use crate::control::controller::{Controller, Input};
 use crate::control::message::FEATURE_LEVEL;
 use crate::node::settings::LevelMarkers;
 use crate::runtime::config::Settings;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::service::built_in::feature_gate::FeatureGate;
 use crate::session::State;
@@ -58,9 +56,7 @@ impl LevelHandler {
     pub(crate) fn store_finalizing_marker(&self, events: &mut EventSink) -> bool {
         let is_durable = self.store(FINALIZING_MARKER, events);
         if is_durable {
-            let text =
-                "the upgrade is being finalized: this node cannot go back to an older release";
-            events.emit(EventCode::UPGRADE_FINALIZING, text, json!({"level": FEATURE_LEVEL}));
+            events.upgrade_finalizing(FEATURE_LEVEL);
         }
         is_durable
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
@@ -17,7 +17,7 @@ use crate::runtime::admin::members::{ChangeState, ChangeStatus, LocatedMember, M
 use crate::runtime::admin::protocol::codec::to_json;
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::core_link::CoreLink;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Commit, Nanos, NodeId, Position};
 
 /// The members' addresses.
@@ -123,8 +123,7 @@ pub(crate) fn adopt(
     controller.handle(now, Input::Members(list));
     let members: Vec<_> = current(controller.members().list()).collect();
     let text = members.iter().map(describe).collect::<Vec<_>>().join(", ");
-    let text = format!("the members are {text}");
-    events.emit(EventCode::MEMBER_LIST, text, json!({"members": members}));
+    events.member_list(&to_json(&members), &text);
     if is_change {
         report_changes(controller.members().own(), &before, &members, events);
     }
@@ -146,26 +145,19 @@ fn describe(member: &Member) -> String {
 fn report_changes(own: NodeId, before: &[Member], now: &[Member], events: &mut EventSink) {
     for Member { node, name, priority, data, .. } in now {
         match before.iter().find(|member| member.node == *node) {
-            None => events.emit(
-                EventCode::MEMBER_ADDED,
-                format!("node {node} ({name:?}) was added to the group at {data}"),
-                json!({"peer": node, "name": name, "data": data}),
-            ),
-            Some(Member { priority: was, .. }) if was != priority => events.emit(
-                EventCode::PRIORITY_CHANGED,
-                format!("the priority of node {node} changed from {was} to {priority}"),
-                json!({"peer": node, "priority": priority, "before": was}),
-            ),
+            None => events.member_added(*node, name, data),
+            Some(Member { priority: was, .. }) if was != priority => {
+                events.priority_changed(*node, *priority, *was);
+            }
             Some(_) => {}
         }
     }
     let is_removed = |old: &&Member| now.iter().all(|member| member.node != old.node);
     for Member { node, name, .. } in before.iter().filter(is_removed) {
         if *node == own.0 {
-            events.emit(EventCode::NODE_REMOVED, "this node was removed from the group", json!({}));
+            events.node_removed();
         } else {
-            let text = format!("node {node} ({name:?}) was removed from the group");
-            events.emit(EventCode::MEMBER_REMOVED, text, json!({"peer": node, "name": name}));
+            events.member_removed(*node, name);
         }
     }
 }

@@ -4,8 +4,6 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use serde_json::json;
-
 use super::address_book::write_marker;
 use crate::control::controller::Controller;
 use crate::control::forced_recovery::online::{Startup, startup};
@@ -13,9 +11,7 @@ use crate::control::forced_recovery::overwrite::Modes;
 use crate::frame::members::MemberList;
 use crate::runtime::config::Settings;
 use crate::runtime::node::recovery::forced_state::{OVERWRITE_MARKER, SharedForced};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
-
-pub(crate) const VARIABLE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
+use crate::runtime::telemetry::event_sink::EventSink;
 
 pub(crate) struct OverwriteHandler {
     state: SharedForced,
@@ -42,16 +38,14 @@ impl OverwriteHandler {
             return;
         }
         if state.modes.always_follower {
-            let text = "DELTACONTROL_ALWAYS_SLAVE=YES: this process never leads. It still votes \
-                        and counts towards the quorum if the member list makes it a voter";
-            events.emit(EventCode::ALWAYS_FOLLOWER, text, json!({}));
+            events.always_follower();
         }
         let marker = self.data_dir.join(OVERWRITE_MARKER);
         let used = marker.try_exists().unwrap_or(true);
         match startup(state.overwrite_requested, used, observer || state.modes.always_follower) {
             Startup::Off => {}
             Startup::Armed => state.modes.armed = true,
-            Startup::Ignored(why) => report_ignored(why, events),
+            Startup::Ignored(why) => events.overwrite_ignored(why),
             Startup::Reset => {
                 let removed = fs::remove_file(marker);
                 if let Err(error) = removed.and_then(|()| File::open(&self.data_dir)?.sync_all()) {
@@ -68,7 +62,7 @@ impl OverwriteHandler {
     /// Returns whether the record is durable.
     pub(crate) fn record_use(&self, events: &mut EventSink) -> bool {
         let report =
-            |error| report_ignored(&format!("cannot create {OVERWRITE_MARKER}: {error}"), events);
+            |error| events.overwrite_ignored(&format!("cannot create {OVERWRITE_MARKER}: {error}"));
         write_marker(&self.data_dir, OVERWRITE_MARKER).map_err(report).is_ok()
     }
 
@@ -77,9 +71,4 @@ impl OverwriteHandler {
         let mut state = self.state.lock();
         (state.modes, state.order) = (controller.overwrite().modes(), controller.order().cloned());
     }
-}
-
-pub(crate) fn report_ignored(why: &str, events: &mut EventSink) {
-    let text = format!("ignoring {VARIABLE}=YES: {why}");
-    events.emit(EventCode::STARTUP_OVERWRITE_IGNORED, text, json!({}));
 }

@@ -4,14 +4,12 @@
 //! proof therefore polls `status stopping`. The leader then stays, and so do its followers, until
 //! the caller has read the result and sent `status stopped`.
 
-use serde_json::json;
-
 use crate::control::controller::{ClusterStopRefusal, Controller};
 use crate::control::output::Stop;
 use crate::frame::controls::Who;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::status;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Position, Sequence};
 
 /// How long the leader waits for a caller, after the last poll before the stop was complete.
@@ -73,8 +71,7 @@ impl GroupStop {
             format!("{} stopped responding", names(absent))
         };
         let failure = format!("the group was not stopped and keeps running: {why}");
-        let peers: Vec<_> = absent.iter().map(|node| node.0).collect();
-        events.emit(EventCode::GROUP_STOP_FAILED, &failure, json!({"peers": peers}));
+        events.group_stop_failed(absent, &failure);
         self.failure = Some(failure);
     }
 

@@ -2,8 +2,6 @@
 
 use core::cmp::Ordering;
 
-use serde_json::{Value, json};
-
 use crate::control::changes::Wish;
 use crate::control::controller::Controller;
 use crate::control::sites::edit::SiteEdit;
@@ -13,7 +11,6 @@ use crate::frame::members::sites::{SiteName, Sites};
 use crate::runtime::admin::members::ChangeAccepted;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::sites::{Site, SiteList};
-use crate::runtime::telemetry::event_sink::EventCode;
 use crate::types::{Nanos, NodeId};
 
 /// How long a change of the site record may take to commit.
@@ -114,11 +111,6 @@ pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) ->
 pub(super) fn check_level(controller: &Controller) -> Result<(), Refusal> {
     let why = "sites need feature level 4; upgrade and start every member first";
     if controller.levels().in_use() < LEVEL_4 { Err(Refusal::declined(why)) } else { Ok(()) }
-}
-
-/// The code, text and details of an event about a switch.
-pub(crate) fn event(code: EventCode, site: SiteName, news: &str) -> (EventCode, String, Value) {
-    (code, format!("the switch to site {site} {news}"), json!({"site": site.as_str()}))
 }
 
 #[cfg(test)]

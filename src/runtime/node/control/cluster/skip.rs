@@ -3,8 +3,6 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serde_json::json;
-
 use crate::control::controller::{Controller, Resolved};
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
@@ -12,7 +10,7 @@ use crate::frame::skip::{Resolution, Skipped};
 use crate::runtime::admin::protocol::response::Resolving;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::node::threads::panic_guard::PanicGuard;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Position;
 
 #[derive(Debug)]
@@ -31,10 +29,7 @@ impl SkipHandler {
     /// Records and reports a pause at start. Returns whether the node has certainly never applied `entry`.
     pub(crate) fn start_paused(&self, entry: EntryId, events: &mut EventSink) -> io::Result<bool> {
         let unapplied = self.guard.unapplied.record(entry)?;
-        let doubt = if unapplied { "" } else { "; this node may have applied it before" };
-        let text = format!("applying is paused before entry {entry}{doubt}");
-        let fields = json!({"id": entry.to_string(), "unapplied": unapplied});
-        events.emit(EventCode::APPLY_PAUSED, text, fields);
+        events.apply_paused(entry, unapplied);
         Ok(unapplied)
     }
 

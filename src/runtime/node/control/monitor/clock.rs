@@ -1,13 +1,11 @@
 //! Publishes the checked wall-clock time to the core, and reports clock problems.
 
-use serde_json::json;
-
 use crate::control::election::Member;
 use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
 use crate::runtime::admin::status::Clock;
 use crate::runtime::node::threads::checked_time::CheckedTime;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Timestamp};
 
 /// How long a problem must last before it is reported, ns. Delayed messages cause short ones.
@@ -84,8 +82,7 @@ impl ClockMonitor {
         let jump = host.offset().saturating_sub(self.last.offset());
         self.last = host;
         if jump.saturating_abs() >= STEP_NS {
-            let text = format!("the wall clock jumped by {jump} ns");
-            events.emit(EventCode::CLOCK_JUMPED, text, json!({"jump_ns": jump}));
+            events.clock_jumped(jump);
         }
         let skew = self.guard.update(now, host.wall, members);
         let time = self.guard.time(now);
@@ -95,14 +92,8 @@ impl ClockMonitor {
         }
         if self.skew.update(now, skew) {
             match self.skew.size_ms {
-                Some(ms) => {
-                    events.emit(EventCode::CLOCK_SKEWED, skew_text(ms), json!({"skew_ms": ms}));
-                }
-                None => events.emit(
-                    EventCode::CLOCK_RECOVERED,
-                    "this host's wall clock is used for cluster time again",
-                    json!({}),
-                ),
+                Some(ms) => events.clock_skewed(ms),
+                None => events.clock_recovered(),
             }
         }
         let ahead = cluster.0.saturating_sub(time.0);
@@ -110,24 +101,11 @@ impl ClockMonitor {
         if self.ahead.update(now, ahead)
             && let Some(ms) = self.ahead.size_ms
         {
-            let text = format!(
-                "cluster time is {ms} ms ahead of the wall clock, and stands still until the clock \
-                 reaches it; timers wait until then. Check the time synchronization of all hosts"
-            );
-            events.emit(EventCode::CLUSTER_TIME_AHEAD, text, json!({"ahead_ms": ms}));
+            events.cluster_time_ahead(ms);
         }
     }
 
     pub(crate) fn status(&self) -> Clock {
         Clock { skew_ms: self.skew.size_ms, cluster_time_ahead_ms: self.ahead.size_ms }
     }
-}
-
-fn skew_text(ms: i64) -> String {
-    let direction = if ms > 0 { "ahead of" } else { "behind" };
-    format!(
-        "this host's wall clock is {} ms {direction} the group's, and is not used for cluster time. \
-         Check the time synchronization of all hosts",
-        ms.unsigned_abs()
-    )
 }

@@ -3,7 +3,7 @@
 use crate::control::message::{CONTROL_VERSION, ControlError};
 use crate::runtime::admin::protocol::codec::to_json;
 use crate::runtime::admin::status::ControlDropped;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 /// Least time between two reports, ns.
@@ -41,7 +41,7 @@ impl DropStats {
     /// Reports new drops: the first at once, later ones at most once a minute.
     pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {
         if let Some(text) = self.due_report(now) {
-            events.emit(EventCode::CONTROL_DATAGRAMS_DROPPED, text, to_json(&self.counts));
+            events.control_datagrams_dropped(to_json(&self.counts), &text);
         }
     }
 

@@ -1,10 +1,7 @@
 //! Turns the network state that the core publishes into events and status.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::io;
 use std::os::fd::OwnedFd;
-
-use serde_json::json;
 
 use crate::control::changes::Changes;
 use crate::control::election::Election;
@@ -16,10 +13,9 @@ use crate::runtime::admin::status::MemberTransport;
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::erased::AnyNetwork;
 use crate::runtime::node::control::cluster::address_book::AddressBook;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use crate::stream::transport::network::PathOptions;
-use crate::text::counted;
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// How long a member must lack multicast, or the whole log, before that is reported.
@@ -163,12 +159,9 @@ impl NetworkMonitor {
         }
         member.multicast = Some(multicast);
         if multicast {
-            let text = format!("node {node} receives multicast; sending by multicast");
-            events.emit(EventCode::MULTICAST_IN_USE, text, json!({"peer": node.0}));
+            events.multicast_in_use(node);
         } else {
-            let verb = if member.had_multicast { "stopped receiving" } else { "does not receive" };
-            let text = format!("node {node} {verb} multicast; sending by unicast");
-            events.emit(EventCode::UNICAST_FALLBACK, text, json!({"peer": node.0}));
+            events.unicast_fallback(node, member.had_multicast);
         }
     }
 
@@ -186,17 +179,10 @@ impl NetworkMonitor {
             return;
         }
         member.datagram_bytes = Some(bytes);
-        let fields = json!({"peer": node.0, "datagram_bytes": bytes});
         if bytes < full {
-            let text = format!(
-                "the path to node {node} drops datagrams of {before} bytes but delivers heartbeats \
-                 (small MTU); sending at most {bytes} bytes. Correct the MTU, or set \
-                 transport.datagram_bytes = {bytes}"
-            );
-            events.emit(EventCode::PATH_MTU_REDUCED, text, fields);
+            events.path_mtu_reduced(node, bytes, before);
         } else {
-            let text = format!("the path to node {node} carries {full} bytes again");
-            events.emit(EventCode::PATH_MTU_RESTORED, text, fields);
+            events.path_mtu_restored(node, bytes);
         }
     }
 
@@ -210,11 +196,7 @@ impl NetworkMonitor {
         } else {
             "Check that the firewalls pass UDP between the data ports"
         };
-        let text = format!(
-            "node {node} answers control messages but does not acknowledge the log. {remedy}; \
-             `quorate doctor` tests the network. A full disk on that node has the same effect"
-        );
-        events.emit(EventCode::DATA_PATH_BLOCKED, text, json!({"peer": node.0}));
+        events.data_path_blocked(node, remedy);
     }
 
     fn report_send_failures(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
@@ -223,16 +205,7 @@ impl NetworkMonitor {
         let failing = core::mem::replace(&mut self.send_failures, failures) != failures;
         if failing && errno != 0 && self.send_report.is_none_or(waited) {
             self.send_report = Some((errno, now));
-            let error = io::Error::from_raw_os_error(errno as i32);
-            let text = format!(
-                "cannot send on the data socket: {error}; {} so far",
-                counted(failures, "datagram")
-            );
-            events.emit(
-                EventCode::SEND_FAILED,
-                text,
-                json!({"errno": errno, "failures": failures}),
-            );
+            events.send_failed(errno, failures);
         }
     }
 

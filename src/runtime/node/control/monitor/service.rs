@@ -4,13 +4,12 @@ use std::mem::replace;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::json;
 
 use crate::control::election::Election;
 use crate::control::monitor::lasting::Lasting;
 use crate::io::process::panic_shield::Panic;
 use crate::link::SharedWords;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Rejection;
 use crate::types::Nanos;
 
@@ -65,9 +64,7 @@ impl ServiceMonitor {
             && let Ok(cause) = self.panics.1.try_recv()
         {
             self.next_panic_at = now.plus(Nanos::SECOND);
-            let text = format!("the service panicked on a query, which was rejected: {cause}");
-            let fields = json!({"message": cause.message, "location": cause.location});
-            events.emit(EventCode::QUERY_PANICKED, text, fields);
+            events.query_panicked(&cause.message, cause.location.as_deref(), &cause);
         }
     }
 
@@ -77,10 +74,7 @@ impl ServiceMonitor {
         {
             let id = words.failed_timer.load(Relaxed);
             let why = Rejection(words.failed_timer_code.load(Relaxed) as u16);
-            let text =
-                format!("timers keep failing, {failures} times so far; timer {id} was {why}");
-            let fields = json!({"timer": id, "rejection": why.0, "failures": failures});
-            events.emit(EventCode::TIMER_FAILING, text, fields);
+            events.timer_failing(id, failures, why);
         }
     }
 
@@ -89,14 +83,7 @@ impl ServiceMonitor {
         if now >= self.next_hook_at && replace(&mut self.hook_failures, failures) != failures {
             self.next_hook_at = now.plus(Nanos::SECOND);
             let why = Rejection(words.failed_hook_code.load(Relaxed) as u16);
-            let text = format!(
-                "a session or upgrade hook lost an event, a message or a timer, {failures} times so far; it was {why}"
-            );
-            events.emit(
-                EventCode::HOOK_FAILED,
-                text,
-                json!({"rejection": why.0, "failures": failures}),
-            );
+            events.hook_failed(failures, why);
         }
     }
 
@@ -111,13 +98,7 @@ impl ServiceMonitor {
         let waiting = words.events_emitted.load(Relaxed).saturating_sub(acknowledged);
         let is_unchanged = replace(&mut self.acknowledged, acknowledged) == acknowledged;
         if self.stalled_consumer.observe(now, leads && waiting > 0 && is_unchanged) {
-            let next = acknowledged + 1;
-            let text = format!("no consumer acknowledges service event {next}; {waiting} waiting");
-            events.emit(
-                EventCode::CONSUMER_STALLED,
-                text,
-                json!({"event": next, "waiting": waiting}),
-            );
+            events.consumer_stalled(acknowledged + 1, waiting);
         }
     }
 
@@ -126,11 +107,7 @@ impl ServiceMonitor {
         if self.dispute.observe(now, dispute.is_some())
             && let Some((entry, peer)) = dispute
         {
-            let text = format!(
-                "the state has diverged from that of node {peer} by entry {entry}; start the \
-                 absent voters, so that a majority decides which is right"
-            );
-            events.emit(EventCode::STATE_DISPUTED, text, json!({"entry": entry.0, "peer": peer.0}));
+            events.state_disputed(entry, peer);
         }
     }
 }

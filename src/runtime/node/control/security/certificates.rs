@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::json;
-
 use crate::frame::members::MemberList;
 use crate::runtime::admin::peers;
 use crate::runtime::admin::peers::Peer;
@@ -18,7 +16,7 @@ use crate::runtime::node::catch_up::transport::TlsFault;
 use crate::runtime::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// Shortest time between two events about refusals of one kind, ns.
@@ -107,9 +105,7 @@ impl CertificateHandler {
             let report_at = self.report_at.entry(discriminant(&fault)).or_insert(Nanos(0));
             if now >= *report_at {
                 *report_at = now.plus(REPORT_NS);
-                let text = format!("no catch-up connection: {who} {fault}");
-                let fields = json!({"remote": who, "error": fault.to_string()});
-                events.emit(EventCode::CERTIFICATE_PROBLEM, text, fields);
+                events.peer_unproven(&who, &fault);
             }
         }
         if let Some(current) = &self.current
@@ -126,8 +122,7 @@ impl CertificateHandler {
             } else {
                 return;
             };
-            let fields = json!({"certificate_until": date(until)});
-            events.emit(EventCode::CERTIFICATE_PROBLEM, text, fields);
+            events.own_certificate_problem(&date(until), &text);
         }
     }
 

@@ -19,7 +19,7 @@ use crate::runtime::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use crate::runtime::node::control::core_link::CoreLink;
 use crate::runtime::security::credential::{Credential, hmac_sha256, soup_user};
 use crate::runtime::security::directory::{Contents, Directory};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::identities::{Issued, Registry};
 use crate::stream::auth::identity_keys::IdentityKeys;
 use crate::stream::auth::keys::Keyring;
@@ -111,11 +111,7 @@ impl IdentityHandler {
         let mut credentials = contents.registry.credentials().iter();
         let missing = credentials.find(|issued| contents.keys.find(issued.key).is_none());
         if let Some(Issued { name, .. }) = missing.filter(|_| !self.lacks_key) {
-            let text = format!(
-                "keys.file lacks the identity key of the credential of {name}, so this node \
-                 cannot authenticate that client"
-            );
-            events.emit(EventCode::IDENTITY_KEY_MISSING, text, json!({"identity": name.as_str()}));
+            events.identity_key_missing(name.as_str());
         }
         self.lacks_key = missing.is_some();
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::json;
 use zerocopy::FromBytes;
 
 use super::certificates::CertificateHandler;
@@ -15,12 +14,12 @@ use crate::control::message::is_ours;
 use crate::io::net::cipher::{Cipher, Port, is_encrypted};
 use crate::link::SharedWords;
 use crate::runtime::admin::protocol::response::KeysInUse;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response, codec};
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::status::{self, Counts};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::key_file::{first_number, first_probe_number, read_keys};
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::stream::auth::authenticator::{ControlTag, Guard, KeyRefusal, KeyRefusals};
 use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 use crate::types::{GroupId, Nanos, NodeId};
@@ -197,7 +196,7 @@ impl KeyHandler {
                     "encryption is on: unencrypted datagrams and older clients are refused"
                 }
             };
-            events.emit(EventCode::ENCRYPTION_CHANGED, text, json!({"encryption": mode.name()}));
+            events.encryption_changed(mode.name(), text);
         }
     }
 
@@ -212,26 +211,22 @@ impl KeyHandler {
     /// Reloads the key and certificate files, reports the result, and returns the answer to `reload-keys`.
     pub(crate) fn reload(&mut self, events: &mut EventSink) -> Answer {
         if let Err(why) = self.renew() {
-            let text = format!("cannot reload the keys, so the old ones stay in use: {why}");
-            events.emit_as(
-                Severity::Warning,
-                EventCode::KEYS_RELOADED,
-                text,
-                json!({"error": why}),
-            );
+            events.keys_not_reloaded(&why);
             return Err(Refusal::Invalid(why));
         }
         let ([group, client], until) = (
             [KeyKind::Group, KeyKind::Client].map(|kind| self.ids(kind)),
             self.certificates.expiry(),
         );
-        let certificate = until.as_ref().map(|until| format!("; certificate valid until {until}"));
-        let certificate = certificate.unwrap_or_default();
-        let text = format!("reloaded the keys: group {group:?}, client {client:?}{certificate}");
-        let encryption = Some(if self.switch.configured { "on" } else { "off" }.to_owned());
-        let in_use = KeysInUse { group, client, certificate_until: until, encryption };
-        events.emit(EventCode::KEYS_RELOADED, text, codec::to_json(&in_use));
-        Ok(Response::KeysReloaded(in_use))
+        let encryption = if self.switch.configured { "on" } else { "off" };
+        events.keys_reloaded(&group, &client, until.as_deref(), encryption);
+        let encryption = Some(encryption.to_owned());
+        Ok(Response::KeysReloaded(KeysInUse {
+            group,
+            client,
+            certificate_until: until,
+            encryption,
+        }))
     }
 
     /// Puts the keys and the certificate from the files into use. Nothing changes if either is unusable.
@@ -298,14 +293,14 @@ impl KeyHandler {
         let lacking =
             if self.switch.mode() == Encryption::Required { "encryption" } else { "a MAC" };
         let text = format!(
-            "refused unauthenticated datagrams: so far {} without {lacking}, {} with an unknown \
+            "{} without {lacking}, {} with an unknown \
              key{no_keys}, {} with a wrong MAC, {} replayed",
             both[KeyRefusal::Untagged as usize],
             both[KeyRefusal::UnknownKey as usize],
             both[KeyRefusal::WrongTag as usize],
             both[KeyRefusal::Replayed as usize],
         );
-        events.emit(EventCode::UNAUTHENTICATED_DATAGRAMS, text, counts(both).into());
+        events.datagrams_unauthenticated(counts(both).into(), &text);
     }
 
     pub(crate) fn status(&self, words: &SharedWords) -> status::Keys {

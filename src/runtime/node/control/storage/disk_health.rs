@@ -2,15 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use serde_json::json;
-
 use crate::control::disk::{DiskFacts, DiskWatch};
 use crate::journal::segment::allocator::{KeeperEvent, KeeperStep};
 use crate::link::SharedWords;
 use crate::runtime::admin::protocol::response::Queued;
 use crate::runtime::admin::status;
 use crate::runtime::node::threads::disk_activity::DiskActivity;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 
 pub(crate) fn status(
     watch: &DiskWatch,
@@ -50,24 +48,10 @@ pub(crate) fn report_allocator(
                 KeeperStep::HotSegment => ("memory", "node.hot_dir"),
             };
             let error = activity.allocation().error.clone().unwrap_or_else(|| kind.to_string());
-            let text = format!(
-                "cannot allocate the {what} of the segment at {base}: {error}. Retrying; commands \
-                 are rejected once the log reaches it. Check {key}"
-            );
-            let fields = json!({"segment": base.0, "key": key, "error": error});
-            events.emit(EventCode::SEGMENT_ALLOCATION_FAILED, text, fields);
+            events.allocation_failed(base, key, &error, what);
         }
-        KeeperEvent::Resumed { base } => events.emit(
-            EventCode::SEGMENT_ALLOCATION_RESUMED,
-            format!("segment allocation resumed at {base}"),
-            json!({"segment": base.0}),
-        ),
-        KeeperEvent::HotTierRecreated => events.emit(
-            EventCode::HOT_TIER_RECREATED,
-            "the hot tier's folder was emptied or removed, and has been recreated; restart the \
-             node to restore its counters file",
-            json!({}),
-        ),
+        KeeperEvent::Resumed { base } => events.allocation_resumed(base),
+        KeeperEvent::HotTierRecreated => events.hot_tier_recreated(),
         KeeperEvent::NotRemoved { base, kind } => {
             events.host_refused(format!("cannot remove the hot segment at {base}: {kind}"));
         }

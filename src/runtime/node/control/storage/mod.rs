@@ -7,7 +7,6 @@ pub(crate) mod restart;
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender};
-use serde_json::json;
 
 use self::disk::ControlDisk;
 use self::restart::DivergenceRecord;
@@ -17,7 +16,7 @@ use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
 use crate::runtime::node::threads::disk_activity::DiskActivity;
 use crate::runtime::node::threads::output::OutputHandler;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 pub(crate) struct NodeStorage {
@@ -41,7 +40,7 @@ impl NodeStorage {
             disk_health::report_allocator(event, &self.activity, events);
         }
         for failure in self.sync_failures.1.try_iter() {
-            events.emit(EventCode::DISK_FAILED, &failure, json!({"error": failure}));
+            events.disk_failed(&failure);
         }
     }
 

@@ -2,8 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use serde_json::json;
-
 use super::disk::ControlDisk;
 use crate::control::event::Event;
 use crate::control::output::Restart;
@@ -11,8 +9,8 @@ use crate::journal::state::divergence::Parting;
 use crate::journal::sync::loss::Uncounted;
 use crate::link::{CoreEvent, CoreToControl, SharedWords};
 use crate::runtime::node::control::ended::Ended;
-use crate::runtime::node::maintenance::truncation_report::report_failure;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Position;
 
 /// Keeps the record of where this node's log diverges from the cluster's.
@@ -75,15 +73,9 @@ fn install(
         return;
     }
     if let Err(error) = disk.adopt_snapshot(position) {
-        let text = format!("cannot install the snapshot at {position}: {error}");
-        let fields = json!({"position": position.0, "error": error.to_string()});
-        return events.emit(EventCode::SNAPSHOT_INSTALL_FAILED, text, fields);
+        return events.snapshot_install_failed(position, &error);
     }
-    events.emit(
-        EventCode::SNAPSHOT_INSTALLED,
-        format!("the snapshot at {position} replaces this node's log, which ends at {end}"),
-        json!({"position": position.0, "tail": end.0}),
-    );
+    events.snapshot_installed(position, end);
     let commit = Position(words.commit.load(Ordering::Acquire));
     match disk.count_entries(commit, end) {
         Ok(loss) => {
@@ -92,6 +84,6 @@ fn install(
                 events.loss(&Event::Replaced { loss }, uncounted);
             }
         }
-        Err(error) => report_failure(commit, end, &error, events),
+        Err(error) => events.truncation_report_failed(commit, end, &error),
     }
 }
