@@ -195,7 +195,15 @@ fn without_a_quorum_an_order_says_that_it_is_not_in_force() {
     let refused = group.run(lead, "set", &["takeover", "automatic", "--wait", "1"]);
     let told = err(&refused);
     assert_eq!(refused.status.code(), Some(1), "{told}");
-    assert!(told.contains("no quorum") || told.contains("does not lead"), "{told}");
+    assert!(told.contains("no quorum"), "{told}");
+    // The node says so itself, whether or not the caller asks it to forward the command.
+    group.wait_until("the leader has stepped down", |statuses| {
+        statuses[0]["role"] == "none" && statuses[0]["leader"].is_null()
+    });
+    for line in ["set takeover automatic", "lead step-down", r#"member {"do":"demote","node":0}"#] {
+        let answer = ask(&group.nodes[lead].settings.node.admin_socket, line).unwrap();
+        assert!(answer.contains("does not lead and has no quorum"), "{line}: {answer}");
+    }
     assert_eq!(group.status(lead).unwrap()["controls"]["takeover"]["value"], "manual");
     for node in &others {
         group.start_node(*node);
