@@ -228,7 +228,7 @@ fn wrong_imports(source: &Source) -> Vec<String> {
         let exempt = imported == "text"
             || source.path == "src/typed/mod.rs" // its prelude
             || imported == "state" // a macro of `typed`
-|| ["src/client/mod.rs", "src/fix/mod.rs"].contains(&&*source.path)
+            || ["src/client/mod.rs", "src/client/raw.rs", "src/fix/mod.rs"].contains(&&*source.path)
                 && source
                     .text
                     .lines()

@@ -18,7 +18,6 @@ use crate::io::net::faults::FaultSettings;
 use crate::io::net::udp::UdpNetwork;
 use crate::io::wake::parking;
 use crate::link::Wake;
-use crate::runtime::Executed;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{Host, LiveNetwork, Transport};
 use crate::runtime::idle::{Deadlines, IdleKind, Idler};
@@ -27,7 +26,7 @@ use crate::runtime::security::credential::{Credential, CredentialError};
 use crate::runtime::security::key_file::{KeyFileError, read_keys};
 use crate::stream::auth::authenticator::{Guard, KeyRefusal};
 use crate::stream::auth::keys::{Encryption, KeyKind};
-use crate::types::{GroupId, Nanos, NodeId};
+use crate::types::{GroupId, Nanos, NodeId, Sequence};
 
 /// The group that a client connects to, and how. Start with [`ConnectOptions::of`].
 #[derive(Clone, PartialEq, Debug)]
@@ -139,6 +138,15 @@ pub enum ConnectError {
     /// Another client has taken the session over.
     #[error("another client has taken over the session")]
     Replaced,
+}
+
+/// The result of an applied command or an answered query.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Executed {
+    /// The sequence number of the command's log entry; 0 for a query.
+    pub sequence: Sequence,
+    /// The service's reply.
+    pub reply: Vec<u8>,
 }
 
 /// Replies that cannot be authenticated mean that the nodes have another key than this client,

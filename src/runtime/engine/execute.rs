@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Engine;
 use crate::client::{Client, ClientState, Outcome, Refusal, Request};
-use crate::runtime::client::session::{ConnectError, HostClient};
+use crate::runtime::client::session::{ConnectError, Executed, HostClient};
 use crate::runtime::environment::{Environment, LiveNetwork};
 use crate::types::{Nanos, Sequence};
 
@@ -13,15 +13,6 @@ use crate::types::{Nanos, Sequence};
 const STALE_NS: u64 = 5 * Nanos::SECOND;
 /// How long closing the engine's own session may take.
 const CLOSE_NS: u64 = Nanos::SECOND;
-
-/// The result of an applied command or an answered query.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Executed {
-    /// The sequence number of the command's log entry; 0 for a query.
-    pub sequence: Sequence,
-    /// The service's reply.
-    pub reply: Vec<u8>,
-}
 
 /// Why a command or query returned no reply.
 #[derive(Debug, thiserror::Error)]

@@ -22,8 +22,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, bounded};
 
 pub use self::admin::{MemberChange, SnapshotInfo};
+pub use self::execute::ExecuteError;
 use self::execute::OwnClient;
-pub use self::execute::{ExecuteError, Executed};
 pub use self::single_node::ENGINE_FILE;
 use self::supervisor::{Supervisor, Watch, restarting};
 use super::config::{ConfigErrors, Layers, Settings};
@@ -38,6 +38,7 @@ use crate::control::event::Event;
 use crate::journal::recovery::AcceptedLoss;
 use crate::link::{Inlet, SharedWords, outlet};
 use crate::runtime::client::reader::HostReader;
+pub use crate::runtime::client::session::Executed;
 use crate::runtime::client::session::{ConnectError, ConnectOptions, HostClient};
 use crate::runtime::edge::supervisor::OwnModules;
 use crate::runtime::node::control::Ended;
