@@ -126,14 +126,18 @@ impl Site {
         let options = ReadOptions { uncommitted: true, ..ReadOptions::default() };
         let mut reader = LogReader::open(self.group.data(node), options).unwrap();
         let mut commands = Commands::new();
-        while let Some(found) = reader.next_frame().unwrap() {
+        loop {
+            let found = match reader.next_frame() {
+                Ok(Some(found)) => found,
+                Err(trouble) if !trouble.may_be_end() => panic!("node {node}: {trouble}"),
+                Ok(None) | Err(_) => return commands,
+            };
             if found.header.kind() == Some(Kind::Command) {
                 let (prefix, _) = CommandPrefix::read_from_prefix(found.payload).unwrap();
                 let command = (prefix.session.get(), prefix.client_sequence.get());
                 commands.insert(found.header.sequence().0, command);
             }
         }
-        commands
     }
 }
 

@@ -68,6 +68,8 @@ fn sole_voter_takes_the_lost_entries_from_an_observer() {
     let (mut group, caller) = grown(2, &["members.1.observer=true"]);
     lose_newest_segment(&mut group);
     accept(&group);
+    // An observer offers its log only once it has given up its leader.
+    group.wait_until("the observer has no leader", |all| all[0]["leader"].is_null());
     group.start_node(0);
     write(&mut group, 1);
     group.settle();
