@@ -311,21 +311,22 @@ fn recover_checked<D: Disk, H: HotTier>(
     let Some(progress) = opening_progress(disk, settings, &recovered)? else {
         return Ok((recovered, rollback));
     };
-    let (opened, epoch) = (recovered.last, CutEpoch(recovered.sync.epoch.0 + 1));
+    if let OpeningProgress::Partial(at) = progress {
+        let truncation = Truncation { at, epoch: CutEpoch(recovered.sync.epoch.0 + 1) };
+        drop(recovered);
+        node_state.update(|state| state.truncate(truncation)).map_err(RecoveryError::NodeState)?;
+        recovered = recover_log(disk, hot, settings, node_state, boot, |_| Ok(()))?.0;
+    }
+    // This comes last. Until the hot tier is rebuilt, a crash can bring truncated frames back.
     let resolved = node_state.update(|state| {
         state.vote = None;
         match progress {
-            OpeningProgress::Nothing => Ok(()),
-            OpeningProgress::Partial(at) => state.truncate(Truncation { at, epoch }),
-            OpeningProgress::Complete => state.found(opened),
+            OpeningProgress::Complete => state.found(recovered.last),
+            OpeningProgress::Nothing | OpeningProgress::Partial(_) => Ok(()),
         }
     });
     recovered.state = resolved.map_err(RecoveryError::NodeState)?;
     recovered.stateless = !recovered.state.founded;
-    if let OpeningProgress::Partial(_) = progress {
-        drop(recovered);
-        recovered = recover_log(disk, hot, settings, node_state, boot, |_| Ok(()))?.0;
-    }
     Ok((recovered, rollback))
 }
 
