@@ -430,6 +430,8 @@ fn no_snapshot_takes_the_place_of_a_log_of_another_generation() {
     let reply = MatchReply::Gone(Position(5000));
     let answer = LaneAnswer::Match(MatchAnswer { number, reply, end: Position(9000) });
     lane.handle(Nanos(0), LaneInput::Answered { from: SOURCE, answer });
+    // There is no leader, so the event must not ask for a discard.
+    let why = CatchUpFailure::Refused;
     let failed = LaneOutput::Event(Event::CatchUpFailed { from: SOURCE, why });
     assert_eq!(outputs(&mut lane), [failed, LaneOutput::Ended(false)]);
 }
