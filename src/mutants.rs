@@ -223,6 +223,18 @@ pub enum Mutant {
     ReplyUncompared,
     /// A wiring error: a node lists itself first in the digests of the members that peers compare.
     OwnMemberFirst,
+    /// A node that has a leader stays in its generation although another supersedes it.
+    OutliveSuccessor,
+    /// A node does not store that it has left its generation.
+    ForgetSuccessor,
+    /// A cluster that was bootstrapped a second time keeps serving beside the first.
+    KeepSecondBootstrap,
+    /// A node answers local reads from a superseded history.
+    ReadSuperseded,
+    /// Of two forced generations with the same counter, the earlier one ranks higher.
+    PreferEarlierChoice,
+    /// A client's new session does not know which generation the last one has seen.
+    ForgetSeenHistory,
 }
 
 impl Mutant {
@@ -334,6 +346,12 @@ impl Mutant {
         (Self::OverlookTakeover, "overlook-takeover", &["fenced"]),
         (Self::ReplyUncompared, "reply-uncompared", &["same_bytes"]),
         (Self::OwnMemberFirst, "own-member-first", &["liveness"]),
+        (Self::OutliveSuccessor, "outlive-successor", &["one_history"]),
+        (Self::ForgetSuccessor, "forget-successor", &["one_history"]),
+        (Self::KeepSecondBootstrap, "keep-second-bootstrap", &["one_history"]),
+        (Self::ReadSuperseded, "read-superseded", &["one_history"]),
+        (Self::PreferEarlierChoice, "prefer-earlier-choice", &["one_history", "client_history"]),
+        (Self::ForgetSeenHistory, "forget-seen-history", &["client_history"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

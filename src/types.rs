@@ -53,13 +53,26 @@ number!(/// Cluster time in nanoseconds since the Unix epoch, as the leader reco
 /// Identifies one history of a group. A forced recovery starts a new generation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Generation {
-    /// Increases by one with each forced recovery. It is compared first.
+    /// Increases with each forced recovery. It is compared first.
     pub counter: u32,
-    /// Random, so that two independent recoveries get different generations.
+    /// Tells independent generations with the same counter apart. It is random after a bootstrap.
+    /// After a forced recovery or a restore it grows with the time, so the later one is the higher.
     pub random: u32,
 }
 
 impl Generation {
+    /// The generation of a node that has left a bootstrapped history because another one came first.
+    /// It never has a leader, and only forced generations are higher.
+    pub(crate) const ABANDONED: Self = Self { counter: 1, random: u32::MAX };
+
+    /// Whether nodes with empty disks have bootstrapped this generation.
+    pub(crate) fn is_first(self) -> bool {
+        self.counter == 1 && self != Self::ABANDONED
+    }
+    /// Whether this generation supersedes `other`. Two bootstrapped ones have no order.
+    pub(crate) fn outranks(self, other: Self) -> bool {
+        self.counter > 1 && self > other
+    }
     /// Returns the encoding used on disk and on the wire.
     #[must_use]
     pub const fn to_u64(self) -> u64 {

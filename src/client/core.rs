@@ -84,6 +84,11 @@ impl<N: Network> Client<N> {
     pub(crate) fn set_prover(&mut self, prover: crate::stream::auth::proof::Prover) {
         self.session.protocol.prover = Some(prover);
     }
+    /// Shares what earlier clients have seen. Call it before the first [`Client::poll`].
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn set_seen_history(&mut self, seen: super::SeenHistory) {
+        self.session.seen = seen;
+    }
     /// The id in this client's hellos.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn id(&self) -> u64 {
@@ -112,7 +117,7 @@ impl<N: Network> Client<N> {
         self.session.is_open().then(|| self.session.end.peer())
     }
     /// The number of the open channel, and the term of its leader.
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn channel(&self) -> Option<(u64, crate::types::Leadership)> {
         let session = &self.session;
         session.is_open().then(|| (session.counters.lanes, session.scout.leadership()))

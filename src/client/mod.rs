@@ -23,6 +23,7 @@ mod answers;
 mod connect;
 mod core;
 mod gateway;
+mod history;
 mod obstacle;
 mod outbox;
 mod protocol;
@@ -35,6 +36,8 @@ mod ticket;
 
 pub mod raw;
 
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) use history::SeenHistory;
 pub use obstacle::Obstacle;
 pub use reader::{Demand, Lag, ReadOutcome};
 pub use settings::{CLIENT_NAME_BYTES_MAX, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};

@@ -5,7 +5,7 @@ use core::fmt;
 use crate::limits::NODES_MAX;
 use crate::stream::transport::datagram::{
     REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NO_IDENTITY_KEY,
-    RefuseBody, RefuseReason,
+    REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
 };
 
 /// Why the nodes refuse to open or resume a session. The client keeps trying, except after
@@ -41,6 +41,10 @@ pub enum Obstacle {
     /// The cluster is below feature level 5, so it cannot fence a takeover. The session and its
     /// client are unaffected.
     NeedsUpgrade,
+    /// Another history has superseded that of the nodes that answer, and they know no leader of it.
+    Superseded,
+    /// The nodes that answer are in an older history than this client has seen.
+    OlderHistory,
 }
 
 impl Obstacle {
@@ -55,6 +59,7 @@ impl Obstacle {
         }
         let (absent, bootstrapping) = (detail as u16, detail & REFUSE_BOOTSTRAPPING != 0);
         match RefuseReason::from_u32(reason)? {
+            RefuseReason::NoQuorum if detail & REFUSE_SUPERSEDED != 0 => Some(Self::Superseded),
             RefuseReason::NoQuorum if bootstrapping => Some(Self::Bootstrapping { absent }),
             RefuseReason::NoQuorum => Some(Self::NoQuorum { absent }),
             RefuseReason::SessionsFull => Some(Self::SessionsFull),
@@ -113,6 +118,14 @@ impl fmt::Display for Obstacle {
             Self::NeedsUpgrade => f.write_str(
                 "taking over a session needs a finalized upgrade (feature level 5); run `quorate \
                  upgrade finalize`",
+            ),
+            Self::Superseded => f.write_str(
+                "the reachable nodes have stopped serving, because another history has superseded \
+                 theirs (NO_QUORUM); make sure that this client can reach the other members",
+            ),
+            Self::OlderHistory => f.write_str(
+                "the nodes that answer are in an older history than this client has seen; make sure \
+                 that it can reach the other members, or restart it if the cluster was restored",
             ),
             Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),
             Self::Stopping => f.write_str("the node that answers is stopping or has halted"),

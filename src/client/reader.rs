@@ -10,7 +10,9 @@ use core::net::SocketAddr;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::Obstacle;
+use super::history::SeenHistory;
 use crate::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX, NODES_MAX};
+use crate::service::Rejection;
 use crate::stream::channel::local_read::{
     ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
@@ -107,7 +109,7 @@ impl fmt::Display for ReadOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Answered => write!(f, "answered"),
-            Self::Rejected { code } => f.write_str(&crate::service::Rejection(*code).explain(&[])),
+            Self::Rejected { code } => f.write_str(&Rejection(*code).explain(&[])),
             Self::TooStale => {
                 write!(f, "the node cannot confirm that its state is fresh enough (TOO_STALE)")
             }
@@ -174,6 +176,7 @@ pub struct Reader<N> {
     round_trips: Vec<(SocketAddr, u64)>,
     counters: ReaderCounters,
     obstacle: Option<Obstacle>,
+    seen: SeenHistory,
 }
 
 /// A question that waits.
@@ -206,7 +209,13 @@ impl<N: Network> Reader<N> {
             round_trips: Vec::with_capacity(NODES_MAX),
             counters: ReaderCounters::default(),
             obstacle: None,
+            seen: SeenHistory::default(),
         }
+    }
+    /// Shares what other clients have seen.
+    #[cfg(feature = "io")]
+    pub(crate) fn set_seen_history(&mut self, seen: SeenHistory) {
+        self.seen = seen;
     }
     /// The network, to change its settings.
     pub fn network_mut(&mut self) -> &mut N {
@@ -344,8 +353,14 @@ impl<N: Network> Reader<N> {
             return;
         }
         let Asked { number, sent_at, parts, .. } = self.asked.remove(at);
-        let (outcome, lag) = (outcome(&part), Some(lag(&part)));
-        handler(Reading { number, outcome, lag, reply: parts.reply() });
+        let (outcome, lag) = (outcome(&part), lag(&part));
+        let (outcome, reply) = if is_of_older_history(&self.seen, now, outcome, &lag) {
+            self.obstacle = Some(Obstacle::OlderHistory);
+            (ReadOutcome::Rejected { code: Rejection::DIVERGED.0 }, &[][..])
+        } else {
+            (outcome, parts.reply())
+        };
+        handler(Reading { number, outcome, lag: Some(lag), reply });
         self.spare.push(parts);
         self.measure(from, now.since(sent_at).min(round_trip::LONGEST_NS));
     }
@@ -357,6 +372,23 @@ impl<N: Network> Reader<N> {
             self.round_trips.push((node, took_ns));
         }
     }
+}
+
+/// Whether a reply comes from the state of an older history than `seen`. If not, records its history.
+fn is_of_older_history(seen: &SeenHistory, now: Nanos, outcome: ReadOutcome, lag: &Lag) -> bool {
+    let has_reply = match outcome {
+        ReadOutcome::Rejected { code } => code != Rejection::DIVERGED.0,
+        other => other == ReadOutcome::Answered,
+    };
+    // The initial state belongs to every history.
+    if !has_reply || lag.sequence == Sequence(0) {
+        return false;
+    }
+    let is_allowed = seen.allows(now, lag.leadership.generation);
+    if is_allowed {
+        seen.record(lag.leadership.generation);
+    }
+    !is_allowed
 }
 
 /// One datagram of an answer.

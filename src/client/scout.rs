@@ -74,7 +74,7 @@ impl Scout {
         Some(self.shortest_ns?.max(end.sender().round_trip(0).smoothed_ns()))
     }
 
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(super) fn leadership(&self) -> Leadership {
         self.leadership
     }

@@ -10,6 +10,7 @@ use zerocopy::FromBytes;
 
 use super::connect::{Ask, Search};
 use super::core::Claim;
+use super::history::SeenHistory;
 use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
 use super::protocol::{Protocol, Refused, Welcome};
@@ -92,6 +93,7 @@ pub(super) struct Session {
     waits_since: Nanos,
     probes: Option<Probes>,
     pub(super) scout: Scout,
+    pub(super) seen: SeenHistory,
     pub(super) counters: ClientCounters,
 }
 
@@ -129,6 +131,7 @@ impl Session {
             reply_time: ReplyTime::default(),
             asked_at: None,
             scout: Scout::new(),
+            seen: SeenHistory::default(),
             counters: ClientCounters::default(),
             settings,
         }
@@ -315,6 +318,11 @@ impl Session {
         body: &[u8],
     ) -> Option<Reaction> {
         let Phase::Searching(search) = &mut self.phase else { return None };
+        let generation = header.leadership().generation;
+        if !self.seen.allows(now, generation) && !reports_no_quorum(kind, body) {
+            self.protocol.obstacle = Some(Obstacle::OlderHistory);
+            return Some(Reaction::None);
+        }
         search.on_answer(now);
         match kind {
             DatagramKind::Welcome => {
@@ -323,6 +331,7 @@ impl Session {
                     search.on_answer_of_leader(now);
                 }
                 let Welcome { body, mac } = self.protocol.check_welcome(body)?;
+                self.seen.record(generation);
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
                 self.packs |= header.flags & FLAG_RUNS != 0;
@@ -370,6 +379,7 @@ impl Session {
                     Refused::Unknown(cause) => {
                         (self.no_quorum, self.no_space) = (None, None);
                         if self.protocol.session().is_some() {
+                            self.seen.record(generation);
                             self.phase = Phase::Closed(cause);
                         }
                     }
@@ -643,6 +653,12 @@ impl Session {
             }
         }
     }
+}
+
+/// Whether a datagram is a refusal for lack of a quorum, which is harmless from any history.
+fn reports_no_quorum(kind: DatagramKind, body: &[u8]) -> bool {
+    let reason = RefuseBody::ref_from_prefix(body).map(|(refusal, _)| refusal.reason.get());
+    kind == DatagramKind::Refuse && reason.is_ok_and(|it| it == RefuseReason::NoQuorum as u32)
 }
 
 /// What a datagram leads to.

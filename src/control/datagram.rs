@@ -4,6 +4,7 @@
 use crate::control::admission::GroupConstants;
 use crate::control::cluster::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::control::forced_recovery::online::Notice;
+use crate::control::forced_recovery::precedence::HistoryNotice;
 use crate::control::message::{ControlDatagram, ControlError, Envelope, feature_level};
 use crate::control::monitor::backlog::{decode_limit, encode_limit};
 use crate::control::sites::progress::ProgressReport;
@@ -32,6 +33,7 @@ pub(crate) struct Sender {
     pub(crate) release: Option<Release>,
     /// Only some messages carry it.
     pub(crate) notice: Option<Notice>,
+    pub(crate) history: HistoryNotice,
 }
 
 /// What a node's build supports.
@@ -51,7 +53,7 @@ impl Datagram {
             Self::Skip(from, message) => message.encode(group, from),
             Self::Progress(from, report) => report.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
-            Self::Election(envelope, Sender { constants, skipped, release, notice }) => {
+            Self::Election(envelope, Sender { constants, skipped, release, notice, history }) => {
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
                 if let Some(release) = release
                     && let Some(versions) = release.service_versions
@@ -61,6 +63,7 @@ impl Datagram {
                 if let Some(notice) = notice {
                     notice.write(&envelope.message, &mut wire);
                 }
+                history.write(&envelope.message, &mut wire);
                 wire.with_clock(wall)
             }
         }
@@ -83,7 +86,8 @@ impl Datagram {
             finalizing: ControlDatagram::is_finalizing(bytes),
         });
         let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
-        Ok(Self::Election(envelope, Sender { constants, skipped, release, notice }))
+        let history = HistoryNotice::read(&envelope, bytes);
+        Ok(Self::Election(envelope, Sender { constants, skipped, release, notice, history }))
     }
 
     /// The node that the datagram claims to come from.

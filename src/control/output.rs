@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use crate::control::catch_up::{LaneRequest, MatchAnswer};
 use crate::control::datagram::Datagram;
 use crate::control::event::Event;
+use crate::control::monitor::histories::Superseded;
 use crate::frame::entry_id::EntryId;
 use crate::frame::members::sites::SiteName;
 use crate::frame::skip::Resolution;
@@ -76,6 +77,7 @@ pub(crate) enum Report {
         generation: Generation,
     },
     SplitBrainEnded,
+    Superseded(Superseded),
     /// A member's release is below the feature level that the log uses.
     PeerExcluded {
         node: NodeId,

@@ -10,6 +10,7 @@ use crate::control::changes::Changes;
 use crate::control::cluster::skips::Skips;
 use crate::control::controller::{Controller, ControllerSettings};
 use crate::control::forced_recovery::overwrite::Modes;
+use crate::control::forced_recovery::precedence;
 use crate::frame::controls::GroupControl;
 use crate::frame::members::MemberList;
 use crate::journal::recovery::Recovered;
@@ -149,6 +150,10 @@ fn controller_settings<M, V, S: Service>(
 ) -> ControllerSettings {
     let state = &mut replayed.state;
     let mut election = settings.election(&recovered.state, recovered.stateless);
+    if recovered.last.generation.counter > 0 {
+        election.generation_random =
+            precedence::restored(settings.started_at, election.generation_random);
+    }
     for control in GroupControl::ALL {
         if let Some(set) = state.control(control) {
             election.take(control, set.value);

@@ -19,7 +19,7 @@ use crate::mutants::{Mutant, Mutants};
 use crate::replica::{CoreSettings, Peer};
 use crate::service::{BookLimits, Service};
 use crate::session::{State, StateLimits};
-use crate::types::{GroupId, NodeId, Position};
+use crate::types::{GroupId, NodeId, Position, Timestamp};
 
 /// A configured member.
 pub(crate) struct NodeMember {
@@ -76,6 +76,8 @@ pub(crate) struct NodeSettings {
     pub(crate) terms_max: usize,
     pub(crate) disk: DiskSettings,
     pub(crate) seeds: Seeds,
+    /// The wall time of this start, which ranks a cluster that is restored from a backup.
+    pub(crate) started_at: Timestamp,
     pub(crate) mutants: Mutants,
 }
 

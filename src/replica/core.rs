@@ -100,6 +100,8 @@ pub struct Core<N, M, S> {
     pub(super) work: Work,
     /// The current leadership. Nothing from an older one is accepted or acknowledged.
     pub(super) fence: Leadership,
+    /// The end of the log when the core started, or entered the generation of `fence`.
+    entered_at: Position,
     pub(super) commit: Commit,
     pub(super) applied: Applied,
     pub(super) durable: Durable,
@@ -158,6 +160,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             stages: Stages::every(0, || Nanos(0)),
             work: Work::Idle,
             fence: start.fence,
+            entered_at: tail,
             commit: start.commit,
             applied: start.applied,
             durable: start.durable,
@@ -358,6 +361,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     if !(pulls && self.planted(Mutant::LateChunk)) {
                         self.leave_role();
                     }
+                    if leadership.generation != self.fence.generation {
+                        self.entered_at = self.log.tail().position;
+                    }
                     self.fence = leadership;
                     self.publish_role();
                 }
@@ -433,6 +439,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.work = Work::Idle;
         }
         self.publish_role();
+    }
+
+    /// Whether the node has entered a newer generation than its log's, and has taken nothing from it
+    /// yet. The state may then hold commands that the cluster has lost.
+    pub(super) fn is_superseded(&self) -> bool {
+        let log = self.log.last_leadership().generation;
+        log.counter > 0
+            && log < self.fence.generation
+            && self.log.tail().position == self.entered_at
     }
 
     fn is_halted(&self) -> bool {

@@ -7,6 +7,7 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 
 use crate::control::controller::Controller;
+use crate::control::monitor::histories::Superseded;
 use crate::link::SharedWords;
 use crate::types::{Nanos, NodeId};
 
@@ -26,6 +27,8 @@ pub(crate) enum Stale {
     Removed,
     #[error("the node's log has diverged from the group's")]
     Diverged,
+    #[error("{0} (Q-1422)")]
+    Superseded(Superseded),
     #[error("split brain: the generation of node {0} has its own leader (Q-1420)")]
     SplitBrain(NodeId),
     #[error("the node has no quorum")]
@@ -38,8 +41,13 @@ impl Stale {
     /// The cause that holds whatever the node's lag is, if there is one.
     pub(crate) fn of(controller: &Controller) -> Option<Self> {
         let histories = controller.histories();
+        if histories.has_diverged() {
+            return Some(Self::Diverged);
+        }
+        if let Some(why) = controller.superseded() {
+            return Some(Self::Superseded(why));
+        }
         match histories.rival() {
-            _ if histories.has_diverged() => Some(Self::Diverged),
             _ if controller.is_removed() => Some(Self::Removed),
             Some(rival) => Some(Self::SplitBrain(rival.node)),
             None if !controller.view().quorum() => Some(Self::NoQuorum),
@@ -159,14 +167,15 @@ impl Currency {
         self.stale
     }
 
+    /// Whether the stored messages may be other than the cluster's.
     pub(crate) fn has_diverged(&self) -> bool {
-        self.stale == Some(Stale::Diverged)
+        matches!(self.stale, Some(Stale::Diverged | Stale::Superseded(_)))
     }
 
     /// Why a subscriber must be disconnected, if it must. `at_end`: it has every stored message.
     pub(crate) fn dismissal(&self, at_end: bool, now: Nanos) -> Option<Stale> {
         self.stale.filter(|stale| match stale {
-            Stale::Diverged => true,
+            Stale::Diverged | Stale::Superseded(_) => true,
             Stale::Removed | Stale::SplitBrain(_) => at_end,
             Stale::NoQuorum | Stale::Behind => at_end && now.since(self.last_current) >= GRACE_NS,
         })

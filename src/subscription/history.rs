@@ -171,21 +171,16 @@ pub fn split_session(session: &[u8]) -> (Vec<u8>, Claim) {
     (name, Claim::Tag([first, second]))
 }
 
-/// Chooses the random part of the generation that `node` opens by a forced recovery. Its last digit is the node's id, so
-/// recoveries on different nodes have different tags even if their counters are equal.
+/// How releases up to 0.1.2 chose the second part of a generation that `node` forced.
+#[doc(hidden)]
 #[must_use]
 pub fn random_for_recovery(node: NodeId, random: u32) -> u32 {
     let (base, id) = (DIGITS.len() as u32, u32::from(node.0));
     if id < base { random % (u32::MAX / base) * base + id } else { random }
 }
 
-/// Whether `generation` can have been opened by a forced recovery on `node`; see [`random_for_recovery`].
-#[cfg(feature = "io")]
-pub(crate) fn may_be_recovery_of(generation: Generation, node: NodeId) -> bool {
-    generation.random % DIGITS.len() as u32 == u32::from(node.0)
-}
-
-/// The counter makes 36 successive generations distinct; see also [`random_for_recovery`].
+/// The counter makes 36 successive generations distinct. The second part of a forced one encodes the
+/// node's id, so recoveries on different nodes have different tags even if their counters are equal.
 fn tag(generation: Generation) -> [u8; 2] {
     tag_digits(derived_tag(generation))
 }

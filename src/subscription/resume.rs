@@ -11,6 +11,7 @@
 //!   A node that is still restoring the deciding messages reports no cut.
 //! * Only a current node reports a cut, and never because it lags.
 //! * A node that is not current serves nobody who may know of a later history.
+//! * No node serves or cuts a subscriber that states a generation which supersedes the node's.
 
 #[cfg(test)]
 mod tests;
@@ -84,6 +85,14 @@ impl View {
                  requested history"
             ))));
         }
+        if let Claim::Generation(claimed) = claim
+            && self.is_superseded_by(claimed, fingerprint.stamp)
+        {
+            return Err(NoStart::NotYet(Refusal::unavailable(format!(
+                "the node is still in generation {generation}, which is older than the \
+                 subscriber's generation {claimed}"
+            ))));
+        }
         if let Start::At(wanted @ 2..) = start
             && generation != NOT_STARTED
         {
@@ -110,6 +119,24 @@ impl View {
         }
         let next = self.history.resolve(start, Claim::Current)?;
         Ok((next, self.fingerprint_of(next - 1, stamps)))
+    }
+
+    /// Whether `claimed`, whose last message read has the stamp `read`, supersedes this history.
+    ///
+    /// A restored cluster cannot know the generations after its backup, and may have a lower one. It
+    /// began after their messages, which a superseded history did not.
+    fn is_superseded_by(&self, claimed: Generation, read: Stamp) -> bool {
+        let terms = self.lineage.terms();
+        let own = terms.last().map_or(self.history.generation, |term| term.generation);
+        let began = terms.iter().find(|term| term.generation == own).map(|term| term.time);
+        let began_later = match began {
+            Some(began) if read.time.0 > 0 => began > read.time,
+            _ => own.random > claimed.random,
+        };
+        claimed.outranks(own)
+            && own != NOT_STARTED
+            && self.generation_of(Claim::Generation(claimed)).is_none()
+            && !(own.counter > 1 && began_later)
     }
 
     /// Whether the subscriber may mean a history that has discarded messages of this one.

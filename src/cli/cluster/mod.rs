@@ -7,6 +7,7 @@ mod config_files;
 pub(crate) mod delta_control;
 mod delta_profile;
 pub(crate) mod discard;
+mod discard_running;
 pub(crate) mod doctor;
 mod group_status;
 pub(crate) mod health;

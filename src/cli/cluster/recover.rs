@@ -16,7 +16,7 @@ use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use serde_json::json;
 
-use super::{delta_control, discard, recover_running};
+use super::{delta_control, discard, discard_running, recover_running};
 use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::program::Program;
@@ -26,8 +26,8 @@ use crate::cli::program::Program;
 /// Entries that only the other nodes hold are lost, even if they were acknowledged. The command
 /// shows what would be kept and lost, and asks for confirmation. It exits with 1 and changes
 /// nothing if the other nodes can form a quorum, if one of them has a newer log, or if you do not
-/// confirm. A running node restarts within its process and becomes leader; `--discard` needs a
-/// stopped node.
+/// confirm. A running node restarts within its process, and then leads or, after `--discard`,
+/// follows.
 #[derive(clap::Args)]
 #[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
@@ -78,6 +78,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     if args.discard {
         let settings = target.local_settings("--discard")?;
+        if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
+            return discard_running::run(target.admin(), (settings, args), found, &deadline);
+        }
         return discard::run(settings, args, || program.service(&settings.group));
     }
     let node = target.admin();

@@ -64,9 +64,9 @@ enum Action {
         #[arg(long)]
         yes: bool,
     },
-    /// After a take-over, make the lost site discard its extra entries and follow
+    /// After a take-over, make a site's returning members discard their extra entries and follow
     Rejoin {
-        /// The lost site
+        /// The lost site, or the active one if a member of it has another history
         #[arg(value_parser = site_name)]
         name: SiteName,
         /// Do not ask for confirmation
@@ -230,12 +230,14 @@ impl Caller<'_> {
         let plan = |out: &mut dyn Write| {
             writeln!(
                 out,
-                "The members of site {name} will discard all entries that the active site lacks, \
+                "The members of site {name} will discard all entries that the leader lacks, \
                  even acknowledged ones.\nEach saves them in quarantine/ and reports them (Q-1122)."
             )
         };
         let sites = self.sites()?;
-        if !sites.iter().any(|site| site.name == name && site.state == Site::STANDBY) {
+        let may_rejoin =
+            |site: &Site| site.state == Site::STANDBY || !site.other_history.is_empty();
+        if !sites.iter().any(|site| site.name == name && may_rejoin(site)) {
             return Err(Failure::refused(format!(
                 "this node knows no standby site {name}; run the command at the site that took over"
             )));
@@ -274,6 +276,6 @@ fn show(out: &mut dyn Write, site: &Site, plan: &Plan) -> io::Result<()> {
     }
     writeln!(
         out,
-        "\nMake sure that the nodes that do not answer are down, or both sites will lead."
+        "\nMake sure that the nodes that do not answer are down, or both sites will lead until they meet."
     )
 }

@@ -186,6 +186,9 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     if let Some(event) = &status.diverged {
         line(out, "DIVERGED", &format!("{} {}", event.code, event.text))?;
     }
+    if let Some(why) = status.histories.superseded.as_ref().filter(|_| status.diverged.is_none()) {
+        line(out, "SUPERSEDED", why)?;
+    }
     if let Some(problem) = status.histories.problem() {
         line(out, "SPLIT", &problem)?;
     }

@@ -22,7 +22,7 @@ impl Session {
         let settings =
             ClientSettings { seed: self.random.next_u64(), resume: None, ..self.settings.clone() };
         let prover = self.protocol.prover;
-        *self = Self { counters: self.counters, ..Self::new(settings) };
+        *self = Self { counters: self.counters, seen: self.seen.clone(), ..Self::new(settings) };
         self.protocol.prover = prover;
         self.become_carrier();
     }

@@ -26,6 +26,7 @@
 //!   is durable before the node responds).
 //! * The core learns the feature level for a new log before the request to lead.
 
+mod histories;
 mod peers;
 mod requests;
 mod sites;
@@ -33,6 +34,7 @@ mod sites;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
+pub(crate) use self::histories::Surplus;
 pub(crate) use self::peers::Admission;
 pub(crate) use self::requests::{ClusterStopRefusal, Resolved};
 
@@ -64,6 +66,7 @@ use crate::frame::levels::LEVEL_4;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::versions::VersionRange;
 use crate::link::{ControlToCore, CoreToControl, ListInForce, Shared};
+use crate::mutants::Mutants;
 use crate::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
 
 /// Longest time between two ticks, ns. Only deadlines that must be sharper are tracked.
@@ -153,6 +156,7 @@ pub(crate) struct Controller {
     outputs: Outputs,
     stop: Option<Stop>,
     has_stopped: bool,
+    mutants: Mutants,
 }
 
 impl Controller {
@@ -195,6 +199,7 @@ impl Controller {
             outputs: Outputs::default(),
             stop: None,
             has_stopped: false,
+            mutants,
         };
         controller.members.number_from(seed);
         controller.update_electorate(now);
@@ -375,6 +380,11 @@ impl Controller {
         let (from, leadership) = (self.own, self.election.promised());
         let led = self.view.quorum().then_some(leadership.generation);
         if let Some(report) = self.histories.tick(now, led) {
+            self.outputs.report(report);
+        }
+        // A diverged node has its own report.
+        let successor = self.election.superseded_by().filter(|_| !self.histories.has_diverged());
+        if let Some(report) = self.histories.report_superseded(now, successor) {
             self.outputs.report(report);
         }
         for (node, message) in self.recovery.questions(now, self.members.list()) {

@@ -6,6 +6,8 @@
 //!    unlisted node may only poll, request a vote or announce that it leads.
 //! 2. The sender's release supports the feature level that the log uses.
 //! 3. The sender reports no more skipped entries than this node knows.
+//!
+//! A message that passes the first check can already show that this node's history is superseded.
 
 use core::net::SocketAddr;
 
@@ -142,6 +144,7 @@ impl Controller {
             }
             return Admission::Rejected;
         }
+        self.yield_to_peer(now, &envelope, sender.history);
         if !self.levels.admit(node, &mut self.outputs) {
             self.election.handle(now, Input::Refused(node));
             return Admission::Rejected;
@@ -224,9 +227,8 @@ impl Controller {
         let (leader, generation) = (envelope.from, envelope.leadership.generation);
         match self.overwrite.react(envelope, notice, &situation) {
             None => {}
-            Some(Reaction::Follow) => self.election.follow_overwrite(now, envelope),
             Some(Reaction::Discard(conflict)) => {
-                self.restart_for(Order::Discard { leader, conflict });
+                self.restart_for(Order::Discard { leader, conflict, by: None });
             }
             Some(Reaction::Overwrite) if self.levels.in_use() < OUTPUT_LEVEL => {
                 let why = "the group has not reached feature level 3";
@@ -258,6 +260,7 @@ impl Controller {
         let sender = Sender {
             constants: *self.validator.constants(),
             skipped: self.skips.count(),
+            history: self.history_notice(envelope.leadership.generation),
             release: Some(release),
             notice: Some(Notice {
                 diverged: self.histories.has_diverged(),

@@ -218,7 +218,8 @@ impl Controller {
         if tail != self.tail() {
             return Err(Refusal::LogChanged);
         }
-        self.order = Some(Order::Recover { by: by.to_owned(), request, tail });
+        let above = self.histories.highest();
+        self.order = Some(Order::Recover { by: by.to_owned(), request, tail, above });
         self.recovery.restart_soon(now);
         Ok(())
     }
@@ -226,8 +227,13 @@ impl Controller {
     /// The checks that need no answer from another member.
     fn may_recover(&self) -> Result<(), Refusal> {
         if self.view.quorum() {
-            Err(Refusal::Led(self.own))
-        } else if !self.overwrite.modes().supervised {
+            return Err(Refusal::Led(self.own));
+        }
+        self.may_restart_for_order()
+    }
+
+    pub(super) fn may_restart_for_order(&self) -> Result<(), Refusal> {
+        if !self.overwrite.modes().supervised {
             Err(Refusal::Unsupervised)
         } else if self.order.is_some() {
             Err(Refusal::InProgress)

@@ -25,6 +25,8 @@ pub(super) enum Intent {
     Follow { target: Target, founder: bool },
     /// To be readmitted as a clean voter.
     Readmit { target: Target, since: Nanos, needed: Position },
+    /// To enter a generation that supersedes this node's, whether or not its leader is known.
+    Leave { leadership: Leadership },
     /// To start a log sync.
     SyncLog { from: NodeId, recency: Recency },
 }
@@ -35,6 +37,7 @@ impl Intent {
             Self::Vote { leadership, .. }
             | Self::Campaign { leadership, .. }
             | Self::Found { leadership }
+            | Self::Leave { leadership }
             | Self::Win { leadership, .. } => *leadership,
             Self::Follow { target, .. } | Self::Readmit { target, .. } => target.leadership,
             Self::SyncLog { recency, .. } => recency.last,

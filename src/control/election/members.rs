@@ -57,7 +57,7 @@ pub struct ElectionSettings {
     pub leader_timeout_ns: u64,
     /// How long the first election after a cluster start waits for all voters, ns.
     pub start_wait_ns: u64,
-    /// The random part of the generation, in case this node bootstraps the cluster.
+    /// The second part of the generation, in case this node bootstraps the cluster.
     pub generation_random: u32,
     /// A random id of this process instance, never 0.
     pub instance: u64,

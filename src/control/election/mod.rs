@@ -222,8 +222,10 @@ pub struct Election {
     seen_leader: bool,
     /// The observers may be a standby site, which can take over without the voters.
     has_sites: bool,
-    /// A newer generation in which a peer has reported a leader.
-    led_elsewhere: Generation,
+    /// The highest generation that is known to supersede the one in which this node started.
+    successor: Generation,
+    /// The log with which this node entered its generation or started, if that ended in an older one.
+    left_with: Option<Recency>,
     round: u64,
     /// Consecutive failed elections.
     attempts: u32,
@@ -290,7 +292,8 @@ impl Election {
             led_at: Nanos(0),
             seen_leader: false,
             has_sites: false,
-            led_elsewhere: Generation::default(),
+            successor: Generation::default(),
+            left_with: None,
             // Each process instance starts at another round, so that replies to an earlier one do not match.
             round: settings.instance >> 1,
             attempts: 0,
@@ -326,6 +329,11 @@ impl Election {
         let begins = self.started.replace(self.started.unwrap_or(now)).is_none();
         if begins {
             self.notify_bootstrap_voters();
+            if let Input::Glance(Glance { recency, .. }) = input
+                && recency.last.generation < self.current_term.generation
+            {
+                self.left_with = Some(recency);
+            }
         }
         if begins || self.hears(now) {
             self.led_at = now;
@@ -431,7 +439,7 @@ impl Election {
 
     fn is_electable(&self) -> bool {
         let left = self.settings.left && self.voter_status != Standing::Clean;
-        !left && self.settings.members[self.own].is_electable()
+        !left && !self.has_abandoned() && self.settings.members[self.own].is_electable()
     }
 
     /// Whether this node is a voter rather than an observer.
@@ -457,6 +465,7 @@ impl Election {
 
     /// Drives the phases that wait for a time or a condition.
     fn advance(&mut self, now: Nanos) {
+        self.enter_successor();
         self.allow_memory();
         self.continue_as_primary(now);
         match &self.phase {
@@ -605,13 +614,14 @@ impl Election {
                 promise.readmitted = Some(*needed);
                 promise.may_ack_memory = memory(durability.follower);
             }
-            Intent::SyncLog { .. } => {}
+            Intent::Leave { .. } | Intent::SyncLog { .. } => {}
         }
         if self.has(Mutant::AckMemoryUnrecorded) {
             promise.may_ack_memory = false;
         }
         self.transition(Phase::Persisting { intent, promise, recency }, Reason::WriteNeeded);
-        if self.is_durable(&promise) {
+        let forgets = matches!(intent, Intent::Leave { .. }) && self.has(Mutant::ForgetSuccessor);
+        if self.is_durable(&promise) || forgets {
             return self.on_persisted(now);
         }
         if self.has(Mutant::AnswerBeforeDurable) {
@@ -665,6 +675,11 @@ impl Election {
                 self.may_ack(self.settings.durability.follower);
                 self.event(Event::Readmitted);
                 self.transition(Phase::Following { target, since }, Reason::Persisted);
+                self.announce_at = Nanos(0);
+            }
+            Intent::Leave { .. } => {
+                self.left_with = Some(recency);
+                self.transition(Phase::Waiting { until: now }, Reason::GenerationLeft);
                 self.announce_at = Nanos(0);
             }
             Intent::SyncLog { from, recency } => {
@@ -754,6 +769,13 @@ impl Election {
 
     fn on_message(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
+        if leadership.generation == Generation::ABANDONED {
+            // The sender belongs to no cluster, but an operator's command may poll from there.
+            if let Message::Canvass { round } = message {
+                self.answer_poll(now, from, round);
+            }
+            return;
+        }
         self.test_hint_against_message(now, from, message);
         let Some(index) = self.settings.index_of(from) else {
             return self.on_non_member(now, envelope);
@@ -765,7 +787,7 @@ impl Election {
             if !core::mem::replace(&mut self.known[index].intruder_reported, true) {
                 self.event(Event::Intruder { node: from, why });
             }
-            return self.overtaken(now, envelope);
+            return;
         }
         let known = &mut self.known[index];
         known.heard = Some(now);
@@ -859,7 +881,7 @@ impl Election {
         let term = Term(base.term.0.max(log.term.0).saturating_add(1));
         if base.generation.counter == 0 || (!self.is_founded() && base.generation <= log.generation)
         {
-            let random = self.settings.generation_random;
+            let random = self.settings.generation_random.min(Generation::ABANDONED.random - 1);
             return Leadership { generation: next_generation(log.generation, random), term };
         }
         Leadership { term, ..base }

@@ -4,15 +4,14 @@
 //!
 //! * A node that belongs to a cluster neither votes nor counts a non-stateless vote across generations.
 //! * A clean voter that enters another generation stops being clean and restarts.
+//! * A node that learns of a superseding generation enters it at once, and durably, even if it leads.
+//!   It never votes or campaigns in its old generation again.
 
 use super::members::PeerState;
 use super::{Election, Intent, Mutant, Output, Phase, Reason, Target};
-use crate::control::event::{Event, IntruderReason};
-use crate::control::message::{Envelope, Message, Opinion, Standing};
-use crate::types::{Leadership, Nanos, NodeId};
-
-/// Leader timeouts without a leader after which a node follows a newer generation. An election takes less.
-const ALONE_TIMEOUTS: u64 = 10;
+use crate::control::event::{Event, IntruderReason, TransferFailure};
+use crate::control::message::{Envelope, Message, Standing};
+use crate::types::{Generation, Leadership, Nanos, NodeId, Term};
 
 impl Election {
     /// Handles a message from an unlisted node. Either node's list may be out of date, so a candidate or leader
@@ -32,19 +31,15 @@ impl Election {
             }
             return;
         }
-        if !same {
-            return self.overtaken(now, envelope);
-        }
         match message {
+            // The sender gets no periodic announcements, and its history may be superseded.
+            Message::Lead { .. } if !same => self.announce_to(from),
             Message::Lead { .. } => {
                 self.on_leader_announcement(now, Target { leadership, leader: from }, None);
             }
             // By its own member list, the sender may depend on this node's vote.
-            Message::Canvass { round } => {
-                let opinion = self.own_pre_vote_response(now, round);
-                self.send(from, self.current_term, Message::Opinion(opinion));
-            }
-            Message::VoteRequest { recency, instance, transfer: false, .. } => {
+            Message::Canvass { round } => self.answer_poll(now, from, round),
+            Message::VoteRequest { recency, instance, transfer: false, .. } if same => {
                 let candidate = from;
                 let intent =
                     Intent::Vote { candidate, leadership, recency, instance, granted: false };
@@ -54,37 +49,54 @@ impl Election {
         }
     }
 
-    /// Handles a message from another generation. This node follows the leader of a newer generation only after
-    /// it has long had no leader of its own. The node that forced that generation may merely have been cut off
-    /// from a healthy quorum.
-    pub(super) fn overtaken(&mut self, now: Nanos, envelope: Envelope) {
-        let Envelope { from, leadership, message } = envelope;
-        let newer = leadership.generation.counter > self.current_term.generation.counter;
-        let calls = matches!(message, Message::Lead { .. });
-        let led = calls || matches!(message, Message::Opinion(Opinion { hears: true, .. }));
-        if newer && led {
-            self.led_elsewhere = leadership.generation;
-        }
-        let alone = now.since(self.led_at) >= ALONE_TIMEOUTS * self.settings.leader_timeout_ns;
-        if newer && calls && alone {
-            self.on_leader_announcement(now, Target { leadership, leader: from }, None);
+    /// Answers a pre-vote request without acting on it.
+    pub(super) fn answer_poll(&mut self, now: Nanos, from: NodeId, round: u64) {
+        let opinion = self.own_pre_vote_response(now, round);
+        self.send(from, self.current_term, Message::Opinion(opinion));
+    }
+
+    /// Makes this node leave its generation for `successor`. A voter without state has no history to
+    /// leave, and follows whichever leader announces itself.
+    pub(crate) fn leave_for(&mut self, now: Nanos, successor: Generation) {
+        let serves_on = self.has(Mutant::OutliveSuccessor) && self.hears(now);
+        if (self.is_founded() || successor == Generation::ABANDONED) && !serves_on {
+            self.successor = self.successor.max(successor);
+            self.enter_successor();
         }
     }
 
-    /// Follows the leader of a generation that overwrites this node's, even if this node has a leader.
-    pub(crate) fn follow_overwrite(&mut self, now: Nanos, call: &Envelope) {
-        self.on_leader_announcement(
-            now,
-            Target { leadership: call.leadership, leader: call.from },
-            None,
-        );
+    /// Fences the core at the superseding generation, unless another fence or write must end first.
+    pub(super) fn enter_successor(&mut self) {
+        if self.is_outlived() && !self.is_busy() {
+            self.fail_transfer(TransferFailure::LostQuorum);
+            // Every leader of that generation has a higher term.
+            let leadership = Leadership { generation: self.successor, term: Term(0) };
+            self.fence(Intent::Leave { leadership });
+        }
     }
 
-    /// Whether a newer generation has a leader, and this process has seen none in its own. The node then neither
-    /// campaigns nor votes, or nodes that return together would form a second cluster. It still follows a leader
-    /// of its own generation.
+    /// Whether this node knows of a superseding generation that it has not entered yet.
     pub(super) fn is_outlived(&self) -> bool {
-        self.led_elsewhere.counter > self.current_term.generation.counter && !self.seen_leader
+        self.successor > self.current_term.generation
+    }
+
+    /// The generation for which this node has left the history of its log, until it has taken
+    /// anything from a leader of that generation. It follows from the durable state, so it outlasts a
+    /// restart.
+    pub(crate) fn superseded_by(&self) -> Option<Generation> {
+        let (log, own) = (self.core_status.recency, self.current_term.generation);
+        let has_left = match self.voter_status {
+            Standing::Clean => false,
+            Standing::Provisional => self.settings.left,
+            Standing::Stateless => !self.is_voter(),
+        };
+        let has_old_log = self.left_with == Some(log) && log.last.generation.counter > 0;
+        (self.has_abandoned() || (has_left && has_old_log)).then_some(own)
+    }
+
+    /// Whether this node has given up a bootstrapped history for one that it cannot join with its log.
+    pub(crate) fn has_abandoned(&self) -> bool {
+        self.current_term.generation == Generation::ABANDONED
     }
 
     /// Whether entering `leadership` ends this node's clean status. The voters of another generation are listed
@@ -98,7 +110,9 @@ impl Election {
     pub(super) fn leave(&mut self, leadership: Leadership) -> bool {
         let (from, to) = (self.current_term.generation, leadership.generation);
         if from != to && self.voter_status != Standing::Stateless {
-            self.event(Event::GenerationLeft { from, to });
+            if to != Generation::ABANDONED {
+                self.event(Event::GenerationLeft { from, to });
+            }
             self.settings.left = true;
         }
         let ends = self.leaves(leadership);

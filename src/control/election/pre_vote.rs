@@ -205,12 +205,18 @@ impl Election {
     }
 
     pub(super) fn own_pre_vote_response(&self, now: Nanos, round: u64) -> Opinion {
+        // A voter that has left its history elects nobody, and an abandoned log is worth nothing.
+        let is_out = self.is_voter() && self.superseded_by().is_some();
         Opinion {
             round,
             hears: self.backs_leader(now),
             seen_leader: self.seen_leader,
-            standing: self.voter_status,
-            recency: self.core_status.recency,
+            standing: if is_out { Standing::Stateless } else { self.voter_status },
+            recency: if self.has_abandoned() {
+                Recency::default()
+            } else {
+                self.core_status.recency
+            },
             disk: self.disk,
         }
     }
@@ -262,7 +268,8 @@ impl Election {
     /// Repeats the pre-vote requests, and campaigns when it is this node's turn.
     pub(super) fn evaluate_pre_vote(&mut self, now: Nanos) {
         self.ask(now);
-        let (starting, outlived) = (self.is_group_start(now), self.is_outlived());
+        let starting = self.is_group_start(now);
+        let outlived = self.is_outlived() || self.would_bootstrap_forced_generation();
         let own = self.own_pre_vote_response(now, self.round);
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may
         // know that the cluster has continued.
@@ -312,6 +319,12 @@ impl Election {
             let leadership = self.next_leadership();
             self.start_campaign(leadership, false);
         }
+    }
+
+    /// Whether this empty node has heard of a forced generation. A bootstrap would reuse its id.
+    fn would_bootstrap_forced_generation(&self) -> bool {
+        let is_empty = !self.is_founded() && self.core_status.recency == Recency::default();
+        is_empty && self.highest.max(self.current_term).generation.counter > 1
     }
 
     /// Reports, once, that this node's voter status keeps it from campaigning.

@@ -36,7 +36,7 @@ pub(super) enum Reason {
     LogSyncEnded,
     /// The member list changed.
     MembersChanged,
-    /// This node entered another generation and must restart.
+    /// This node entered another generation. A clean voter must restart.
     GenerationLeft,
     /// This node is the designated primary and restarts to continue alone.
     ContinuingAlone,

@@ -279,7 +279,7 @@ catalogue! {
         "An operator forced a new generation in which this node is the only voter."
         "Start or add the other nodes, then run `quorate member promote`.",
     1181 GENERATION_JOINED Warning
-        "This node had no leader and joins, as an observer, a generation forced on another node. A voter restarts to do so."
+        "A generation that was forced on another node supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
         "Run `quorate member promote` once it has caught up.",
     1182 GENERATION_CONFLICT Error
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."
@@ -468,11 +468,14 @@ catalogue! {
         "The leader packs commands into runs, and a connected edge runs an older release. The oldest releases stop copying the log at the first run."
         "Upgrade the edge.",
     1420 SPLIT_BRAIN Error
-        "Two generations each have a leader and accept commands. The node is not ready. Repeated every minute."
+        "Two generations each have a leader and accept commands, because one side runs an older release or has other `[group]` settings. The node is not ready. Repeated every minute."
         "Run `quorate stop --group` on one side, and choose a history.",
     1421 SPLIT_BRAIN_ENDED Info
         "The node no longer hears two leaders."
         "Check that one has stopped.",
+    1422 HISTORY_SUPERSEDED Error
+        "Another history has superseded this node's, and the node has not joined it. It refuses commands, queries and subscribers, also after a restart. Repeated every minute."
+        "Make sure that it reaches the other history's leader. If its standing is `diverged`, run `quorate recover --discard` or `quorate site rejoin`.",
     1460 SITE_SWITCH_BEGUN Info
         "A site switch has begun."
         "",

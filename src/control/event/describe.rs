@@ -94,13 +94,13 @@ describe! { pub Event:
         "this node's log contradicts the leader's at committed position {position}; not following. \
          Keep both logs and report this";
     Self::GenerationLeft { from, to } => GENERATION_JOINED { generation: to, before: from }
-        "leaving generation {from} for the forced generation {to}; this node is an observer until \
-         it is promoted";
+        "leaving generation {from} for the forced generation {to}, which supersedes it; this node \
+         is an observer until it is promoted";
     Self::KeepsLog { position, sequence, bound } => GENERATION_CONFLICT
         { position: position, entry: sequence, to: bound }
         "the group continued without this node's entries after {sequence}, at position {position}. \
          This node may have reported them as committed up to {bound}, so it does not follow. To \
-         discard them, stop it and run `quorate recover --discard`";
+         discard them, run `quorate recover --discard`";
     Self::StateHashMismatch { sequence, own, majority } => STATE_HASH_MISMATCH {
         entry: sequence, state_hash: format!("{own:016x}"), majority_hash: format!("{majority:016x}")
     } "the state hash after entry {sequence} is {own:016x}, but the majority has {majority:016x}; \

@@ -2,10 +2,11 @@
 //!
 //! `rules.rs` says whether a new generation may be opened, and who votes in it. `online.rs` has the
 //! rules for running nodes, which `survivor.rs` applies to an operator's request and `overwrite.rs`
-//! to the start-up overwrite.
+//! to the start-up overwrite. `precedence.rs` says which of two histories continues.
 
 pub(crate) mod former_voters;
 pub(crate) mod online;
 pub(crate) mod overwrite;
+pub(crate) mod precedence;
 pub mod rules;
 pub(crate) mod survivor;

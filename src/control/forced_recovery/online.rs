@@ -24,12 +24,14 @@ pub(crate) struct Request {
 /// not begun.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
-    /// An operator has confirmed a plan for the log that ends at `tail`.
-    Recover { by: String, request: Request, tail: Position },
+    /// An operator has confirmed a plan for the log that ends at `tail`. The new generation must be
+    /// higher than `above`.
+    Recover { by: String, request: Request, tail: Position, above: Generation },
     /// The start-up overwrite, whose use is already recorded.
     Overwrite,
-    /// The generation led by `leader` overwrites this node's log.
-    Discard { leader: NodeId, conflict: Conflict },
+    /// The generation led by `leader` overwrites this node's log. `by` is the operator, if the
+    /// request was made on this node.
+    Discard { leader: NodeId, conflict: Conflict, by: Option<String> },
 }
 
 /// The node on which the recovery runs.
@@ -71,8 +73,14 @@ pub(crate) enum Refusal {
     UnknownPlan,
     #[error("the log has changed since this plan; request a new plan")]
     LogChanged,
+    #[error("this node's log does not conflict with a leader's, so nothing is discarded")]
+    NoConflict,
     #[error(transparent)]
     Other(#[from] OverrideRefusal),
+}
+
+impl Refusal {
+    pub(crate) const NO_LEADER: Self = Self::Other(OverrideRefusal::Leaderless);
 }
 
 /// The member list of the generation that `survivor` may open. `said` has the other members' answers.
@@ -196,7 +204,7 @@ impl Notice {
 pub(crate) enum Conflict {
     /// The leader lacks entries that this node may have reported as committed.
     ExtraEntries,
-    /// Retention has deleted the divergence point. The node may be merely far behind.
+    /// No divergence point is known. If retention has deleted it, the node may be merely far behind.
     UnknownPoint,
 }
 
@@ -221,15 +229,13 @@ pub(crate) struct Encounter {
     pub(crate) from_leader: bool,
     /// See [`Notice::overwrites`].
     pub(crate) overwrites: bool,
-    /// This node's own generation is an overwrite that applies to the sender.
-    pub(crate) mutual: bool,
+    /// See [`Notice::diverged`].
+    pub(crate) diverged: bool,
 }
 
 /// What a node does about an [`Encounter`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reaction {
-    /// Enter the sender's generation, even from one that has a leader.
-    Follow,
     /// Discard the conflicting entries.
     Discard(Conflict),
     /// Open a generation that overwrites the others.
@@ -238,27 +244,26 @@ pub(crate) enum Reaction {
 
 impl Encounter {
     /// Whether another node's overwrite applies to this node, which cancels its own. Of two
-    /// simultaneous overwrites, the one with the higher random number wins. An overwrite does not
-    /// apply to entries of a recovery with the same counter, which may have come later.
+    /// overwrites, the later one wins.
     pub(crate) fn is_overwritten(&self) -> bool {
-        let rival = self.theirs != self.own && self.theirs.counter == self.own.counter;
-        let protected = rival && !self.mutual && self.log == self.own;
-        self.overwrites && self.theirs >= self.own && !protected
+        self.overwrites && (self.theirs == self.own || self.theirs.outranks(self.own))
     }
 
     pub(crate) fn reaction(&self) -> Option<Reaction> {
         let from_leader = self.from_leader && self.theirs == self.own;
         if self.is_overwritten() {
-            if self.theirs > self.own {
-                return self.calls.then_some(Reaction::Follow);
-            }
             // An overwrite is no licence to discard entries of its own generation.
             let conflict = self.conflict.filter(|_| from_leader && self.log < self.theirs);
             return conflict.map(Reaction::Discard);
         }
+        if self.own == Generation::ABANDONED && self.overwrites && self.calls {
+            return Some(Reaction::Discard(Conflict::UnknownPoint));
+        }
         let keeps_log = from_leader && self.conflict == Some(Conflict::ExtraEntries);
-        let never_joins = self.theirs != self.own && self.theirs.counter <= self.own.counter;
-        let refuses = keeps_log || (self.calls && never_joins && self.isolated);
+        let never_joins = self.calls && self.theirs != self.own && !self.theirs.outranks(self.own);
+        // The older generation may have given way before its leader was heard.
+        let is_refused = self.diverged && self.theirs == self.own && self.log == self.own;
+        let refuses = keeps_log || (self.isolated && (never_joins || is_refused));
         (self.armed && refuses).then_some(Reaction::Overwrite)
     }
 }

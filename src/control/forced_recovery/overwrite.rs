@@ -77,6 +77,10 @@ impl Overwrite {
         self.modes
     }
 
+    pub(in crate::control) const fn conflict(&self) -> Option<Conflict> {
+        self.conflict
+    }
+
     pub(crate) fn never_leads(&self, node: NodeId) -> bool {
         self.never_leads.get(usize::from(node.0)) == Some(&true)
     }
@@ -111,6 +115,8 @@ impl Overwrite {
             CoreToControl::Event(CoreEvent::KeepsLog { .. }) => {
                 self.conflict = Some(Conflict::ExtraEntries);
             }
+            // The conflict was with another leader.
+            CoreToControl::Fenced { .. } => self.conflict = None,
             CoreToControl::Entered { leads, .. } => {
                 self.conflict = None;
                 // The node has joined, so a later conflict is not one of its start.
@@ -154,12 +160,11 @@ impl Overwrite {
             calls: matches!(envelope.message, Message::Lead { .. }),
             from_leader: election.is_led_by(from),
             overwrites: notice.overwrites,
-            mutual: self.notice(list, from).overwrites,
+            diverged: notice.diverged,
         };
         self.modes.armed &= !encounter.is_overwritten();
         let reaction = encounter.reaction()?;
         match reaction {
-            Reaction::Follow => self.conflict = None,
             _ if !self.modes.supervised || has_order => return None,
             Reaction::Discard(_) if self.modes.discarded_for == Some(theirs) => return None,
             Reaction::Discard(_) => self.modes.discarded_for = Some(theirs),

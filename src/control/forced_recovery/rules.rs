@@ -234,7 +234,7 @@ pub fn is_needed(
 /// The generation after `before`. `random` distinguishes generations that were opened independently.
 #[must_use]
 pub fn next_generation(before: Generation, random: u32) -> Generation {
-    Generation { counter: before.counter + 1, random }
+    Generation { counter: before.counter.saturating_add(1), random }
 }
 
 #[cfg(test)]

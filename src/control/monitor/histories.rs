@@ -2,7 +2,10 @@
 //! generations that both have a leader.
 //!
 //! A leader keeps announcing itself to every member that does not follow it, so each side hears the
-//! other as soon as they are connected. Only an operator can choose between them.
+//! other as soon as they are connected, and one of them stops (`forced_recovery/precedence.rs`). A
+//! split brain lasts only if that side runs an older release, or has other `[group]` settings.
+
+use core::fmt;
 
 use crate::control::event::{CatchUpFailure, Event};
 use crate::control::message::{Envelope, Message, Opinion};
@@ -22,6 +25,8 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 pub(crate) enum Apart {
     Diverged,
     OtherGeneration,
+    /// It has given up a bootstrapped history, and waits for an operator.
+    Abandoned,
 }
 
 /// Another generation that has a leader, and a node in it.
@@ -29,6 +34,30 @@ pub(crate) enum Apart {
 pub(crate) struct Rival {
     pub(crate) node: NodeId,
     pub(crate) generation: Generation,
+}
+
+/// Why a node does not serve: it has left the history of its log for `successor`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Superseded {
+    pub(crate) successor: Generation,
+}
+
+impl fmt::Display for Superseded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.successor == Generation::ABANDONED {
+            return f.write_str(
+                "this node's cluster was bootstrapped a second time, and has stopped because the \
+                 members of the first one have data; run `quorate recover --discard` here, or \
+                 `quorate site rejoin` there",
+            );
+        }
+        write!(
+            f,
+            "generation {} has superseded this node's history; the node serves nothing until it \
+             has joined that generation",
+            self.successor
+        )
+    }
 }
 
 /// The time during which a rival has been heard.
@@ -47,6 +76,12 @@ pub(crate) struct Histories {
     apart: [Option<(Apart, Nanos)>; NODES_MAX],
     overlap: Option<Overlap>,
     reported: Option<Nanos>,
+    /// The highest generation in any message, even if it has no entries yet.
+    highest: Generation,
+    /// The last leader of another generation, and when it announced itself.
+    other_leader: Option<(NodeId, Nanos)>,
+    /// When to report next that this node's history is superseded.
+    superseded_report_at: Option<Nanos>,
 }
 
 impl Histories {
@@ -62,6 +97,16 @@ impl Histories {
     pub(crate) fn apart(&self, now: Nanos, node: NodeId) -> Option<Apart> {
         let (why, at) = (*self.apart.get(usize::from(node.0))?)?;
         self.is_recent(now, at).then_some(why)
+    }
+
+    /// A forced generation must be higher than this one.
+    pub(crate) const fn highest(&self) -> Generation {
+        self.highest
+    }
+
+    /// A node that leads another generation.
+    pub(in crate::control) fn other_leader(&self, now: Nanos) -> Option<NodeId> {
+        self.other_leader.filter(|(_, at)| self.is_recent(now, *at)).map(|(node, _)| node)
     }
 
     /// The other side of a split brain.
@@ -94,6 +139,7 @@ impl Histories {
     ) {
         let (node, generation) = (envelope.from, envelope.leadership.generation);
         let Some(apart) = self.apart.get_mut(usize::from(node.0)) else { return };
+        self.highest = self.highest.max(generation);
         // A node without state has no generation yet.
         if generation == own || generation.counter == 0 || own.counter == 0 {
             if let Message::Announce(_) = envelope.message {
@@ -101,7 +147,11 @@ impl Histories {
             }
             return;
         }
-        *apart = Some((Apart::OtherGeneration, now));
+        let is_abandoned = generation == Generation::ABANDONED;
+        *apart = Some((if is_abandoned { Apart::Abandoned } else { Apart::OtherGeneration }, now));
+        if let Message::Lead { .. } = envelope.message {
+            self.other_leader = Some((node, now));
+        }
         if let Message::Lead { .. } | Message::Opinion(Opinion { hears: true, .. }) =
             envelope.message
         {
@@ -126,6 +176,26 @@ impl Histories {
         self.reported.is_none_or(|at| now.since(at) >= REPORT_NS).then(|| {
             self.reported = Some(now);
             Report::SplitBrain { node: rival.node, generation: rival.generation }
+        })
+    }
+
+    /// Reports every minute that `successor` has superseded this node's history. Most nodes join it
+    /// within a moment, and need no report.
+    pub(in crate::control) fn report_superseded(
+        &mut self,
+        now: Nanos,
+        successor: Option<Generation>,
+    ) -> Option<Report> {
+        let Some(successor) = successor else {
+            self.superseded_report_at = None;
+            return None;
+        };
+        let can_join = successor != Generation::ABANDONED;
+        let wait_ns = if can_join { MEMORY_NS + self.leader_timeout_ns } else { 0 };
+        let at = self.superseded_report_at.get_or_insert(now.plus(wait_ns));
+        (now >= *at).then(|| {
+            *at = now.plus(REPORT_NS);
+            Report::Superseded(Superseded { successor })
         })
     }
 

@@ -190,10 +190,11 @@ impl Progress {
         self.fresh(now, node).is_some_and(|heard| !known.contains(&heard.report.generation))
     }
 
-    /// How the member's other generation compares with this node's. Only an earlier one can be left.
+    /// How the member's other generation compares with this node's. Two bootstrapped ones are equal.
     pub(crate) fn compare_history(&self, now: Nanos, node: NodeId) -> Option<Ordering> {
         let heard = self.last(node).filter(|_| self.has_other_history(now, node))?;
-        Some(heard.report.generation.counter.cmp(&self.own.generation.counter))
+        let (theirs, own) = (heard.report.generation, self.own.generation);
+        Some(if theirs.is_first() && own.is_first() { Ordering::Equal } else { theirs.cmp(&own) })
     }
 
     pub(crate) fn cannot_write(&self, now: Nanos, node: NodeId) -> bool {

@@ -20,7 +20,8 @@
 //! 5. Terms and votes are durable before the node acts on them: [`NodeStateStore::update`] returns
 //!    after the sync.
 //!
-//! The leadership never decreases, and the node votes for at most one candidate in each.
+//! The leadership never decreases, and the node votes for at most one candidate in each. The exception
+//! is a node that has abandoned its history and discarded its log: it becomes stateless.
 
 mod extent;
 mod store;
@@ -37,7 +38,8 @@ use crate::frame::Predecessor;
 use crate::link::Promise;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{
-    Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Tail, Term,
+    Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, NodeId, Position,
+    Tail, Term,
 };
 
 /// The vote of a node that is opening a generation. No member has this id, so the vote reserves
@@ -210,6 +212,8 @@ impl NodeState {
             return StartDecision { state, hot_intact: false, stateless: true };
         };
         assert!(previous.group == group && previous.node == node, "the state of another node");
+        let emptied = previous.without_abandoned_history(input);
+        let previous = emptied.as_ref().unwrap_or(previous);
         let hot_intact = previous.boot_id == input.boot_id
             && previous.hot_tier_id == input.hot_tier_id
             && input.hot_whole;
@@ -230,6 +234,26 @@ impl NodeState {
             ..previous.clone()
         };
         StartDecision { state, hot_intact, stateless: !previous.founded }
+    }
+
+    /// Once the log of an abandoned history is gone, the node starts as if its disk were new. Its term
+    /// and vote were of that history, and would keep it out of the other one.
+    fn without_abandoned_history(&self, input: StartInput) -> Option<Self> {
+        // A loss may be the first step of a discard, whose files are still there.
+        let is_empty = input.tail == Position(0) && !input.promise_lost;
+        (self.leadership.generation == Generation::ABANDONED && is_empty).then(|| Self {
+            incarnation: Incarnation(self.incarnation.0 + 1).max(input.first_incarnation),
+            truncation: self.truncation,
+            mutants: self.mutants,
+            ..Self::blank(self.group, self.node)
+        })
+    }
+
+    /// Records that the node's bootstrapped history gives way to another one.
+    #[cfg(any(test, feature = "io"))]
+    pub(crate) fn abandon(&mut self) -> Result<(), Refused> {
+        let abandoned = Leadership { generation: Generation::ABANDONED, ..Leadership::default() };
+        self.raise(self.leadership.max(abandoned))
     }
 
     /// Whether it may vote as an ordinary voter.
@@ -502,7 +526,7 @@ impl fmt::Display for BootId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Chain, Generation, Sequence};
+    use crate::types::{Chain, Sequence};
 
     fn input() -> StartInput {
         StartInput {
@@ -759,6 +783,20 @@ mod tests {
         assert_eq!(unsure(&stopped(&killed)), Position(256), "it does not learn it by a stop");
         killed.truncate(Truncation { at: at(64), epoch: CutEpoch(1) }).unwrap();
         assert_eq!(unsure(&stopped(&killed)), Position(64));
+    }
+
+    #[test]
+    fn abandoned_node_stays_out_until_its_log_is_gone_and_is_then_stateless() {
+        let mut state = member();
+        state.abandon().unwrap();
+        let empty = StartInput { tail: Position(0), ..input() };
+        for input in [input(), StartInput { promise_lost: true, ..empty }] {
+            let kept = start(Some(&state), input).state;
+            assert!(kept.left && kept.leadership.generation == Generation::ABANDONED);
+        }
+        let emptied = start(Some(&state), empty);
+        assert!(emptied.stateless && emptied.state.incarnation > state.incarnation);
+        assert_eq!(emptied.state.leadership, Leadership::default());
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //!
 //! * A read index bounds staleness only once the state has applied it.
 //! * An answer counts only for the open request, and in the leadership in which that was sent.
-//! * A new generation discards the known bound.
+//! * A new generation discards the known bound. The node answers nothing until its log has joined it.
 
 use core::net::SocketAddr;
 
@@ -271,7 +271,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn answer_members(&mut self, now: Now, from: SocketAddr, body: &LocalQueryBody) {
         let mut answer = self.local_answer(now, body.nonce, body.number, LocalOutcome::Answered);
         let header = self.header(DatagramKind::LocalAnswer, now);
-        let list = self.state.members().1.payload();
+        // The header would pass an old list off as that of the new generation.
+        let list = if self.is_superseded() { &[][..] } else { self.state.members().1.payload() };
         (answer.lag, answer.length) = (U64::new(ANY_AGE_NS), U32::new(list.len() as u32));
         let path = (Recipients::Destination(Destination::Address(from)), DATAGRAM_BYTES_SAFE);
         self.network.send_on_path(path, &header, answer.as_bytes(), list);
@@ -344,6 +345,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if self.notifier.diverged {
             return Some(LocalOutcome::Rejected);
+        }
+        if self.is_superseded() && !self.planted(Mutant::ReadSuperseded) {
+            // The node may be about to join the new generation.
+            return (now.at >= waiting.until).then_some(LocalOutcome::Rejected);
         }
         let there = self.state.sequence() >= waiting.at_least || self.planted(Mutant::IgnoreDemand);
         if there && waiting.is_satisfied(since, self.serving.locals.known) {

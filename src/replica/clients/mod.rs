@@ -67,8 +67,8 @@ use crate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind}
 use crate::stream::channel::table::{LaneIndex, LanesSettings, NodeLanes};
 use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
-    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, RefuseBody, RefuseReason,
-    WelcomeBody,
+    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
+    RefuseReason, WelcomeBody,
 };
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
@@ -518,6 +518,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.counters.refused(reason);
         let absent = self.shared.words().absent_voters.load(Ordering::Relaxed);
         let reserved = U32::new(match reason {
+            RefuseReason::NoQuorum if self.is_superseded() => REFUSE_SUPERSEDED,
             RefuseReason::NoQuorum => absent as u32,
             RefuseReason::UnknownSession if self.state.feature_level() >= LEVEL_5 => {
                 REFUSE_AT_LEVEL_5

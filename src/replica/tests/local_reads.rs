@@ -18,6 +18,9 @@ use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Sequence};
 
+const SUPERSEDED: ReadOutcome =
+    ReadOutcome::Rejected { code: crate::service::Rejection::DIVERGED.0 };
+
 const MS: u64 = Nanos::MILLISECOND;
 
 /// A datagram in flight on the simulated network.
@@ -306,7 +309,8 @@ fn staleness_bound_survives_a_leader_change() {
     world.nodes[2].order(ControlToCore::Fence(other));
     world.run(2, |_| false);
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, fresh(u64::MAX - 1));
-    assert_eq!((outcome, lag.lag_ns), (ReadOutcome::TooStale, None));
+    assert_eq!((outcome, lag.lag_ns), (SUPERSEDED, None));
+    assert_eq!(ask(&mut world, &mut reader, 2, Demand::default()).0, SUPERSEDED);
 }
 
 #[test]
@@ -449,7 +453,7 @@ fn read_index_is_discarded_in_a_new_generation() {
     }));
     let (outcome, lag) = end.expect("it ended");
     let lag_ns = lag.and_then(|lag| lag.lag_ns);
-    assert_eq!((outcome, lag_ns), (ReadOutcome::TooStale, None));
+    assert_eq!((outcome, lag_ns), (SUPERSEDED, None));
 }
 
 #[test]

@@ -209,6 +209,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
     let (missing, lost) = status.output_history.as_ref().map_or((0, 0), |it| (it.missing, it.lost));
     let all = [
         status.histories.problem(),
+        when(status.histories.superseded.is_some(), "its history is superseded"),
         status.diverged.as_ref().map(|event| format!("diverged ({})", event.code)),
         when(status.health.as_ref().is_some_and(|health| !health.alive), "core thread is stuck"),
         when(!status.quorum, "no quorum"),

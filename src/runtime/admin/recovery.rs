@@ -22,6 +22,19 @@ pub(crate) struct PlanRequest {
     pub(crate) down: Vec<u16>,
 }
 
+/// The answer to `recover surplus`: whether a running node has entries to discard.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct SurplusState {
+    /// The node does not share the cluster's history.
+    pub(crate) is_apart: bool,
+    /// It has compared its log with the leader's, or need not.
+    pub(crate) is_known: bool,
+    /// No part of its log is known to be the cluster's.
+    pub(crate) is_whole_log: bool,
+    /// The leader that it would follow after a discard.
+    pub(crate) leader: Option<u16>,
+}
+
 /// What a forced recovery keeps and loses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {

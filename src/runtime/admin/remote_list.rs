@@ -100,13 +100,14 @@ impl RemoteList {
 impl AdminChannel for RemoteList {
     fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
         use Request::{
-            ConfirmRecovery, PlanRecovery, PlanTakeOver, RecoveryResult, ReloadKeys, Stop,
+            ConfirmRecovery, Discard, DiscardAll, PlanRecovery, PlanTakeOver, RecoveryResult,
+            ReloadKeys, Stop,
         };
         let begin = Instant::now();
         let left = || limit.saturating_sub(begin.elapsed());
         // With the first node down, these would hit a node that the operator did not mean.
         if let Stop | ReloadKeys | PlanRecovery(_) | PlanTakeOver(_) | ConfirmRecovery(_)
-        | RecoveryResult = request
+        | RecoveryResult | Discard | DiscardAll = request
         {
             let why = "this command acts on one node; give --remote only its address";
             return Ok(codec::encode_refusal(&Refusal::declined(why)));

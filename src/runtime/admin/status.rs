@@ -179,6 +179,8 @@ objects! {
         other_generation: Vec<u16>,
         /// A node of another generation that also has a leader.
         split_brain: Option<u16>,
+        /// Why this node serves nothing, if another history has superseded its own.
+        superseded: Option<String>,
     }
 
     struct Snapshots {

@@ -13,7 +13,8 @@ use super::member_watch::MemberWatch;
 use super::reader::HostReader;
 use super::session::{ConnectError, ConnectOptions, HostClient};
 use crate::client::{
-    ClientSettings, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
+    ClientSettings, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT, SeenHistory,
+    SessionTicket,
 };
 use crate::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::runtime::config::{Settings, paths};
@@ -79,6 +80,8 @@ pub struct ClientConfig {
     pub(super) take_over: Option<SessionTicket>,
     path: Option<PathBuf>,
     watch: MemberWatch,
+    /// Shared by all sessions and readers of this configuration and its clones.
+    seen: SeenHistory,
     pub(super) group: GroupId,
     pub(crate) members: Vec<(NodeId, Endpoint)>,
     pub(crate) key_file: Option<PathBuf>,
@@ -161,6 +164,7 @@ impl ClientConfig {
             strict_order: false,
             take_over: None,
             watch: MemberWatch::default(),
+            seen: SeenHistory::default(),
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
             key_file: settings.keys.file.clone(),
@@ -265,6 +269,7 @@ impl ClientConfig {
             strict_order: false,
             take_over: None,
             watch: MemberWatch::default(),
+            seen: SeenHistory::default(),
             group: GroupId(group),
             members: addresses("members", &fields.members)?,
             outputs: addresses("outputs", &fields.outputs)?,
@@ -336,6 +341,7 @@ impl ClientConfig {
         let (mut options, addresses) = self.resolve(self.live_addresses()?)?;
         adjust(&mut options);
         let mut client = HostClient::create(&Host, options, self.take_over)?;
+        client.client.set_seen_history(self.seen.clone());
         client.set_shared_memory(self.shared_memory);
         client.set_path(self.datagram_bytes, addresses);
         if let Some(credential) = self.credential()? {
@@ -365,6 +371,7 @@ impl ClientConfig {
         let (options, addresses) = self.resolve(addresses)?;
         let options = ConnectOptions { idle, ..options };
         let mut reader = HostReader::new(&options)?;
+        reader.reader.set_seen_history(self.seen.clone());
         reader.set_path(self.datagram_bytes, addresses);
         Ok((reader, options.members))
     }

@@ -13,9 +13,12 @@ use crate::frame::members::MemberList;
 use crate::io::process::host_process::spawn_without_signals;
 use crate::runtime::names::{KnownMembers, LiveMembers, data_endpoints};
 use crate::stream::channel::local_read::MEMBERS_QUERY;
-use crate::types::{NodeId, Sequence};
+use crate::types::{Generation, NodeId, Sequence};
 
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Orders member lists: by the generation, if it is a forced one, and then by the applied entry.
+type Age = (Option<Generation>, Sequence);
 
 /// The list that a thread maintains while any client holds it, and the process of that thread.
 #[derive(Clone, Default, Debug)]
@@ -38,7 +41,7 @@ impl MemberWatch {
 
 fn watch(config: &ClientConfig, live: &Weak<LiveMembers>) {
     let mut known = KnownMembers::new(config.members.clone());
-    let (mut reader, mut newest, mut pause) = (None, (0, Sequence(0)), INTERVAL / 5);
+    let (mut reader, mut newest, mut pause) = (None, Age::default(), INTERVAL / 5);
     for turn in 0_usize.. {
         std::thread::sleep(std::mem::replace(&mut pause, INTERVAL));
         let Some(live) = live.upgrade() else { return };
@@ -67,10 +70,11 @@ fn watch(config: &ClientConfig, live: &Weak<LiveMembers>) {
     }
 }
 
-/// Returns a node's list, and its generation and applied entry.
-fn ask(reader: &mut HostReader, node: NodeId) -> Result<((u32, Sequence), MemberList), ReadError> {
+/// Returns a node's list and its age.
+fn ask(reader: &mut HostReader, node: NodeId) -> Result<(Age, MemberList), ReadError> {
     // A node of an earlier release cannot meet this demand, so its service never sees the query.
     let demand = Demand { at_least: Sequence(u64::MAX), ..Demand::default() };
     let read = reader.ask(node, MEMBERS_QUERY, demand)?;
-    Ok(((read.lag.leadership.generation.counter, read.lag.sequence), MemberList::read(&read.reply)))
+    let forced = Some(read.lag.leadership.generation).filter(|it| it.counter > 1);
+    Ok(((forced, read.lag.sequence), MemberList::read(&read.reply)))
 }

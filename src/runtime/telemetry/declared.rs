@@ -148,6 +148,7 @@ events! {
         "split brain: node {peer} is in generation {generation}, which has its own leader; run \
          `quorate stop --group` on one side, and choose a history";
     split_brain_ended() => SPLIT_BRAIN_ENDED "this node no longer hears two leaders";
+    history_superseded(generation: Generation; why: Text<'_>) => HISTORY_SUPERSEDED "{why}";
     always_follower() => ALWAYS_FOLLOWER
         "DELTACONTROL_ALWAYS_SLAVE=YES: this process never leads. It still votes and counts \
          towards the quorum if the member list makes it a voter";

@@ -5,12 +5,14 @@ use std::io;
 
 use super::survivors::survivors_list;
 use crate::control::changes::Wish;
+use crate::control::forced_recovery::precedence;
 use crate::control::rejoin::next_generation;
 use crate::journal::recovery::new_generation::Opening;
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use crate::journal::state::node_state::{CleanMark, NodeStateStore};
 use crate::journal::storage::memory_disk::MemoryFile;
 use crate::journal::{HeapMemory, HeapView};
+use crate::mutants::Mutant;
 use crate::replica::Doing;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
@@ -34,7 +36,7 @@ impl Machine {
         plan: &Plan,
         (store, settings, boot): (&NodeStateStore<MemoryFile>, &RecoverySettings, Boot),
         mut recovered: Log,
-        why: Alone,
+        (why, now): (Alone, Nanos),
     ) -> Result<Log, RecoveryError> {
         let own = NodeId(self.node as u16);
         let (state, replay) = self.bring_up(plan, &recovered, None)?;
@@ -56,7 +58,15 @@ impl Machine {
         if let Some(list) = list {
             let (promised, written) = (recovered.state.leadership, recovered.last);
             let newest = promised.generation.max(written.generation);
-            let generation = next_generation(newest, 1 + self.node as u32 + self.life as u32 * 8);
+            let (time, drawn) = (self.clock.choice_time(now), self.life as u32);
+            let rank = match why {
+                Alone::Agreed => precedence::automatic(own, drawn),
+                _ if plan.mutants().has(Mutant::PreferEarlierChoice) => {
+                    !precedence::chosen(own, time, drawn)
+                }
+                _ => precedence::chosen(own, time, drawn),
+            };
+            let generation = next_generation(newest, rank);
             let term = Term(promised.term.max(written.term).0 + 1);
             let leadership = Leadership { generation, term };
             let time = state.time();

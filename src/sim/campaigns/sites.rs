@@ -25,7 +25,7 @@ const LINK_NS: u64 = 10 * Nanos::MILLISECOND;
 #[doc(hidden)]
 pub const SITE_STATES: &[&str] = &["site-switched", "site-switch-reversed", "site-step-crash"];
 
-fn name(is_second: bool) -> SiteName {
+pub(super) fn name(is_second: bool) -> SiteName {
     SiteName::new(if is_second { "b" } else { "a" }).expect("a valid name")
 }
 

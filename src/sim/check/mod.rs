@@ -146,6 +146,8 @@ pub const CHECKERS: &[&str] = &[
     "skip",
     "forced_needlessly",
     "overwrite",
+    "one_history",
+    "client_history",
     "backlog",
     "feature_level",
     "revoked",

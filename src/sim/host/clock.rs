@@ -40,6 +40,15 @@ impl Clock {
         Timestamp((WALL_START_NS + now.0).saturating_add_signed(self.wall_ns))
     }
 
+    /// The time with which a generation is marked that an operator chooses at the local time
+    /// `local`. The simulated operator is much faster than a person, so this clock is too.
+    pub(crate) fn choice_time(&self, local: Nanos) -> Timestamp {
+        const START_NS: u64 = 1_800_000_000 * Nanos::SECOND;
+        const SPEED: u64 = 64;
+        let passed_ns = self.wall(self.world(local)).0.saturating_sub(WALL_START_NS);
+        Timestamp(START_NS + SPEED * passed_ns)
+    }
+
     /// Steps the wall clock by `by_ns`.
     pub(crate) fn step_wall(&mut self, by_ns: i64) {
         self.wall_ns += by_ns;

@@ -68,7 +68,7 @@ use crate::sim::world::wire::{Endpoint, SharedPort, SimNetwork};
 use crate::stream::auth::authenticator::Guard;
 use crate::types::{
     Applied, Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId,
-    Position,
+    Position, Timestamp,
 };
 
 /// The group id of all simulated nodes.
@@ -419,7 +419,8 @@ impl Machine {
         let Recovery { mut recovered, rollback, is_observer } =
             recover(&self.disk, &mut self.tier, &settings, &store, start)?;
         if let Some(why) = self.alone.take() {
-            recovered = self.continue_alone(plan, (&store, &settings, boot), recovered, why)?;
+            recovered =
+                self.continue_alone(plan, (&store, &settings, boot), recovered, (why, now))?;
         }
         let opened = self.opening.take();
         let opened = opened.filter(|opened| opened.generation == recovered.last.generation);
@@ -549,8 +550,10 @@ impl Machine {
             recorder: checkpoints,
             identities,
         };
+        let started_at = self.clock.choice_time(boot_time);
+        let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
         let Parts { core, mut syncer, allocator, control } =
-            Parts::new(&self.settings(plan, seed), log, replayed, self.network(plan), connections);
+            Parts::new(&settings, log, replayed, self.network(plan), connections);
         let (controller, control_link) = control.start(boot_time, self.start_modes(plan));
         syncer.joint_writes().wanted = self.node.is_multiple_of(2);
         let nodes = || (0..plan.nodes as u16).map(NodeId);
@@ -628,6 +631,7 @@ impl Machine {
             terms_max: plan.terms_max,
             disk: DISK,
             seeds: Seeds { core: seed, election: seed, instance: seed, generation: seed },
+            started_at: Timestamp(0),
             mutants: plan.mutants(),
         }
     }

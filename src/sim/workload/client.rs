@@ -7,7 +7,10 @@ use super::guest::Requests;
 use super::ledger::{Ledger, REFUSED};
 use super::library::{Entry, Library};
 use super::reader::Wrote;
-use crate::client::{ClientSettings, ClientState, Outcome, Refusal, Request, SessionTicket};
+use crate::client::{
+    ClientSettings, ClientState, Outcome, Refusal, Request, SeenHistory, SessionTicket,
+};
+use crate::mutants::Mutant;
 use crate::service::Rejection;
 use crate::sim::check::{Note, Noted, command_hash};
 use crate::sim::faults::identities::prover;
@@ -17,7 +20,7 @@ use crate::sim::world::keyed::guard;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::wire::{Endpoint, SharedPort, SimNetwork};
 use crate::stream::prng::Prng;
-use crate::types::{ClientSequence, Nanos, SessionId};
+use crate::types::{ClientSequence, Generation, Nanos, SessionId};
 
 /// The pause after a burst grows with its size up to this, so that the commands last the run.
 const BURST_GAP_NS_MAX: u64 = 60 * Nanos::MILLISECOND;
@@ -122,13 +125,16 @@ pub(crate) struct SimClient {
     opened: Option<(SessionId, u64)>,
     /// The current instance has sent another command under a used number.
     mismatched: bool,
+    /// Shared by the instances of one program.
+    seen: SeenHistory,
 }
 
 impl SimClient {
     pub(crate) fn new(number: usize, plan: &Plan, clock: Clock, seed: u64) -> Self {
         let port = SharedPort::default();
         let mut random = Prng::new(seed);
-        let library = library((number, None), plan, &port, random.next_u64(), Entry::Open);
+        let (seed, seen) = (random.next_u64(), SeenHistory::default());
+        let library = library((number, None), plan, &port, seed, (Entry::Open, seen.clone()));
         Self {
             number,
             clock,
@@ -153,6 +159,7 @@ impl SimClient {
             first_ticket: None,
             opened: None,
             mismatched: false,
+            seen,
         }
     }
 
@@ -175,6 +182,21 @@ impl SimClient {
     pub(crate) fn restart(&mut self, plan: &Plan) {
         self.claim(plan, Handover { entry: Entry::Open, again: VecDeque::new() });
         self.lives += 1;
+    }
+
+    /// Replaces the client with a new program, which has seen no history.
+    pub(crate) fn start_afresh(&mut self, plan: &Plan) {
+        self.seen = SeenHistory::default();
+        if let Library::Carried(_) = self.library {
+            let (seed, entry) = (self.random.next_u64(), (Entry::Open, self.seen.clone()));
+            self.library = library((self.number, self.credential), plan, &self.port, seed, entry);
+        }
+        self.restart(plan);
+    }
+
+    /// The generation of the leader to which the client is connected.
+    pub(crate) fn generation(&self) -> Option<Generation> {
+        self.library.generation()
     }
 
     /// Replaces the client with a new instance that resumes the session and resends unanswered commands.
@@ -222,6 +244,9 @@ impl SimClient {
                 carried.replace(entry, self.credential.map(|id| prover(plan, self.number, id)));
             }
             direct @ Library::Direct(_) => {
+                let forgets = plan.mutants().has(Mutant::ForgetSeenHistory);
+                let entry =
+                    (entry, if forgets { SeenHistory::default() } else { self.seen.clone() });
                 *direct = library((self.number, self.credential), plan, &self.port, seed, entry);
             }
         }
@@ -375,7 +400,7 @@ fn library(
     plan: &Plan,
     port: &SharedPort,
     seed: u64,
-    entry: Entry,
+    (entry, seen): (Entry, SeenHistory),
 ) -> Library {
     let members = (0..plan.nodes).map(|node| Endpoint::Node(node).address()).collect();
     let network = SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(port), guard(plan, 0));
@@ -387,7 +412,7 @@ fn library(
         settings.forward_after_ns = u64::MAX;
     }
     Library::new(
-        (settings, entry),
+        (settings, entry, seen),
         network,
         credential.map(|id| prover(plan, number, id)),
         plan.has_gateway(number),

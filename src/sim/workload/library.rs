@@ -3,14 +3,15 @@
 use super::ledger::REFUSED;
 use crate::client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
-    Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
+    Refusal, Request, SeenHistory, SessionEvent, SessionKey, SessionOptions, SessionTicket,
+    Takeover,
 };
 use crate::mutants::Mutant;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::wire::SimNetwork;
 use crate::stream::auth::proof::Prover;
 use crate::stream::prng::Prng;
-use crate::types::{ClientSequence, Nanos};
+use crate::types::{ClientSequence, Generation, Nanos};
 
 impl Plan {
     /// Whether clients queue several commands at once, which makes runs. Scenarios have seed 1.
@@ -98,7 +99,7 @@ impl Carried {
 
 impl Library {
     pub(crate) fn new(
-        (settings, entry): (ClientSettings, Entry),
+        (settings, entry, seen): (ClientSettings, Entry, SeenHistory),
         network: SimNetwork,
         prover: Option<Prover>,
         carried: bool,
@@ -113,6 +114,7 @@ impl Library {
             Entry::TakeOver(ticket) => Client::take_over(settings, ticket, network),
         }
         .expect("the defaults work");
+        client.set_seen_history(seen);
         if carried {
             let mut gateway = Gateway::over(client);
             let [own, neighbour] = [prover, None].map(|prover| {
@@ -131,6 +133,15 @@ impl Library {
             client.set_prover(prover);
         }
         Self::Direct(Box::new(client))
+    }
+
+    /// The generation of the leader to which the channel is open.
+    pub(crate) fn generation(&self) -> Option<Generation> {
+        let channel = match self {
+            Self::Direct(client) => client.channel(),
+            Self::Carried(it) => it.gateway.channel.channel(),
+        };
+        channel.map(|(_, leadership)| leadership.generation)
     }
 
     pub(crate) fn poll(&mut self, now: Nanos, handler: impl FnMut(Answer<'_>)) {

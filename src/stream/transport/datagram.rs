@@ -67,6 +67,9 @@ pub(crate) const REFUSE_AT_LEVEL_5: u32 = 1 << 17;
 /// In [`RefuseBody::reserved`] for an unknown session: the session is open, and the refusal is for
 /// a replaced client of a release that does not know [`REFUSE_REPLACED`].
 pub(crate) const REFUSE_OLD_CLIENT: u32 = 1 << 18;
+/// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: another history has superseded
+/// that of the node's log.
+pub(crate) const REFUSE_SUPERSEDED: u32 = 1 << 19;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

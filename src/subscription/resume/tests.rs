@@ -158,6 +158,23 @@ fn node_that_may_lag_reports_no_cut() {
 }
 
 #[test]
+fn subscriber_of_a_superseding_generation_is_neither_served_nor_cut_except_after_a_restore() {
+    let own = Generation { counter: 2, random: 50 };
+    let mut node = Node { standing: Standing::Settled, ..Node::new() };
+    Arc::make_mut(&mut node.view.lineage).add_term(TermRecord { generation: own, ..term(3, 900) });
+    node.view.history.generation = own;
+    let after = |read, counter, random| {
+        let claim = Claim::Generation(Generation { counter, random });
+        node.ask(read, claim, Fingerprint { term: LOST_TERM, stamp: stamp(read) })
+    };
+    assert_eq!([after(95, 3, 0), after(95, 2, 51)], [Answer::NotYet, Answer::NotYet]);
+    assert_eq!(after(95, 2, 49), Answer::Cut(0), "the subscriber's history has lost");
+    assert_eq!(after(80, 3, 0), Answer::Cut(0), "this history began after that message");
+    let later = Claim::Generation(Generation { counter: 3, random: 60 });
+    assert_eq!(node.claiming(0, later), Answer::NotYet);
+}
+
+#[test]
 fn unknown_term_is_cut_once_the_log_or_the_clock_has_passed_it() {
     assert_eq!(Node::new().after(50, LOST_TERM), Answer::Cut(0));
     let stamp = Stamp { time: Timestamp(404), ..stamp(500) };

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
-use crate::services::forced::{SOON, commit, leader, refused, succeeds, wait_without_quorum};
+use crate::services::forced::{
+    SOON, commit, leader, lost_commands, refused, succeeds, wait_without_quorum,
+};
 
 fn wait_for_problem(group: &Group, asked: usize, member: usize, problem: &str) {
     let deadline = Instant::now() + PATIENCE;
@@ -31,7 +33,7 @@ fn stop_group(group: &mut Group, node: usize) -> Value {
 }
 
 #[test]
-fn both_leaders_of_a_split_brain_raise_the_alarm_even_if_one_has_removed_the_other() {
+fn old_leader_stops_for_good_even_if_the_new_one_has_removed_it() {
     let mut group =
         Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
     commit(&group, 1);
@@ -41,13 +43,73 @@ fn both_leaders_of_a_split_brain_raise_the_alarm_even_if_one_has_removed_the_oth
     group.start_node(1);
     leader(&mut group);
     succeeds(&group, 1, "member", &["remove", "0"]);
+    group.stop(1);
+    group.start_node(0);
+    commit(&group, 1);
+    group.start_node(1);
+    group.wait_for_event(0, "Q-1181");
+    assert_eq!(leader(&mut group), 1);
+
+    group.kill(1);
+    group.kill(0);
+    group.start_node(0);
+    group.wait_until("it remembers", |all| all[0]["histories"]["superseded"].is_string());
+    let input = group.path().join("input");
+    std::fs::write(&input, "\n").unwrap();
+    let input = input.to_str().unwrap();
+    for (command, args, why) in [
+        ("health", &[][..], "has superseded this node's history"),
+        ("send", &["--input", input, "--timeout", "1"], "another history has superseded"),
+        ("query", &["--input", input], "has diverged"),
+    ] {
+        let output = group.run(0, command, args);
+        let text = out(&output) + &err(&output);
+        assert!(!output.status.success() && text.contains(why), "{command}: {text}");
+    }
+    assert!(out(&group.run(0, "status", &[])).starts_with("SUPERSEDED "));
+}
+
+#[test]
+fn later_of_two_independent_recoveries_wins_and_the_other_node_rejoins_while_it_runs() {
+    let mut group = Group::start(2, "echo", &[SMALL, STEADY].concat());
+    group.settle();
+    group.stop_all();
+    let mut kept = None;
+    for node in [1, 0] {
+        succeeds(&group, node, "recover", &["--yes"]);
+        group.start_node(node);
+        kept = Some(commit(&group, 3));
+        group.stop(node);
+    }
+    group.start_node(1);
+    leader(&mut group);
+    group.start_node(0);
+    group.wait_for_event(1, "Q-1182");
+    refused(&group, 1, "recover", &["--discard"], "nothing was changed");
+    succeeds(&group, 1, "recover", &["--discard", "--yes"]);
+    assert_eq!((leader(&mut group), lost_commands(&group, 1)), (0, 3));
+    group.settle();
+    group.stop_all();
+    group.replay_all().assert_holds(&kept.unwrap());
+}
+
+/// Nodes with different settings accept nothing from each other, so neither side can give way.
+#[test]
+fn split_brain_between_different_settings_raises_the_alarm() {
+    let mut group =
+        Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
+    commit(&group, 1);
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 1, "recover", &["--yes"]);
+    group.start_node(1);
+    leader(&mut group);
     let http = group.free_address();
-    group.start_node_with(0, &[&format!("http.listen={http}")]);
+    group.start_node_with(0, &[&format!("http.listen={http}"), "group.state_hash_interval=77"]);
     for node in 0..2 {
         group.wait_for_event(node, "Q-1420");
         let health = group.run(node, "health", &[]);
         assert!(!health.status.success() && out(&health).contains("split brain"), "{health:?}");
-        wait_for_problem(&group, node, 0, "split brain");
     }
     wait_for_problem(&group, 0, 1, "another generation");
     let (mut stream, mut page) = (TcpStream::connect(http).unwrap(), String::new());
@@ -57,8 +119,6 @@ fn both_leaders_of_a_split_brain_raise_the_alarm_even_if_one_has_removed_the_oth
 
     assert_eq!(stop_group(&mut group, 0), json!([1]));
     group.wait_for_event(1, "Q-1421");
-    group.wait_until("it is ready", |all| all[0]["health"]["ready"] == true);
-    wait_for_problem(&group, 1, 0, "the only voter");
 }
 
 /// Without certificates, the leader cannot ask the members for their status.

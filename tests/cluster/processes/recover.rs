@@ -9,7 +9,7 @@ use quorate::runtime::{draw_key, write_keys};
 use quorate::stream::auth::keys::{KeyKind, Keyring};
 use serde_json::Value;
 
-/// Of those who come back: they have given up a leader of their own when they were without one for ten of these.
+/// A short leader timeout, for nodes that return after a forced recovery.
 const SOON: &[&str] = &["timing.leader_timeout_ms=400"];
 
 fn log(args: &[&str]) -> Output {

@@ -11,7 +11,7 @@ use quorate::journal::state::node_state::NodeStateStore;
 use quorate::types::{Generation, Leadership, Term};
 use serde_json::Value;
 
-/// Of those who come back: they go over to a newer generation when they were without a leader for ten of these.
+/// A short leader timeout, for nodes that return after a forced recovery.
 const SOON: &[&str] = &["timing.leader_timeout_ms=400"];
 
 fn leader(group: &mut Group) -> usize {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::group::{Caller, Group, err};
 
-/// A returning node joins a newer generation after ten of these timeouts.
+/// A short leader timeout, for nodes that return after a forced recovery.
 pub(crate) const SOON: &[&str] = &["timing.leader_timeout_ms=300"];
 
 pub(crate) fn leader(group: &mut Group) -> usize {

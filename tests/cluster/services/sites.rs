@@ -249,10 +249,10 @@ fn site_that_took_over_rejoins_only_after_an_overwrite() {
     succeeds(&group, 1, "site", &["take-over", "--yes"]);
     group.stop(1);
     group.start_node(0);
-    leader(&mut group);
+    commit(&group, 1);
     group.start_node(1);
-    group.wait_until("the sites meet", |all| all[0]["sites"][1]["other_history"] == json!([1]));
-    refused(&group, 0, "site", &["rejoin", "b", "--yes", "--wait", "5"], "site b has taken over");
+    group.wait_for_event(0, "Q-1182");
+    assert_eq!(leader(&mut group), 1);
 
     group.stop_all();
     succeeds(&group, 0, "recover", &["--overwrite", "--yes"]);
@@ -314,7 +314,7 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
 }
 
 #[test]
-fn site_that_started_empty_is_not_said_to_have_taken_over() {
+fn site_that_started_empty_stops_and_rejoins() {
     let mut group = found("ab", "echo").start_all();
     wait_for_voters(&mut group, &json!([[0], []]));
     succeeds(&group, 0, "site", &["switch", "b"]);
@@ -323,10 +323,32 @@ fn site_that_started_empty_is_not_said_to_have_taken_over() {
     group.start_node(0);
     leader(&mut group);
     group.start_node(1);
-    group.wait_until("the sites meet", |all| {
-        all[1]["sites"][0]["other_history"] == json!([0]) && all[1]["quorum"] == true
+    group.wait_for_event(0, "Q-1422");
+    group.wait_until("it has stopped", |all| {
+        all[0]["standing"] == "diverged" && all[1]["quorum"] == true
     });
-    refused(&group, 1, "site", &["rejoin", "a", "--yes"], "site a has a separate history");
+    succeeds(&group, 1, "site", &["rejoin", "a", "--yes"]);
+    succeeds(&group, 1, "site", &["switch", "a"]);
+    assert_eq!(leader(&mut group), 0);
+}
+
+#[test]
+fn node_that_died_in_its_take_over_rejoins_its_own_site() {
+    let mut group = found("abb", "echo").start_all();
+    wait_for_voters(&mut group, &json!([[0], []]));
+    group.settle();
+    group.stop_all();
+    for node in [2, 1] {
+        succeeds(&group, node, "recover", &["--yes"]);
+    }
+    group.start_node(2);
+    commit(&group, 2);
+    group.start_node(1);
+    group.wait_for_event(2, "Q-1182");
+    assert_eq!(leader(&mut group), 1);
+    succeeds(&group, 1, "site", &["rejoin", "b", "--yes"]);
+    assert_eq!(lost_commands(&group, 2), 2);
+    group.wait_until("it votes", |all| all[1]["standing"] == "voter");
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Nodes that learn of a newer generation.
 
-use super::rig::{Rig, TIMEOUT_NS, leadership, member};
+use super::rig::{Rig, TIMEOUT_NS, leadership, member, settings};
 use crate::control::election::{Election, ElectionSettings, Input, Output};
 use crate::control::event::Event;
 use crate::control::message::{Envelope, Message, Standing};
 use crate::frame::members::Pact;
 use crate::link::{ControlToCore, CoreToControl, Recency};
-use crate::types::{Durable, Generation, Leadership, Nanos, NodeId};
+use crate::types::{Durable, Generation, Leadership, Nanos, NodeId, Term};
 
 const BEGIN: Nanos = Nanos(10 * Nanos::SECOND);
 const ALONE_NS: u64 = 10 * TIMEOUT_NS;
@@ -41,85 +41,45 @@ fn answer(machine: &mut Election, now: Nanos, leadership: Leadership) -> Vec<Out
     core::iter::from_fn(|| machine.poll()).collect()
 }
 
-#[test]
-fn leaderless_node_joins_a_newer_generation_without_a_vote() {
-    for from in [1, 7] {
-        let mut machine = Election::new(member(0, &[1, 1, 1], 3));
-        machine.handle(BEGIN, Input::Tick);
-        let early = on_leader_announcement(&mut machine, BEGIN.plus(ALONE_NS - 1), from, newer());
-        assert!(!fences(&early, newer()), "its own leader may call yet");
-        let now = BEGIN.plus(ALONE_NS);
-        assert!(fences(&on_leader_announcement(&mut machine, now, from, newer()), newer()));
-        let wanted = answer(&mut machine, now, newer());
-        let promise = wanted.iter().find_map(|output| match output {
-            Output::Persist(promise) => Some(*promise),
-            _ => None,
-        });
-        let promise = promise.expect("it promises that");
-        assert_eq!((promise.leadership, promise.may_ack_memory), (newer(), false));
-        machine.handle(now, Input::Persisted);
-        let wanted: Vec<_> = core::iter::from_fn(|| machine.poll()).collect();
-        assert!(wanted.contains(&Output::Renew), "{wanted:?}");
-        let (from, to) = (leadership(3).generation, newer().generation);
-        assert!(wanted.contains(&Output::Event(Event::GenerationLeft { from, to })));
-        assert_eq!((machine.standing(), machine.promised()), (Standing::Provisional, newer()));
-    }
+fn drain(machine: &mut Election) -> Vec<Output> {
+    core::iter::from_fn(|| machine.poll()).collect()
 }
 
 #[test]
-fn node_that_has_or_may_get_a_leader_keeps_its_generation() {
-    let mut machine = Election::new(member(0, &[1, 1, 1], 3));
-    machine.handle(BEGIN, Input::Tick);
-    let now = BEGIN.plus(2 * ALONE_NS);
-    assert!(fences(&on_leader_announcement(&mut machine, now, 2, leadership(4)), leadership(4)));
-    answer(&mut machine, now, leadership(4));
-    machine.handle(now, Input::Persisted);
-    assert!(machine.is_led_by(NodeId(2)));
-    for from in [1, 7] {
-        assert!(!fences(&on_leader_announcement(&mut machine, now, from, newer()), newer()));
-    }
-    assert!(machine.is_led_by(NodeId(2)));
-    let now = now.plus(ALONE_NS - 1);
-    assert!(
-        !machine.hears(now)
-            && !fences(&on_leader_announcement(&mut machine, now, 1, newer()), newer())
-    );
-    let now = now.plus(1);
-    assert!(fences(&on_leader_announcement(&mut machine, now, 1, newer()), newer()));
-}
-
-#[test]
-fn independent_generation_with_the_same_counter_is_not_followed() {
-    let mut machine = Election::new(member(0, &[1, 1, 1], 3));
-    machine.handle(BEGIN, Input::Tick);
-    let own = leadership(3);
-    let random = own.generation.random + 1;
-    let apart = Leadership { generation: Generation { random, ..own.generation }, ..own };
-    let now = BEGIN.plus(ALONE_NS);
-    assert!(!fences(&on_leader_announcement(&mut machine, now, 1, apart), apart));
-}
-
-#[test]
-fn returning_nodes_do_not_form_a_second_cluster() {
+fn leader_and_followers_leave_at_once_and_durably_for_a_successor() {
     let mut rig = Rig::lived(&[1, 1, 1]);
-    rig.nodes.iter_mut().for_each(|node| node.settings.start_wait_ns = 0);
-    let alone = &mut rig.nodes[0].settings;
-    alone.promised = newer();
-    for member in &mut alone.members[1..] {
-        (member.voter, member.priority) = (false, 0);
+    rig.settle();
+    let (now, entered) = (rig.now, Leadership { term: Term(0), ..newer() });
+    for machine in rig.nodes.iter_mut().map(|node| &mut node.machine) {
+        machine.leave_for(now, entered.generation);
+        assert!(fences(&drain(machine), entered) && !machine.hears(now));
+        let is_written = |output: &Output| matches!(output, Output::Persist(state) if state.leadership == entered && !state.may_ack_memory);
+        assert!(answer(machine, now, entered).iter().any(is_written));
+        machine.handle(now, Input::Persisted);
+        let (outputs, from, to) = (drain(machine), leadership(3).generation, entered.generation);
+        assert!(outputs.contains(&Output::Renew), "{outputs:?}");
+        assert!(outputs.contains(&Output::Event(Event::GenerationLeft { from, to })));
+        assert_eq!((machine.standing(), machine.promised()), (Standing::Provisional, entered));
     }
-    rig.kill(1);
-    rig.kill(2);
-    rig.restart(0);
-    assert!(rig.until(1000, |rig| rig.leader() == Some(0)).is_some());
-    rig.restart(1);
-    rig.restart(2);
-    let left = rig.until(3000, |rig| !rig.nodes[1].up && !rig.nodes[2].up);
-    assert!(left.is_some(), "they go over to it");
-    rig.restart(1);
-    rig.restart(2);
-    assert_eq!(rig.settle(), 0);
-    assert!(rig.leaders.iter().all(|(_, node)| *node == NodeId(0)), "{:?}", rig.leaders);
+}
+
+#[test]
+fn successor_is_entered_after_a_write_that_was_in_progress() {
+    let mut machine = Election::new(member(0, &[1, 1, 1], 3));
+    let entered = Leadership { term: Term(0), ..newer() };
+    machine.handle(BEGIN, Input::Tick);
+    assert!(fences(&on_leader_announcement(&mut machine, BEGIN, 2, leadership(4)), leadership(4)));
+    machine.leave_for(BEGIN, entered.generation);
+    assert!(!fences(&answer(&mut machine, BEGIN, leadership(4)), entered));
+    machine.handle(BEGIN, Input::Persisted);
+    assert!(fences(&drain(&mut machine), entered));
+}
+
+#[test]
+fn empty_nodes_do_not_bootstrap_a_forced_generation_that_they_have_entered() {
+    let entered = |node| ElectionSettings { promised: newer(), ..settings(node, &[1, 1]) };
+    let mut rig = Rig::new((0..2).map(entered));
+    assert_eq!(rig.until(3000, |rig| rig.leader().is_some()), None);
 }
 
 #[test]

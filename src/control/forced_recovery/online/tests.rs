@@ -135,7 +135,7 @@ fn notices_do_not_change_the_message() {
 #[test]
 fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite() {
     use Conflict::{ExtraEntries, UnknownPoint};
-    use Reaction::{Discard, Follow, Overwrite};
+    use Reaction::{Discard, Overwrite};
     let generation = |counter, random| Generation { counter, random };
     let (older, own, newer) = (generation(1, 9), generation(2, 5), generation(3, 1));
     let joining = Encounter {
@@ -148,30 +148,33 @@ fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite(
         calls: true,
         from_leader: true,
         overwrites: false,
-        mutual: false,
+        diverged: false,
     };
     let refusing = Encounter { conflict: Some(ExtraEntries), ..joining };
     let ahead = Encounter { theirs: older, from_leader: false, isolated: true, ..joining };
     let overwritten = Encounter { overwrites: true, ..refusing };
     let called = Encounter { theirs: newer, overwrites: true, ..ahead };
-    let rival = Encounter { theirs: generation(2, 9), log: own, armed: false, ..called };
+    let abandoned = Encounter { own: Generation::ABANDONED, theirs: older, armed: false, ..called };
+    let refused = Encounter { theirs: own, log: own, calls: false, diverged: true, ..ahead };
     for (encounter, reaction) in [
-        (rival, None),
-        (Encounter { mutual: true, ..rival }, Some(Follow)),
+        (abandoned, Some(Discard(UnknownPoint))),
+        (Encounter { overwrites: false, ..abandoned }, None),
+        (Encounter { own: generation(1, 3), ..abandoned }, None),
+        (refused, Some(Overwrite)),
+        (Encounter { isolated: false, ..refused }, None),
         (joining, None),
         (refusing, Some(Overwrite)),
         (Encounter { armed: false, ..refusing }, None),
         (Encounter { from_leader: false, ..refusing }, None),
         (Encounter { conflict: Some(UnknownPoint), ..joining }, None),
         (ahead, Some(Overwrite)),
-        (Encounter { theirs: generation(2, 9), ..ahead }, Some(Overwrite)),
+        (Encounter { theirs: generation(2, 1), ..ahead }, Some(Overwrite)),
         (Encounter { theirs: newer, ..ahead }, None),
         (Encounter { isolated: false, ..ahead }, None),
         (Encounter { calls: false, ..ahead }, None),
         (Encounter { armed: false, ..ahead }, None),
-        (called, Some(Follow)),
-        (Encounter { calls: false, ..called }, None),
-        (Encounter { theirs: generation(2, 9), ..called }, Some(Follow)),
+        (called, None),
+        (Encounter { theirs: generation(2, 9), ..called }, None),
         (Encounter { theirs: generation(2, 1), armed: false, ..called }, None),
         (overwritten, Some(Discard(ExtraEntries))),
         (Encounter { conflict: Some(UnknownPoint), ..overwritten }, Some(Discard(UnknownPoint))),

@@ -163,6 +163,8 @@ fn encode_response(response: &Response) -> Value {
         Response::Plan(plan) => to_json(plan),
         Response::Recovering => json!({"recovering": true}),
         Response::RecoveryResult(progress) => to_json(progress),
+        Response::Surplus(surplus) => to_json(surplus),
+        Response::Discarding => json!({"discarding": true}),
         Response::Identities(page) => to_json(page),
         Response::Identity(state) => to_json(state),
         Response::Credential(credential) => to_json(credential),

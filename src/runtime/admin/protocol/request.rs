@@ -134,6 +134,9 @@ requests! {
     PlanTakeOver(request: PlanRequest) = "recover take-over [JSON]", Unsafe, Local;
     ConfirmRecovery(token: String) = "recover confirm PLAN", Unsafe, Local, audited;
     RecoveryResult = "recover result", Unsafe, Local;
+    Surplus = "recover surplus", Unsafe, Local;
+    DiscardAll = "recover discard all", Unsafe, Local, audited;
+    Discard = "recover discard", Unsafe, Local, audited;
 
     ListIdentities(after: Option<IdentityName>) = "identities list [AFTER]", View, Local;
     ShowIdentity(name: IdentityName, owner: Option<Owner>)

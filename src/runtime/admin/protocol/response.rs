@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::request::{Hex, Setting};
 use crate::runtime::admin::group::GroupStatus;
 use crate::runtime::admin::members::{ChangeAccepted, Members};
-use crate::runtime::admin::recovery::{Plan, Progress};
+use crate::runtime::admin::recovery::{Plan, Progress, SurplusState};
 use crate::runtime::admin::sites::SiteList;
 use crate::runtime::admin::status::Status;
 use crate::runtime::admin::upgrade::UpgradeStatus;
@@ -46,6 +46,8 @@ pub(crate) enum Response {
     Plan(Box<OfferedPlan>),
     Recovering,
     RecoveryResult(Progress),
+    Surplus(SurplusState),
+    Discarding,
     Identities(IdentityPage),
     Identity(IdentityState),
     Credential(DerivedCredential),

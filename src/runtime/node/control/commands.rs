@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use serde_json::Value;
 
 use super::admin::exports;
-use super::cluster::recovery::Survivor;
+use super::cluster::recovery::{self, Survivor};
 use super::cluster::settings::ClusterSettings;
 use super::cluster::{member_request, service_version, sites, skip, upgrade};
 use super::permissions::Sender;
@@ -236,6 +236,9 @@ impl ControlThread {
                 self.cluster.recovery.confirm(now, &token, who, controller)
             }
             Request::RecoveryResult => Ok(Response::RecoveryResult(self.cluster.recovery.result())),
+            Request::Surplus => Ok(Response::Surplus(recovery::surplus(now, controller))),
+            Request::Discard => recovery::discard(now, false, who, controller),
+            Request::DiscardAll => recovery::discard(now, true, who, controller),
 
             Request::ListIdentities(after) => Ok(self.security.identities.list(after)),
             Request::ShowIdentity(name, owner) => Ok(self.security.identities.show(name, owner)),

@@ -16,6 +16,7 @@ use crate::runtime::admin::status::{
 };
 use crate::runtime::line_writer::LineWriter;
 use crate::runtime::telemetry::counters;
+use crate::runtime::telemetry::event_sink::EventCode;
 use crate::subscription::currency::{Stale, Verdict};
 use crate::types::{Generation, Nanos};
 
@@ -23,10 +24,7 @@ impl ControlThread {
     pub(super) fn status(&self, now: Nanos) -> Status {
         let words = self.shared.words();
         let load = |word: &AtomicU64| word.load(Ordering::Relaxed);
-        let diverged = self.monitor.view.divergence().map(|event| Divergence {
-            code: event.event_code().to_string(),
-            text: event.text().to_string(),
-        });
+        let diverged = self.divergence();
         let role = match load(&words.role) {
             // A diverged node hears the leader, but replicates nothing.
             _ if diverged.is_some() => Role::None,
@@ -104,18 +102,30 @@ impl ControlThread {
         self.monitor.health.lag.judge(now, Stale::of(&self.controller))
     }
 
+    /// Why the node cannot follow a leader until an operator acts.
+    fn divergence(&self) -> Option<Divergence> {
+        let abandoned =
+            self.controller.superseded().filter(|why| why.successor == Generation::ABANDONED);
+        let (code, text) = match (self.monitor.view.divergence(), abandoned) {
+            (Some(event), _) => (event.event_code(), event.text().to_string()),
+            (None, why) => (EventCode::HISTORY_SUPERSEDED, why?.to_string()),
+        };
+        Some(Divergence { code: code.to_string(), text })
+    }
+
     fn histories(&self, now: Nanos) -> Histories {
         let histories = self.controller.histories();
-        let members = |why| {
+        let members = |reasons: &[Apart]| {
             let nodes = self.controller.members().list().members().map(ListedMember::node);
             nodes
-                .filter(|node| histories.apart(now, *node) == Some(why))
+                .filter(|node| histories.apart(now, *node).is_some_and(|it| reasons.contains(&it)))
                 .map(|node| node.0)
                 .collect()
         };
         Histories {
-            diverged: members(Apart::Diverged),
-            other_generation: members(Apart::OtherGeneration),
+            diverged: members(&[Apart::Diverged, Apart::Abandoned]),
+            other_generation: members(&[Apart::OtherGeneration, Apart::Abandoned]),
+            superseded: self.controller.superseded().map(|why| why.to_string()),
             split_brain: histories.rival().map(|rival| rival.node.0),
         }
     }
@@ -123,7 +133,7 @@ impl ControlThread {
     fn standing(&self) -> Standing {
         match self.controller.election().standing() {
             _ if self.controller.is_removed() => Standing::Removed,
-            _ if self.monitor.view.divergence().is_some() => Standing::Diverged,
+            _ if self.divergence().is_some() => Standing::Diverged,
             _ if !self.controller.election().is_voter() => Standing::Observer,
             message::Standing::Clean => Standing::Voter,
             message::Standing::Provisional => Standing::Provisional,

@@ -1,6 +1,7 @@
 //! Lets an operator accept that a stopped sole voter has lost synced entries, so that it starts again.
 
 use super::force_new_cluster::SurvivorError;
+use crate::control::forced_recovery::precedence::may_be_forced_on;
 use crate::io::disk::files::HostDisk;
 use crate::journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
 use crate::journal::state::node_state::{NodeState, NodeStateStore};
@@ -9,13 +10,12 @@ use crate::runtime::environment::Storage;
 use crate::runtime::node::start::open::{boot, recovery};
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::EventSink;
-use crate::subscription::history::may_be_recovery_of;
 
 pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> VoterHints {
     let own = settings.node.id;
     let voters = settings.members.iter().filter(|member| !member.observer);
     let opened = |state: &NodeState| {
-        state.founded && !state.left && may_be_recovery_of(state.leadership.generation, own)
+        state.founded && !state.left && may_be_forced_on(own, state.leadership.generation)
     };
     VoterHints {
         configured_alone: voters.map(|member| member.id).eq([own]),

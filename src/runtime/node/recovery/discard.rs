@@ -23,7 +23,7 @@ use crate::runtime::node::start::open::{Handles, Opened, boot, recovery};
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
-use crate::types::{NodeId, Position};
+use crate::types::{Generation, NodeId, Position};
 
 /// The facts that an operator confirms before a discard.
 #[derive(Clone, Debug)]
@@ -40,6 +40,8 @@ pub struct Surplus {
     promised_bytes: u64,
     /// End of the log.
     tail: Predecessor,
+    /// The leader is of another bootstrap, which the node can join only without its term and vote.
+    abandons: bool,
 }
 
 impl Surplus {
@@ -64,11 +66,17 @@ pub fn look<S: Service>(
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let promised = recovered.state.leadership;
-    measure(settings, &stopped, all, || {
+    let (own, mut abandons) = (promised.generation, false);
+    let surplus = measure(settings, &stopped, all || own == Generation::ABANDONED, || {
         // Only an answer allows a discard, so it does not matter why a member gives none.
         let all: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
-        Ok(may_give_up(&ask_peers(&Host, settings, &name, &stopped.list, promised, &all)?)?)
-    })
+        let said = ask_peers(&Host, settings, &name, &stopped.list, promised, &all)?;
+        let led = said.iter().filter(|(_, opinion)| opinion.hears);
+        let mut generations = led.map(|(_, opinion)| opinion.recency.last.generation);
+        abandons = own.is_first() && generations.all(|theirs| theirs.is_first() && theirs != own);
+        Ok(may_give_up(&said)?)
+    })?;
+    Ok(Surplus { abandons: abandons && all, ..surplus })
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
@@ -96,7 +104,7 @@ pub(super) fn measure(
         bound,
     )?;
     let promised_bytes = bound.min(tail.position).0.saturating_sub(at.position.0);
-    Ok(Surplus { at, all, loss, by, promised_bytes, tail })
+    Ok(Surplus { at, all, loss, by, promised_bytes, tail, abandons: false })
 }
 
 /// Counts the entries between `from` and `tail`. Those below `bound` were acknowledged.
@@ -168,6 +176,9 @@ pub(super) fn discard(
     let StoppedNode { opened: Opened { disk, mut hot, store, lock: _lock, .. }, .. } = stopped;
     let (disk, hot, store) = (&disk, &mut hot, &store);
     store.update(NodeState::renounce).map_err(NodeError::NodeState)?;
+    if surplus.abandons {
+        store.update(NodeState::abandon).map_err(NodeError::NodeState)?;
+    }
     if surplus.all {
         report(surplus, by, None, events);
         let given = give_up_all(disk, hot, &recovery, store, boot);

@@ -6,7 +6,7 @@
 use super::dry_run::DryRun;
 use super::poll::ask_peers;
 use crate::control::disk::DiskState;
-use crate::control::forced_recovery::former_voters;
+use crate::control::forced_recovery::{former_voters, precedence};
 use crate::control::message::Opinion;
 use crate::control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
@@ -14,11 +14,11 @@ use crate::control::rejoin::{
 use crate::frame::Predecessor;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::members::{ListedMember, MemberList};
-use crate::io::clock::{Anchor, HostClock};
+use crate::io::clock::{Anchor, HostClock, wall_time};
 use crate::io::random::random_u64;
 use crate::journal::hot::HotLog;
 use crate::journal::recovery::new_generation::Opening;
-use crate::journal::state::node_state::{CleanMark, NODE_STATE_NAME, NodeState};
+use crate::journal::state::node_state::{CleanMark, NODE_STATE_NAME};
 use crate::link::Recency;
 use crate::node::settings::voter_status;
 use crate::replica::alone::agreed;
@@ -35,7 +35,6 @@ use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::State;
-use crate::subscription::history::random_for_recovery;
 use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
 
 /// The facts that an operator confirms before a forced recovery.
@@ -188,7 +187,14 @@ pub(crate) fn force_stopped<S: Service>(
     let list = alone(&stopped.list, settings.node.id)?;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
         .map_err(host("cannot open events.jsonl"))?;
-    Ok(stopped.force(settings, &list, by, overwrite, &mut events)?)
+    let mut above = stopped.highest_generation();
+    if overwrite {
+        // The others may have forced a generation without this node, and may not answer now.
+        above = next_generation(above, 0);
+    }
+    let answers = survey.members.iter().filter_map(|(_, answer)| *answer);
+    let above = answers.map(|answer| answer.recency.last.generation).fold(above, Generation::max);
+    Ok(stopped.force(settings, &list, by, above, &mut events)?)
 }
 
 /// Starts a generation with this node as the only voter, if its log shows it as the designated
@@ -209,8 +215,7 @@ pub(crate) fn take_over<S: Service>(
 ) -> Result<bool, SurvivorError> {
     let stopped = StoppedNode::open(environment, settings, service, handles, false)?;
     let recovered = &stopped.opened.recovered;
-    let (node_state, last) = (&recovered.state, recovered.last);
-    let able = node_state.founded && !node_state.provisional;
+    let able = recovered.state.founded && !recovered.state.provisional;
     let events = stopped.opened.outputs.open(settings);
     let mut events = events.map_err(host("cannot open events.jsonl"))?;
     let Some(alone) = stopped.agreed.filter(|_| able) else {
@@ -218,22 +223,12 @@ pub(crate) fn take_over<S: Service>(
         stopped.close()?;
         return Ok(false);
     };
-    let leadership = next_leadership(settings.node.id, node_state, last);
+    let rank = precedence::automatic(settings.node.id, random_u64() as u32);
+    let leadership = stopped.next_leadership(Generation::default(), rank);
     let behind = recovered.tail.sequence;
     stopped.append(settings, leadership, &alone)?;
     events.solo_started(leadership.generation, behind);
     Ok(true)
-}
-
-/// The first leadership of a generation that is newer than any this node has seen.
-fn next_leadership(own: NodeId, state: &NodeState, written: Leadership) -> Leadership {
-    let (promised, drawn) = (state.leadership, random_u64() as u32);
-    // A node without its state may have opened a generation with the same counter before.
-    let random = if state.founded { random_for_recovery(own, drawn) } else { drawn };
-    Leadership {
-        generation: next_generation(promised.generation.max(written.generation), random),
-        term: Term(promised.term.max(written.term).0 + 1),
-    }
 }
 
 /// A node whose log is recovered and whose threads do not run.
@@ -319,21 +314,33 @@ impl StoppedNode {
         Opinion { round: 0, hears, seen_leader, standing, recency, disk }
     }
 
-    /// Opens a generation with `list`, in which this node is the only voter, and reports it.
+    fn highest_generation(&self) -> Generation {
+        let recovered = &self.opened.recovered;
+        recovered.state.leadership.generation.max(recovered.last.generation)
+    }
+
+    /// The first leadership of a generation that is higher than this node's, and than `above`.
+    pub(super) fn next_leadership(&self, above: Generation, rank: u32) -> Leadership {
+        let recovered = &self.opened.recovered;
+        Leadership {
+            generation: next_generation(self.highest_generation().max(above), rank),
+            term: Term(recovered.state.leadership.term.max(recovered.last.term).0 + 1),
+        }
+    }
+
+    /// Opens a generation that is higher than `above`, and reports it. This node is the only voter
+    /// of `list`.
     pub(super) fn force(
         self,
         settings: &Settings,
         list: &MemberList,
         by: &str,
-        supersedes: bool,
+        above: Generation,
         events: &mut EventSink,
     ) -> Result<Generation, NodeError> {
         let recovered = &self.opened.recovered;
-        let mut leadership = next_leadership(settings.node.id, &recovered.state, recovered.last);
-        if supersedes {
-            // The other side of a split brain has the next counter, and joins only a higher one.
-            leadership.generation.counter += 1;
-        }
+        let rank = precedence::chosen(settings.node.id, wall_time(), random_u64() as u32);
+        let leadership = self.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
         let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };
         self.append(settings, leadership, &list)?;

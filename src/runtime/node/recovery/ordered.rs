@@ -16,6 +16,8 @@ use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::types::{Generation, NodeId, Position};
 
+const OVERWRITER: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
+
 #[derive(Debug, thiserror::Error)]
 enum OrderError {
     #[error(transparent)]
@@ -40,8 +42,9 @@ impl Stopped<'_> {
     /// A failure is reported, and the node then starts with the log that it has.
     pub(crate) fn carry_out(&self, order: &Order) {
         let (action, result) = match order {
-            Order::Recover { by, request, tail } => {
-                let result = self.force(by, |node| self.confirm(node, *request, *tail));
+            Order::Recover { by, request, tail, above } => {
+                let result =
+                    self.force(by, *above, |node| self.confirm(node, *request, *tail, *above));
                 self.handles.forced.lock().progress = match &result {
                     Ok(generation) => Progress::Done { opened: generation.to_string() },
                     Err(error) => Progress::Failed { why: error.to_string() },
@@ -49,14 +52,15 @@ impl Stopped<'_> {
                 ("the confirmed recovery", result.map(drop))
             }
             Order::Overwrite => {
-                let result = self.force("DELTACONTROL_SLAVE_STARTUPOVERWRITE", |node| {
+                let result = self.force(OVERWRITER, Generation::default(), |node| {
                     let (intended, own) = (node.intended(self.settings), self.settings.node.id);
                     Ok(overwrite_list(&node.list, &intended, own).map_err(Refusal::Other)?)
                 });
                 ("the start-up overwrite", result.map(drop))
             }
-            Order::Discard { leader, conflict } => {
-                ("discarding the overwritten entries", self.give_way(*leader, *conflict))
+            Order::Discard { leader, conflict, by } => {
+                let result = self.give_way(*leader, *conflict, by.as_deref());
+                ("discarding the overwritten entries", result)
             }
         };
         if let Err(error) = result
@@ -80,12 +84,13 @@ impl Stopped<'_> {
     fn force(
         &self,
         by: &str,
+        above: Generation,
         decide: impl FnOnce(&StoppedNode) -> Result<MemberList, OrderError>,
     ) -> Result<Generation, OrderError> {
         let mut events = self.events()?;
         let node = self.open()?;
         match decide(&node) {
-            Ok(list) => Ok(node.force(self.settings, &list, by, false, &mut events)?),
+            Ok(list) => Ok(node.force(self.settings, &list, by, above, &mut events)?),
             Err(error) => {
                 node.close()?;
                 Err(error)
@@ -99,15 +104,17 @@ impl Stopped<'_> {
         node: &StoppedNode,
         request: Request,
         planned_tail: Position,
+        above: Generation,
     ) -> Result<MemberList, OrderError> {
         let recovered = &node.opened.recovered;
         let tail = recovered.tail.position;
         if tail != planned_tail {
             return Err(SurvivorError::Changed { tail }.into());
         }
-        let (name, promised) = (self.service.name(), recovered.state.leadership);
+        // The members learn the new counter. If this node dies, a recovery there gets a higher one.
+        let (name, opens) = (self.service.name(), node.next_leadership(above, 0));
         let down = core::mem::take(&mut self.handles.forced.lock().assumed_down);
-        let said = ask_peers(self.environment, self.settings, name, &node.list, promised, &down)?;
+        let said = ask_peers(self.environment, self.settings, name, &node.list, opens, &down)?;
         let survivor = Survivor {
             node: self.settings.node.id,
             opinion: node.opinion(),
@@ -119,13 +126,21 @@ impl Stopped<'_> {
         Ok(recovery_list(&node.list, &survivor, &said, request)?)
     }
 
-    fn give_way(&self, leader: NodeId, conflict: Conflict) -> Result<(), OrderError> {
+    /// `by` is the operator who has asked this node to discard, if any.
+    fn give_way(
+        &self,
+        leader: NodeId,
+        conflict: Conflict,
+        by: Option<&str>,
+    ) -> Result<(), OrderError> {
         let mut events = self.events()?;
-        events.log_overwritten(leader);
+        if by.is_none() {
+            events.log_overwritten(leader);
+        }
         let mut attempt = |all| -> Result<(), SurvivorError> {
             let node = self.open()?;
             let surplus = measure(self.settings, &node, all, || Ok(leader))?;
-            discard(self.settings, node, &surplus, "an overwrite", &mut events)
+            discard(self.settings, node, &surplus, by.unwrap_or("an overwrite"), &mut events)
         };
         match attempt(conflict == Conflict::UnknownPoint) {
             Err(SurvivorError::Log(error)) if error.is::<NeedsAll>() => Ok(attempt(true)?),

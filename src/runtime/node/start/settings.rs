@@ -5,7 +5,7 @@ use crate::control::election::Mutants;
 use crate::control::message::FEATURE_LEVEL;
 use crate::control::repair::Repairs;
 use crate::frame::controls::GroupControl;
-use crate::io::clock::HostClock;
+use crate::io::clock::{HostClock, wall_time};
 use crate::io::random::random_u64;
 use crate::journal::Disk;
 use crate::journal::output::OutputSettings;
@@ -99,6 +99,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         terms_max: TERM_STARTS_MAX,
         disk: settings.disk,
         seeds: Seeds { core, election, instance, generation },
+        started_at: wall_time(),
         mutants: Mutants::NONE,
     }
 }

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use super::address_book::AddressBook;
-use crate::control::controller::Controller;
-use crate::control::forced_recovery::online::Request;
+use crate::control::controller::{Controller, Surplus};
+use crate::control::forced_recovery::online::{Conflict, Request};
 use crate::control::forced_recovery::survivor;
 use crate::control::monitor::disk::DiskState;
 use crate::frame::members::ListedMember;
@@ -14,7 +14,9 @@ use crate::limits::NODES_MAX;
 use crate::link::SharedWords;
 use crate::runtime::admin::protocol::response::OfferedPlan;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, Progress, time_text};
+use crate::runtime::admin::recovery::{
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, time_text,
+};
 use crate::runtime::config::Settings;
 use crate::runtime::node::recovery::force_new_cluster::SurvivorError;
 use crate::runtime::node::recovery::forced_state::SharedForced;
@@ -173,4 +175,22 @@ fn check_disk(controller: &Controller) -> Result<(), Refusal> {
     } else {
         Ok(())
     }
+}
+
+/// The admin command `recover surplus`.
+pub(crate) fn surplus(now: Nanos, controller: &Controller) -> SurplusState {
+    let surplus = controller.surplus();
+    SurplusState {
+        is_apart: surplus != Surplus::None,
+        is_known: surplus != Surplus::Unknown,
+        is_whole_log: surplus == Surplus::Found(Conflict::UnknownPoint),
+        leader: controller.leader_to_rejoin(now).map(|node| node.0),
+    }
+}
+
+/// The admin command `recover discard`.
+pub(crate) fn discard(now: Nanos, all: bool, who: &str, controller: &mut Controller) -> Answer {
+    check_disk(controller)?;
+    controller.discard(now, all, who).map_err(Refusal::declined)?;
+    Ok(Response::Discarding)
 }

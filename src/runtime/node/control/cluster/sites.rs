@@ -4,6 +4,7 @@ use core::cmp::Ordering;
 
 use crate::control::changes::Wish;
 use crate::control::controller::Controller;
+use crate::control::monitor::histories::Apart;
 use crate::control::sites::edit::SiteEdit;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::members::MemberList;
@@ -88,16 +89,16 @@ fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
 
 pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {
     let members = controller.members().list().sites().into_iter().flat_map(|all| all.members(site));
-    let histories =
-        members.filter_map(|node| controller.site_progress().compare_history(now, node));
+    let rivals =
+        members.filter(|node| controller.histories().apart(now, *node) != Some(Apart::Abandoned));
+    let histories = rivals.filter_map(|node| controller.site_progress().compare_history(now, node));
     let newest = histories.max();
     match newest {
         None | Some(Ordering::Less) => propose(now, SiteEdit::Rejoin(site), controller),
         Some(Ordering::Equal) => Err(Refusal::Declined(format!(
             "site {site} has a separate history, and either site may have the right one; compare \
-             them with `quorate-log info`. If one was started with empty disks, stop it, empty its \
-             data directories, and start it again. Otherwise stop both, and run `quorate recover \
-             --overwrite` at the one to keep"
+             them with `quorate-log info`. Stop the nodes of the one to give up, and run `quorate \
+             recover --discard --all` on each"
         ))),
         Some(Ordering::Greater) => Err(Refusal::Declined(format!(
             "site {site} has taken over, and cannot rejoin this history. Run `quorate site \
