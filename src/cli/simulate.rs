@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::mutants::Mutant;
 use quorate::sim::{
-    Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HOST_STATES, Outcome, Plan,
-    SITE_STATES, STATES, STREAM_STATES, Story, TAKE_LONG, UPGRADE_STATES, run, run_edges,
+    Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HISTORY_STATES, HOST_STATES,
+    Outcome, Plan, SITE_STATES, STATES, STREAM_STATES, Story, TAKE_LONG, UPGRADE_STATES, run,
+    run_edges, run_histories,
 };
 use serde_json::json;
 
@@ -59,6 +60,10 @@ pub(super) struct Args {
     #[arg(long, conflicts_with_all = ["edges", "short", "story", "nodes", "faults"])]
     #[arg(conflicts_with_all = ["lose_quorum", "odd_network", "host_faults", "upgrade", "sites"])]
     streams: bool,
+    /// Give two sides of a partition a history each, for example by a take-over, and let them meet.
+    #[arg(long, conflicts_with_all = ["edges", "short", "story", "nodes", "faults", "streams"])]
+    #[arg(conflicts_with_all = ["lose_quorum", "odd_network", "host_faults", "upgrade", "sites"])]
+    histories: bool,
     /// Inject only these kinds of faults (comma-separated names).
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
@@ -93,13 +98,14 @@ fn story(name: &str) -> Result<Story, String> {
 /// One simulation to run.
 enum Simulation {
     Group(Box<Plan>),
+    Histories(Box<Plan>),
     Edges(EdgePlan),
 }
 
 impl Simulation {
     const fn seed(&self) -> u64 {
         match self {
-            Self::Group(plan) => plan.seed,
+            Self::Group(plan) | Self::Histories(plan) => plan.seed,
             Self::Edges(plan) => plan.seed,
         }
     }
@@ -107,6 +113,7 @@ impl Simulation {
     fn run(&self, text: bool) -> Outcome {
         match self {
             Self::Group(plan) => run(plan, text),
+            Self::Histories(plan) => run_histories(plan, text),
             Self::Edges(plan) => run_edges(plan, text),
         }
     }
@@ -114,6 +121,7 @@ impl Simulation {
     fn without_planted_bug(self) -> Self {
         match self {
             Self::Group(plan) => Self::Group(Box::new(Plan { mutant: None, ..*plan })),
+            Self::Histories(plan) => Self::Histories(Box::new(Plan { mutant: None, ..*plan })),
             Self::Edges(plan) => Self::Edges(EdgePlan { flaw: None, ..plan }),
         }
     }
@@ -124,6 +132,10 @@ impl Args {
         if self.edges {
             let flaw = self.mutant.as_deref().and_then(EdgeFlaw::named);
             return Simulation::Edges(EdgePlan { flaw, ..EdgePlan::draw(seed) });
+        }
+        let mutant = self.mutant.as_deref().and_then(Mutant::named);
+        if self.histories || mutant.is_some_and(Plan::needs_histories) {
+            return Simulation::Histories(Box::new(Plan { mutant, ..Plan::for_histories(seed) }));
         }
         Simulation::Group(Box::new(self.plan(seed)))
     }
@@ -174,6 +186,7 @@ impl Args {
             (true, _) => " --short",
             (_, true) => " --edges",
             _ if self.streams => " --streams",
+            _ if self.histories => " --histories",
             _ => "",
         };
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}")).unwrap_or_default();
@@ -380,7 +393,7 @@ fn run_seed(simulation: &Simulation) -> Verdict {
 
 fn trace(simulation: &Simulation) -> u8 {
     match simulation {
-        Simulation::Group(plan) => println!("{plan:#?}"),
+        Simulation::Group(plan) | Simulation::Histories(plan) => println!("{plan:#?}"),
         Simulation::Edges(plan) => println!("{plan:#?}"),
     }
     let outcome = simulation.run(true);
@@ -414,6 +427,9 @@ fn wanted(args: &Args) -> Vec<&'static str> {
     }
     if args.streams {
         return STREAM_STATES.to_vec();
+    }
+    if args.histories {
+        return HISTORY_STATES.to_vec();
     }
     if args.upgrade {
         return UPGRADE_STATES.to_vec();

@@ -43,6 +43,8 @@ mod world;
 
 pub use campaigns::edges::{EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, run_edges};
 #[doc(hidden)]
+pub use campaigns::histories::{HISTORY_STATES, run_histories};
+#[doc(hidden)]
 pub use campaigns::sites::SITE_STATES;
 #[doc(hidden)]
 pub use campaigns::streams::STREAM_STATES;

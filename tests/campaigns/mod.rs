@@ -83,6 +83,11 @@ fn streams() {
 }
 
 #[test]
+fn histories() {
+    passes("--from 0 --seeds 140 --histories");
+}
+
+#[test]
 fn sites() {
     passes("--from 1 --seeds 100 --sites");
 }

@@ -1,0 +1,142 @@
+//! Checks the histories against the order in which the simulated operator chose them. It does not
+//! use the order of their generations, which is what the nodes and clients go by.
+//!
+//! # Invariants
+//!
+//! * `one_history`: once the sides have met, no node takes commands or answers local reads in any
+//!   history but the last chosen one, whatever restarts or is cut off later. That history keeps
+//!   every command that it has acknowledged.
+//! * `client_history`: a client never opens a session in an earlier history than it has used.
+
+use core::sync::atomic::Ordering::Relaxed;
+use std::collections::BTreeSet;
+
+use super::Checked;
+use crate::replica::Doing;
+use crate::sim::check::Violation;
+use crate::sim::host::machine::Machine;
+use crate::sim::world::World;
+use crate::sim::world::plan::Plan;
+use crate::types::{Generation, Nanos, Position};
+
+/// A core publishes its counters late, so this many reads may count after they were answered.
+const UNPUBLISHED_READS_MAX: u64 = 3;
+
+/// The generation in which a node takes commands, if it does.
+pub(super) fn serves(machine: &Machine) -> Option<Generation> {
+    let seen = machine.process.as_ref()?.core.observe();
+    matches!(seen.doing, Doing::Leads { open: true, quorum: true, .. })
+        .then_some(seen.fence.generation)
+}
+
+/// The generation that a running node has entered.
+pub(super) fn entered(machine: &Machine) -> Option<Generation> {
+    Some(machine.process.as_ref()?.controller.election().promised().generation)
+}
+
+/// The generation of a running node's last entry.
+pub(super) fn logged(machine: &Machine) -> Option<Generation> {
+    Some(machine.process.as_ref()?.core.log().last_leadership().generation)
+}
+
+pub(super) struct Watch {
+    /// The real histories, in the order in which they were chosen. An empty cluster is none of them.
+    chosen: Vec<Generation>,
+    /// The last chosen history when the sides met, as an index into `chosen`, and that time.
+    met: Option<(usize, Nanos)>,
+    /// By client: the latest history that it has used.
+    used: Vec<Option<usize>>,
+    /// By node, while its log ends in a losing history: its process instance and the end of that
+    /// log, and the count of answered local reads that it may reach.
+    allowed_reads: Vec<Option<((u64, Position), u64)>>,
+    /// By history: the commands that a leader has applied, and so may have acknowledged.
+    applied: Vec<Vec<u64>>,
+}
+
+impl Watch {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let (used, allowed_reads) = (vec![None; plan.clients], vec![None; plan.nodes]);
+        Self { chosen: Vec::new(), met: None, used, allowed_reads, applied: Vec::new() }
+    }
+
+    pub(super) fn choose(&mut self, generation: Generation) {
+        self.chosen.push(generation);
+        self.applied.push(Vec::new());
+    }
+
+    pub(super) fn winner(&self) -> Generation {
+        *self.chosen.last().expect("the cluster has bootstrapped")
+    }
+
+    pub(super) fn have_met(&mut self, now: Nanos) {
+        self.met = Some((self.chosen.len() - 1, now));
+    }
+
+    pub(super) fn forget_client(&mut self, client: usize) {
+        self.used[client] = None;
+    }
+
+    fn rank(&self, generation: Generation) -> Option<usize> {
+        self.chosen.iter().position(|chosen| *chosen == generation)
+    }
+
+    pub(super) fn look(&mut self, world: &World) -> Checked {
+        for (number, client) in world.clients.iter().enumerate() {
+            let Some(generation) = client.generation() else { continue };
+            let rank = self.rank(generation);
+            // The operator learns a restored generation only once it has a leader.
+            if rank < self.used[number] && (rank.is_some() || generation.is_first()) {
+                let text = format!("client {number} goes back to {generation}: {:?}", self.chosen);
+                return Err(Violation::new("client_history", text));
+            }
+            self.used[number] = self.used[number].max(rank);
+        }
+        world.machines.iter().try_for_each(|machine| self.look_at(machine))
+    }
+
+    fn look_at(&mut self, machine: &Machine) -> Checked {
+        let (node, Some(process)) = (machine.node, &machine.process) else { return Ok(()) };
+        let allowed = self.allowed_reads[node].take();
+        if let Some(rank) = serves(machine).and_then(|generation| self.rank(generation)) {
+            let entries = process.core.state().service().entries();
+            let known = &mut self.applied[rank];
+            known.extend_from_slice(entries.get(known.len()..).unwrap_or_default());
+        }
+        let Some((winner, since)) = self.met else { return Ok(()) };
+        let has_lost = |it: &Generation| it.counter > 0 && self.rank(*it) < Some(winner);
+        let (serving, lost) = (serves(machine).filter(has_lost), logged(machine).filter(has_lost));
+        let fail = |what, generation| {
+            let text = format!("node {node} {what} in {generation}, which lost at {since}");
+            Err(Violation::new("one_history", text))
+        };
+        if let Some(generation) = serving {
+            return fail("takes commands", generation);
+        }
+        let Some(generation) = lost else { return Ok(()) };
+        let answered = process.shared.words().local_answers.load(Relaxed);
+        // A log that grows is being fetched from the winner, which shares the earlier generations.
+        let log = (machine.life, process.core.log().tail().position);
+        let allowed = allowed.filter(|(known, _)| *known == log);
+        let allowed = allowed.unwrap_or((log, answered + UNPUBLISHED_READS_MAX));
+        self.allowed_reads[node] = Some(allowed);
+        if answered > allowed.1 {
+            return fail("answers reads", generation);
+        }
+        Ok(())
+    }
+
+    /// Checks that all nodes have every command of the last chosen history, once.
+    pub(super) fn finish(&self, world: &World) -> Checked {
+        let acknowledged = self.applied.last().expect("the cluster has bootstrapped");
+        for machine in &world.machines {
+            let process = machine.process.as_ref().expect("all agree");
+            let entries = process.core.state().service().entries();
+            let distinct: BTreeSet<_> = entries.iter().collect();
+            if !entries.starts_with(acknowledged) || distinct.len() != entries.len() {
+                let text = format!("node {} lacks commands of {}", machine.node, self.winner());
+                return Err(Violation::new("one_history", text));
+            }
+        }
+        Ok(())
+    }
+}

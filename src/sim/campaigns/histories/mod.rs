@@ -1,0 +1,332 @@
+//! The history campaign: two sides of a partition each get a history of their own, and then meet.
+//!
+//! The seed selects one of the stories in `stories.rs`. The nodes then restart in any order, also
+//! while the link fails again, and the operator finally lets the losing side rejoin. `checks.rs`
+//! lists the invariants.
+
+mod checks;
+mod stories;
+
+use self::checks::Watch;
+use self::stories::Story;
+use crate::control::controller::Surplus;
+use crate::link::{Durability, Rung};
+use crate::mutants::Mutant;
+use crate::sim::check::Violation;
+use crate::sim::faults::interruptions::Interrupt;
+use crate::sim::faults::nemesis::{AGREE_NS, Phase};
+use crate::sim::host::machine::Part;
+use crate::sim::world::paths::Traffic;
+use crate::sim::world::plan::Plan;
+use crate::sim::world::{Outcome, World, play_out};
+use crate::stream::prng::Prng;
+use crate::types::{Generation, Nanos};
+
+/// The states that a history campaign must reach.
+#[doc(hidden)]
+pub const HISTORY_STATES: &[&str] = &[
+    "old-side-returned",
+    "taken-over-twice",
+    "wrong-clock-overruled",
+    "both-sides-forced",
+    "empty-site-after-take-over",
+    "empty-site-after-switch",
+    "empty-site-beside-standby",
+    "restored-beside-survivor",
+    "two-leaders",
+    "client-kept-history",
+    "superseded-node-restarted",
+    "superseded-log-discarded",
+];
+
+const MS: u64 = Nanos::MILLISECOND;
+/// The interval at which the operator acts and the checkers look, ns.
+const TURN_NS: u64 = 5 * MS;
+/// The time in which a node must have heard a connected peer and have given way, ns.
+const MEETING_NS: u64 = Nanos::SECOND;
+
+type Checked = Result<(), Violation>;
+
+impl Plan {
+    /// Draws a run for [`run_histories`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_histories(seed: u64) -> Self {
+        let mut random = Prng::new(seed ^ 0x4849_5354);
+        let has_sites = Story::of(seed).needs_sites() || random.below(2) == 0;
+        let sizes = if has_sites { [4, 6] } else { [3, 5] };
+        let nodes = sizes[random.below(2) as usize];
+        let drawn = Self::draw_short(seed, Some(nodes));
+        let plan = Self {
+            durability: Durability { leader: Rung::Disk, follower: Rung::Disk },
+            priorities: vec![1; nodes],
+            observers: vec![false; nodes],
+            clients: 3,
+            readers: 0,
+            askers: 1,
+            commands: u32::MAX.into(),
+            think_ns: 25 * MS,
+            command_bytes_max: 200,
+            session_timeout_ns: 2 * Nanos::SECOND,
+            loss: drawn.loss.min(1000),
+            far: (0, 0),
+            look_ns: 0,
+            fault_gap_ns: u64::MAX / 4,
+            faults: 0,
+            stories: Vec::new(),
+            members_change: false,
+            crash_hints: false,
+            ..drawn
+        };
+        let plan = if has_sites { plan.with_sites() } else { plan };
+        // The stories replace the random faults and their phases.
+        Self { chaos_ns: 3600 * Nanos::SECOND, faults: 0, ..plan }
+    }
+
+    /// Whether a planted bug shows only in the history campaign.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn needs_histories(mutant: Mutant) -> bool {
+        matches!(
+            mutant,
+            Mutant::OutliveSuccessor
+                | Mutant::ForgetSuccessor
+                | Mutant::KeepSecondBootstrap
+                | Mutant::ReadSuperseded
+                | Mutant::PreferEarlierChoice
+                | Mutant::ForgetSeenHistory
+        )
+    }
+}
+
+/// Runs a plan of [`Plan::for_histories`]. With `text`, records a readable trace.
+#[doc(hidden)]
+#[must_use]
+pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
+    let mut world = World::new(plan, text);
+    world.begin();
+    // Outside the fault phase, the simulated operator leaves the sites alone.
+    world.phase = Phase::Calm;
+    world.faults.interruptions.when = Interrupt::AtRandom;
+    let random = Prng::new(plan.seed ^ 0x5249_5641);
+    let mut campaign = Campaign { world, random, watch: Watch::new(plan), apart: 0 };
+    let result = campaign.play();
+    let mut world = campaign.world;
+    if let Err(broken) = &result {
+        world.trace.line(world.now, || format!("{}: {}", broken.checker, broken.text));
+    }
+    world.phase = Phase::Over;
+    let violation = result.err().map(|broken| (world.now, broken));
+    Outcome { violation, ..play_out(world) }
+}
+
+struct Campaign {
+    world: World,
+    random: Prng,
+    watch: Watch,
+    /// Bit mask of the nodes on the losing side of the partition.
+    apart: u32,
+}
+
+impl Campaign {
+    fn play(&mut self) -> Checked {
+        let first = self.leader_among(0..self.world.plan.nodes)?;
+        self.require("commands", |it| it.world.checks.totals().0 > 20 && it.is_whole(first))?;
+        self.watch.choose(first);
+        self.tell(Story::of(self.world.plan.seed))?;
+        self.tempt_client()?;
+        self.meet()?;
+        self.restart_losers()?;
+        self.rejoin()?;
+        self.watch.finish(&self.world)
+    }
+
+    /// Lets a client use the winner, and then reach only the side that has lost without knowing it.
+    fn tempt_client(&mut self) -> Checked {
+        let (losers, winner) = (self.side(true), self.watch.winner());
+        let is_led = |nodes: &[usize]| nodes.iter().any(|node| self.serves(*node).is_some());
+        if !is_led(&losers) || !is_led(&self.side(false)) {
+            return Ok(());
+        }
+        self.world.coverage.hit("two-leaders", 1);
+        self.attach_client(1, true);
+        self.attach_client(0, false);
+        self.require("a session", |it| it.world.clients[0].generation() == Some(winner))?;
+        self.confine_client(0, true);
+        if self.random.below(2) == 0 {
+            // The same program opens a new session.
+            self.world.clients[0].restart(&self.world.plan);
+        }
+        self.wait(1200 * MS)?;
+        self.world.coverage.hit("client-kept-history", 1);
+        Ok(())
+    }
+
+    /// Restores the link. Some nodes restart at that moment, in any order.
+    fn meet(&mut self) -> Checked {
+        self.note("the sides meet");
+        let nodes = self.world.plan.nodes;
+        for node in 0..nodes {
+            if self.random.below(4) == 0 {
+                self.world.crash(node);
+            }
+        }
+        self.world.paths.heal();
+        self.start(&(0..nodes).collect::<Vec<_>>())?;
+        self.wait(MEETING_NS)?;
+        self.watch.have_met(self.world.now);
+        self.pause(300 * MS)
+    }
+
+    /// Cuts the link again, and restarts the losing side. It must remember that it has lost.
+    fn restart_losers(&mut self) -> Checked {
+        self.note("the link fails again");
+        self.partition();
+        let losers = self.side(true);
+        for &node in &losers {
+            if self.random.below(2) == 0 {
+                self.world.crash(node);
+            } else {
+                self.world.power_off(node, self.random.next_u64());
+            }
+        }
+        self.start(&losers)?;
+        self.wait(600 * MS)?;
+        let is_superseded = |node: &usize| {
+            let process = self.world.machines[*node].process.as_ref();
+            process.is_some_and(|process| process.controller.superseded().is_some())
+        };
+        let count = losers.iter().filter(|node| is_superseded(node)).count();
+        self.world.coverage.hit("superseded-node-restarted", count as u64);
+        self.world.paths.heal();
+        Ok(())
+    }
+
+    /// Runs `recover --discard` on every node that needs it, until all have the winner's log.
+    fn rejoin(&mut self) -> Checked {
+        if Story::of(self.world.plan.seed) == Story::EmptySiteBesideStandby {
+            self.take_over_at_standby()?;
+        }
+        let (winner, deadline) = (self.watch.winner(), self.world.now.plus(2 * AGREE_NS));
+        while !self.is_whole(winner) {
+            if self.world.now >= deadline {
+                return Err(Violation::liveness(format!("no rejoin: {}", self.world.describe())));
+            }
+            for node in 0..self.world.plan.nodes {
+                let machine = &mut self.world.machines[node];
+                let local = machine.clock.local(self.world.now);
+                if let Some(process) = &mut machine.process
+                    && matches!(process.controller.surplus(), Surplus::Found(_))
+                    && process.controller.discard(local, false, "").is_ok()
+                {
+                    self.world.coverage.hit("superseded-log-discarded", 1);
+                    self.world.wake_soon(node, Part::Control);
+                }
+            }
+            self.pause(100 * MS)?;
+        }
+        let answered: Vec<_> = self.world.clients.iter().map(|it| it.answered).collect();
+        self.require("replies", |it| {
+            let mut clients = it.world.clients.iter().zip(&answered);
+            clients.all(|(client, before)| client.answered > *before)
+        })?;
+        self.world.clients.iter_mut().for_each(|client| client.budget = 0);
+        self.require("agreement", |it| it.world.all_agree())
+    }
+
+    /// The generation in which `node` takes commands, if it does.
+    fn serves(&self, node: usize) -> Option<Generation> {
+        checks::serves(&self.world.machines[node])
+    }
+
+    /// Waits until one of `nodes` takes commands, and returns its generation.
+    fn leader_among(
+        &mut self,
+        nodes: impl IntoIterator<Item = usize> + Clone,
+    ) -> Result<Generation, Violation> {
+        let served = |it: &Self| nodes.clone().into_iter().find_map(|node| it.serves(node));
+        self.require("a leader", |it| served(it).is_some())?;
+        Ok(served(self).expect("it was just seen"))
+    }
+
+    /// Whether every node runs, and has a log that ends in `generation`.
+    fn is_whole(&self, generation: Generation) -> bool {
+        self.world.machines.iter().all(|machine| checks::logged(machine) == Some(generation))
+    }
+
+    /// The nodes of the losing side, or of the other.
+    fn side(&self, loses: bool) -> Vec<usize> {
+        (0..self.world.plan.nodes).filter(|node| (self.apart >> node & 1 == 1) == loses).collect()
+    }
+
+    /// Cuts the link between the sides. Clients reach both.
+    fn partition(&mut self) {
+        self.world.paths.heal();
+        for from in self.side(true) {
+            for to in self.side(false) {
+                self.world.paths.cut(from, to, Traffic::Both, true);
+                self.world.paths.cut(to, from, Traffic::Both, true);
+            }
+        }
+    }
+
+    /// Lets a client reach only one side.
+    fn confine_client(&mut self, client: usize, loses: bool) {
+        let reached = self.side(loses);
+        for node in 0..self.world.plan.nodes {
+            self.world.paths.cut_client(client, node, false);
+            self.world.paths.cut_client(client, node, !reached.contains(&node));
+        }
+    }
+
+    /// Replaces a client by a new program that reaches only one side.
+    fn attach_client(&mut self, client: usize, loses: bool) {
+        self.confine_client(client, loses);
+        self.world.clients[client].start_afresh(&self.world.plan);
+        self.watch.forget_client(client);
+    }
+
+    /// Starts those of `nodes` that are down, in a random order.
+    fn start(&mut self, nodes: &[usize]) -> Checked {
+        let mut nodes = nodes.to_vec();
+        while !nodes.is_empty() {
+            let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
+            self.world.start(node)?;
+            let longest_ns = [TURN_NS, 200 * MS][self.random.below(2) as usize];
+            self.pause(longest_ns)?;
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, text: &str) {
+        self.world.trace.line(self.world.now, || format!("story: {text}"));
+    }
+
+    /// Runs for a random time.
+    fn pause(&mut self, longest_ns: u64) -> Checked {
+        let ns = self.random.below(longest_ns);
+        self.wait(ns)
+    }
+
+    fn wait(&mut self, ns: u64) -> Checked {
+        let until = self.world.now.plus(ns);
+        self.require("time", |it| it.world.now >= until)
+    }
+
+    /// Runs until the condition holds, and fails if that takes too long.
+    fn require(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Checked {
+        let deadline = self.world.now.plus(2 * AGREE_NS);
+        while !holds(self) {
+            if self.world.now >= deadline {
+                let text = format!("waiting for {what}: {}", self.world.describe());
+                return Err(Violation::liveness(text));
+            }
+            let until = self.world.now.plus(TURN_NS);
+            while self.world.now < until {
+                self.world.play()?;
+            }
+            self.watch.look(&self.world)?;
+        }
+        Ok(())
+    }
+}
