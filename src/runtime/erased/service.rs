@@ -47,7 +47,8 @@ impl Service for AnyService {
         fn versions() -> RangeInclusive<u32>;
         fn text_form() -> Option<&dyn TextForm>;
         fn query(request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection>;
-        fn query_with(context: &QueryContext<'_>, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection>;
+        fn query_with(context: &QueryContext<'_>, request: &[u8], reply: &mut Reply<'_>)
+            -> Result<(), Rejection>;
         fn snapshot(writer: &mut dyn Write) -> io::Result<()>;
         fn state_hash() -> u64;
         fn faults_in_use() -> Option<TypeFaults>;
@@ -59,7 +60,8 @@ impl Service for AnyService {
         fn begin();
         fn keep();
         fn roll_back();
-        fn apply(context: &Context<'_>, command: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection>;
+        fn apply(context: &Context<'_>, command: &[u8], reply: &mut Reply<'_>)
+            -> Result<(), Rejection>;
         fn session_opened(context: &Context<'_>);
         fn session_closed(context: &Context<'_>, why: CloseReason);
         fn timer(context: &Context<'_>, id: u64) -> Result<(), Rejection>;

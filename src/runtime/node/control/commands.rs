@@ -292,7 +292,7 @@ impl ControlThread {
     fn plan_recovery(&mut self, request: PlanRequest, is_take_over: bool, now: Nanos) -> Answer {
         let (words, addresses) = (self.shared.words(), &self.cluster.members.addresses);
         let last = Glance::of(words).recency.last;
-        let is_astray = self.storage.disk.state().is_some_and(|state| state.is_astray(last));
+        let is_astray = self.storage.disk.store.state().is_some_and(|state| state.is_astray(last));
         let node = Survivor { controller: &mut self.controller, words, addresses, is_astray };
         self.cluster.recovery.plan(now, request, is_take_over, node)
     }

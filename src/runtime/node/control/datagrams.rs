@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
-use super::sources::ControlPort;
 use super::thread::ControlThread;
 use crate::control::controller::Admission;
 use crate::control::datagram::Datagram;
 use crate::control::message::ControlDatagram;
 use crate::runtime::doctor::NodeState;
+use crate::runtime::environment::ControlNetwork;
+use crate::runtime::erased::AnyControl;
 use crate::types::Nanos;
 
 impl ControlThread {
-    pub(super) fn receive_datagrams(&mut self, network: &mut dyn ControlPort, now: Nanos) {
+    pub(super) fn receive_datagrams(&mut self, network: &mut AnyControl, now: Nanos) {
         let mut buffer = [0; 2048];
         while let Some((length, from)) = network.receive(&mut buffer) {
             let bytes = &mut buffer[..length];
@@ -28,7 +29,7 @@ impl ControlThread {
     /// Replies if `bytes` is a request of `quorate doctor`, and returns whether it is authentic. `None` for other datagrams.
     fn answer_doctor(
         &mut self,
-        network: &mut dyn ControlPort,
+        network: &mut AnyControl,
         bytes: &[u8],
         from: SocketAddr,
         now: Nanos,

@@ -21,7 +21,7 @@ use crossbeam_channel::Receiver;
 use super::cluster::{membership, service_version, upgrade};
 use super::ended::Ended;
 use super::permissions::Sender;
-use super::sources::{ControlPort, Sources};
+use super::sources::Sources;
 use super::storage::restart;
 use super::thread::ControlThread;
 use crate::control::controller::Input;
@@ -36,6 +36,8 @@ use crate::journal::state::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl, ThreadOf};
 use crate::runtime::admin::protocol::{Request, codec};
 use crate::runtime::admin::vitals::Phase;
+use crate::runtime::environment::ControlNetwork;
+use crate::runtime::erased::AnyControl;
 use crate::runtime::node::threads::cycle_timer::Cycles;
 use crate::types::{Commit, Nanos, Timestamp};
 
@@ -68,7 +70,7 @@ impl ControlThread {
         };
         self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Stopped);
-        self.carry_out(&mut *sources.network);
+        self.carry_out(&mut sources.network);
         self.cluster.overwrite.hand_over(&self.controller);
         let restarts = matches!(ended, Ended::Renewed | Ended::Alone);
         self.monitor.probes.vitals.enter(if restarts {
@@ -98,7 +100,7 @@ impl ControlThread {
             return Some(Ended::Halted);
         }
         self.follow_members(now);
-        self.receive_election_input(&mut *sources.network, now);
+        self.receive_election_input(&mut sources.network, now);
         self.check_wall_clock();
         self.report_other_threads(now, refused);
         self.receive_from_core(now);
@@ -109,11 +111,11 @@ impl ControlThread {
         self.limit_intake(now);
         sources.serve_admin(|peer, line| self.answer(Sender::User(peer), line, now).to_string());
         self.run_timers(sources, now);
-        let stop = self.carry_out(&mut *sources.network);
+        let stop = self.carry_out(&mut sources.network);
         #[cfg(feature = "http")]
         let stop = stop.or_else(|| {
             self.serve_http(now);
-            self.carry_out(&mut *sources.network)
+            self.carry_out(&mut sources.network)
         });
         self.do_background_work(now);
         self.end(now, stop.max(self.cluster.group_stop.due(now)))
@@ -128,7 +130,7 @@ impl ControlThread {
         }
     }
 
-    fn receive_election_input(&mut self, network: &mut dyn ControlPort, now: Nanos) {
+    fn receive_election_input(&mut self, network: &mut AnyControl, now: Nanos) {
         self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Sample(Glance::of(self.shared.words())));
         self.receive_datagrams(network, now);
@@ -221,7 +223,7 @@ impl ControlThread {
             Some(Stop::Restart(reason)) => Some(match self.stop_core(now) {
                 Ended::Orderly => restart::prepare(
                     reason,
-                    &*self.storage.disk,
+                    &self.storage.disk,
                     self.shared.words(),
                     &mut self.events,
                 ),
@@ -281,7 +283,7 @@ impl ControlThread {
             self.cluster.settings.on_core(&notification);
             service_version::report(&notification, &mut self.events);
             self.catch_up.repairs.truncations.on_core(&notification);
-            self.storage.divergence.on_core(&notification, &*self.storage.disk, &mut self.events);
+            self.storage.divergence.on_core(&notification, &self.storage.disk, &mut self.events);
             self.monitor.view.on_core(&notification);
             if let CoreToControl::Opened(leadership) = notification {
                 let (link, start) =
@@ -318,7 +320,7 @@ impl ControlThread {
                 && durable.0 >= tail.position
             {
                 let mark = CleanMark { tail, commit };
-                let write = || self.storage.disk.update_state(&|state| state.stop(mark, durable));
+                let write = || self.storage.disk.store.update(|state| state.stop(mark, durable));
                 let Err(error) = self.monitor.probes.vitals.on_disk(write) else {
                     return Ended::Orderly;
                 };

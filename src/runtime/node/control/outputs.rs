@@ -5,18 +5,19 @@ use std::sync::atomic::Ordering;
 
 use zerocopy::IntoBytes;
 
-use super::sources::ControlPort;
 use super::thread::ControlThread;
 use crate::control::controller::Input;
 use crate::control::event::Event;
 use crate::control::output::{Output, Record, Report, Stop};
 use crate::io::clock::{HostClock, wall_time};
+use crate::runtime::environment::ControlNetwork;
+use crate::runtime::erased::AnyControl;
 use crate::runtime::node::catch_up::transport::TransferCommand;
 use crate::types::{Durable, Position};
 
 impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.
-    pub(super) fn carry_out(&mut self, network: &mut dyn ControlPort) -> Option<Stop> {
+    pub(super) fn carry_out(&mut self, network: &mut AnyControl) -> Option<Stop> {
         while let Some(output) = self.controller.poll() {
             match output {
                 Output::ToCore(request) => self.core.send(request),
@@ -70,7 +71,7 @@ impl ControlThread {
         match record {
             Record::HardState(state) => {
                 let durable = self.durable();
-                let stored = self.storage.disk.update_state(&|stored| stored.keep(&state, durable));
+                let stored = self.storage.disk.store.update(|stored| stored.keep(&state, durable));
                 stored.map_err(|error| self.events.write_failed(&error, "the node state")).is_ok()
             }
             Record::FeatureLevel(level) => {

@@ -1,7 +1,6 @@
 //! What wakes the control thread: the control socket, the admin socket and other threads.
 
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use crate::link::Wake;
 use crate::runtime::admin::socket::{AdminSocket, FIRST_TOKEN};
 use crate::runtime::environment::ControlNetwork;
 use crate::runtime::environment::error::SourceError;
+use crate::runtime::erased::AnyControl;
 
 const SOCKET: Token = Token(0);
 const ADMIN: Token = Token(1);
@@ -40,9 +40,9 @@ impl Bell {
     }
 
     /// Registers the control network and binds the admin socket. With `others`, other users may connect to it.
-    pub(crate) fn sources<C: ControlNetwork>(
+    pub(crate) fn sources(
         self,
-        network: C,
+        network: AnyControl,
         admin: &Path,
         others: bool,
     ) -> Result<Sources, SourceError> {
@@ -56,26 +56,7 @@ impl Bell {
         }
         let admin = AdminSocket::open(admin, others, registry, ADMIN)
             .map_err(|error| SourceError::Admin { path: admin.into(), error })?;
-        Ok(Sources { poll, ready: Events::with_capacity(64), network: Box::new(network), admin })
-    }
-}
-
-/// A [`ControlNetwork`] as a trait object.
-pub(super) trait ControlPort: Send {
-    fn send(&mut self, to: SocketAddr, datagram: &[u8]);
-    fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
-    fn has_tcp_catch_up(&self) -> bool;
-}
-
-impl<C: ControlNetwork> ControlPort for C {
-    fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
-        ControlNetwork::send(self, to, datagram);
-    }
-    fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
-        ControlNetwork::receive(self, buffer)
-    }
-    fn has_tcp_catch_up(&self) -> bool {
-        ControlNetwork::has_tcp_catch_up(self)
+        Ok(Sources { poll, ready: Events::with_capacity(64), network, admin })
     }
 }
 
@@ -83,7 +64,7 @@ impl<C: ControlNetwork> ControlPort for C {
 pub(crate) struct Sources {
     poll: Poll,
     ready: Events,
-    pub(super) network: Box<dyn ControlPort>,
+    pub(super) network: AnyControl,
     admin: AdminSocket,
 }
 

@@ -49,7 +49,7 @@ use crate::runtime::node::control::monitor::network::NetworkMonitor;
 use crate::runtime::node::control::security::Security;
 use crate::runtime::node::control::security::identities::IdentityHandler;
 use crate::runtime::node::control::storage::NodeStorage;
-use crate::runtime::node::control::storage::disk::NodeDisk;
+use crate::runtime::node::control::storage::disk::ControlDisk;
 use crate::runtime::node::control::storage::restart::DivergenceRecord;
 use crate::runtime::node::control::subscribers::SubscriberHandler;
 use crate::runtime::node::maintenance::recording::recording;
@@ -139,7 +139,7 @@ pub(crate) fn wire(
     let (retention_work, retention) =
         retention_parts(settings, &disk, &shared, output.store.floor(), time.clone());
     let segment_bytes = settings.group.segment_bytes;
-    let control_disk = NodeDisk { disk: disk.clone(), store: Arc::clone(&store), segment_bytes };
+    let control_disk = ControlDisk { disk: disk.clone(), store: Arc::clone(&store), segment_bytes };
     let snapshot_at = newest.as_ref().map(|stamp| stamp.before.position);
     let runs = RunSearch::new(settings, (disk.clone(), Arc::clone(&shared)), state, snapshot_at);
     let monitor = NetworkMonitor::new(settings, &*network);
@@ -214,7 +214,7 @@ pub(crate) fn wire(
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, run_queue, durations),
         security: Security { keys, identities },
         storage: NodeStorage {
-            disk: Box::new(control_disk),
+            disk: control_disk,
             divergence: DivergenceRecord::default(),
             snapshots,
             retention,

@@ -20,7 +20,7 @@ use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 pub(crate) struct NodeStorage {
-    pub(crate) disk: Box<dyn ControlDisk>,
+    pub(crate) disk: ControlDisk,
     pub(crate) divergence: DivergenceRecord,
     pub(crate) snapshots: SnapshotHandler,
     pub(crate) retention: RetentionHandler,

@@ -25,7 +25,7 @@ impl DivergenceRecord {
     pub(crate) fn on_core(
         &mut self,
         notification: &CoreToControl,
-        disk: &dyn ControlDisk,
+        disk: &ControlDisk,
         events: &mut EventSink,
     ) {
         let recorded = match *notification {
@@ -50,7 +50,7 @@ impl DivergenceRecord {
 /// the node acknowledges later.
 pub(crate) fn prepare(
     reason: Restart,
-    disk: &dyn ControlDisk,
+    disk: &ControlDisk,
     words: &SharedWords,
     events: &mut EventSink,
 ) -> Ended {
@@ -62,12 +62,7 @@ pub(crate) fn prepare(
     Ended::Renewed
 }
 
-fn install(
-    position: Position,
-    disk: &dyn ControlDisk,
-    words: &SharedWords,
-    events: &mut EventSink,
-) {
+fn install(position: Position, disk: &ControlDisk, words: &SharedWords, events: &mut EventSink) {
     let end = Position(words.verified.load(Ordering::Acquire));
     if end >= position {
         return;
