@@ -69,8 +69,8 @@ describe! { pub Event:
     Self::Updated { control, before, now } => SETTING_CHANGED {
         setting: control.name(), value: control.text(now.value), before: control.text(*before),
         entry: now.sequence, by: now.by.to_string()
-    } "{} changed from {} to {} at entry {}{}",
-        control.name(), control.text(*before), control.text(now.value), now.sequence, set_by(&now.by);
+    } "{} changed from {} to {} at entry {}{}", control.name(),
+        control.text(*before), control.text(now.value), now.sequence, set_by(&now.by);
 
     Self::TransferRequested { to } => TRANSFER_STARTED { peer: to }
         "transferring leadership to node {to}";

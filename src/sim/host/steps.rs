@@ -24,6 +24,9 @@ const SOFT_NS: u64 = 2 * Nanos::MILLISECOND;
 /// The longest time until the supervisor restarts a process, ns.
 pub(crate) const SUPERVISOR_NS: u64 = 300 * Nanos::MILLISECOND;
 
+/// How the trace and the coverage name a stop that has written its clean mark.
+const ORDERLY: &str = "stopped in order";
+
 impl World {
     /// Runs one thread of a node.
     pub(crate) fn step(&mut self, node: usize, part: Part) -> Result<(), Violation> {
@@ -208,7 +211,7 @@ impl World {
         let modes = restarts.then(|| controller.overwrite().modes());
         let order = controller.order().filter(|_| restarts);
         let order = order.map(|order| (order.clone(), core.state().service().entries().to_vec()));
-        self.end(node, if is_marked { "stopped in order" } else { "stopped" });
+        self.end(node, if is_marked { ORDERLY } else { "stopped" });
         self.machines[node].modes = modes;
         order.map_or(Ok(()), |(order, entries)| self.carry_out_order(node, &order, entries))
     }
@@ -234,7 +237,7 @@ impl World {
         {
             end.halts_one();
         }
-        let alone = self.machines[node].alone.filter(|_| how == "stopped in order");
+        let alone = self.machines[node].alone.filter(|_| how == ORDERLY);
         self.crash(node);
         self.machines[node].alone = alone;
         let at = self.now.plus(self.random.below(SUPERVISOR_NS));

@@ -129,7 +129,8 @@ objects! {
     Queued { request: u64 }
     /// The numbers of the keys. Release 0.1.0 does not report `encryption`.
     KeysInUse {
-        group: Vec<u8>, client: Vec<u8>, certificate_until: Option<String>, encryption: Option<String>
+        group: Vec<u8>, client: Vec<u8>, certificate_until: Option<String>,
+        encryption: Option<String>
     }
     Transferring { handing_to: u16 }
     /// Whether the entry has been skipped.
