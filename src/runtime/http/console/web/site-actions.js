@@ -94,14 +94,15 @@ function confirmTakeOver(name, plan) {
   const others = plan.members.filter(({ node }) => node !== plan.node);
   const rows = others.map(({ name: member, answers, rejoins }) => {
     if (answers) return [member, rejoins ? "answers; votes once it has caught up" : "answers"];
-    return [member, rejoins ? "NO ANSWER, although it is at this site and may have a newer log" : "no answer"];
+    return [member, rejoins ? "NO ANSWER, but at this site; its log may be newer" : "no answer"];
   });
   const dialog = {
     title: `Make ${name} the active site, led by ${plan.name}?`,
     text: "This cannot be undone. Make sure that the nodes that do not answer are down.",
     report: report([
       ["kept", `the newest log that answers, up to entry ${plan.entry}`],
-      ["lost", `at worst, all acknowledged since ${plan.written}`],
+      ["lost", "at worst, every command acknowledged since"],
+      ["", plan.written],
       ...rows,
     ]),
     confirm: "Take over",
