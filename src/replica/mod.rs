@@ -13,16 +13,21 @@
 //!
 //! # The path of a command
 //!
+//! By default, a client packs the commands that it has queued into one request.
+//!
 //! | Step | Node | File | Function |
 //! |---|---|---|---|
 //! | Receive it on the client's channel | leader | `clients/mod.rs` | `Clients::on_channel_datagram` |
-//! | Check its session and number, and append it | leader | `leader/requests.rs` | `admit`, `append_run` |
+//! | Decode the request | leader | `leader/requests.rs` | `take_front` |
+//! | Check its session and number | leader | `leader/requests.rs` | `admit` |
+//! | Append packed commands as one frame, a *run* | leader | `leader/packed.rs` | `take_packed`, `append_packed` |
+//! | Or append single commands, one frame each | leader | `leader/requests.rs` | `append_commands` |
 //! | Stream the new log bytes | leader | `leader/mod.rs` | `transmit` |
 //! | Store the bytes at their position | follower | `follower/mod.rs` | `Following::on_data` |
 //! | Check the checksum chain, and advance the tail | follower | `follower/mod.rs` | `verify` |
 //! | Acknowledge and commit it | both | | see the next table |
-//! | Apply it to the service | both | `apply/mod.rs` | `apply_committed` |
-//! | Queue the reply | leader | `clients/mod.rs` | `Clients::reply` |
+//! | Apply it to the service | both | `apply/mod.rs` | `apply_committed`, then `State::apply_run` or `State::apply_entry` |
+//! | Queue the reply, or the packed replies of a run | leader | `clients/replies.rs` | `reply`, `write_run` |
 //! | Send the reply | leader | `clients/replies.rs` | `transmit_channels` |
 //!
 //! # The path of an acknowledgement

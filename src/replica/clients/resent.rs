@@ -17,8 +17,7 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now};
 use crate::service::{CloseReason, Rejection, Service};
 use crate::session::command_digest;
-use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
-use crate::stream::channel::packed::REQUEST_RUN;
+use crate::stream::channel::message::{AnswerHeader, AnswerKind, Request, RequestHeader};
 use crate::stream::channel::table::LaneIndex;
 use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Sequence};
@@ -107,10 +106,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         request: &RequestHeader,
         digests: &mut [u32; RUN_COMMANDS_MAX],
     ) -> Option<usize> {
-        let kind = match request.kind() {
-            Some(RequestKind::Command) => Kind::Command,
-            Some(RequestKind::Batch) => Kind::CommandBatch,
-            None if request.kind == REQUEST_RUN => {
+        let kind = match request.decode() {
+            Request::Command => Kind::Command,
+            Request::Batch => Kind::CommandBatch,
+            Request::Packed => {
                 let bytes = self.load_packed(lane, request)?;
                 for (digest, command) in digests.iter_mut().zip(Items(&self.clients.run[..bytes])) {
                     *digest = command_digest(Kind::Command, command);

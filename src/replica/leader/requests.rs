@@ -21,9 +21,7 @@ use crate::limits::COMMAND_PREFIX_BYTES;
 use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::{CloseReason, Service};
-use crate::stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
-use crate::stream::channel::message::{AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind};
-use crate::stream::channel::packed::REQUEST_RUN;
+use crate::stream::channel::message::{AnswerKind, Request, RequestHeader, RequestKind};
 use crate::stream::channel::table::LaneIndex;
 use crate::stream::transport::network::Network;
 use crate::types::ClientSequence;
@@ -73,30 +71,28 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             return Some(1);
         }
-        let taken = match request.kind() {
-            Some(RequestKind::Command | RequestKind::Batch)
+        let taken = match request.decode() {
+            Request::Packed => return self.take_packed(now, lane, &request),
+            Request::Command | Request::Batch
                 if self.has_given_up(lane, request.received_through.get()) =>
             {
                 self.close_session(now, lane, CloseReason::GivenUp)
             }
-            Some(RequestKind::Command | RequestKind::Batch) => {
-                return self.take_commands(now, lane, &request);
-            }
-            Some(RequestKind::Query) => self.take_query(now, lane),
-            Some(RequestKind::Close) => self.close_session(now, lane, CloseReason::Asked),
-            Some(RequestKind::KeepAlive) => {
+            Request::Command | Request::Batch => return self.take_commands(now, lane, &request),
+            Request::Query => self.take_query(now, lane),
+            Request::Close => self.close_session(now, lane, CloseReason::Asked),
+            Request::KeepAlive => {
                 self.clients.lanes.consume(now.at, lane);
                 true
             }
-            None if request.kind == REQUEST_RUN => return self.take_packed(now, lane, &request),
-            None if request.kind == REQUEST_RECALL => self.take_recall(now, lane),
-            None if matches!(request.kind, REQUEST_ENVELOPE | REQUEST_HELLO)
-                && self.clients.lanes.make_gateway(lane) =>
-            {
+            Request::Recall => self.take_recall(now, lane),
+            Request::Gateway if self.clients.lanes.make_gateway(lane) => {
                 self.serve_gateway(now, lane);
                 true
             }
-            None => self.close_session(now, lane, CloseReason::Protocol),
+            Request::Gateway | Request::Unknown => {
+                self.close_session(now, lane, CloseReason::Protocol)
+            }
         };
         taken.then_some(1)
     }

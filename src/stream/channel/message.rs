@@ -17,6 +17,8 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
+use super::packed::REQUEST_RUN;
 use crate::limits::{
     LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES,
 };
@@ -56,6 +58,23 @@ impl RequestKind {
 /// [`RequestHeader::kind`] of a request for all of the session's stored replies, which are sent as
 /// ordinary answers. It needs feature level 5.
 pub const REQUEST_RECALL: u8 = 9;
+
+/// Everything that a client may ask for: each [`RequestKind`], and the kinds that were added later.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Request {
+    Command,
+    Batch,
+    Query,
+    Close,
+    KeepAlive,
+    /// Several commands in one message: see [`super::packed`].
+    Packed,
+    /// See [`REQUEST_RECALL`].
+    Recall,
+    /// An envelope or a hello of a carried session: see [`super::gateway`].
+    Gateway,
+    Unknown,
+}
 
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -167,6 +186,22 @@ impl RequestHeader {
     #[must_use]
     pub fn kind(&self) -> Option<RequestKind> {
         RequestKind::from_u8(self.kind)
+    }
+    #[inline(always)]
+    pub(crate) fn decode(&self) -> Request {
+        match self.kind() {
+            Some(RequestKind::Command) => Request::Command,
+            Some(RequestKind::Batch) => Request::Batch,
+            Some(RequestKind::Query) => Request::Query,
+            Some(RequestKind::Close) => Request::Close,
+            Some(RequestKind::KeepAlive) => Request::KeepAlive,
+            None => match self.kind {
+                REQUEST_RUN => Request::Packed,
+                REQUEST_RECALL => Request::Recall,
+                REQUEST_ENVELOPE | REQUEST_HELLO => Request::Gateway,
+                _ => Request::Unknown,
+            },
+        }
     }
     #[must_use]
     pub fn client_sequence(&self) -> ClientSequence {
