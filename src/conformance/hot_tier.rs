@@ -263,7 +263,7 @@ impl<H: HotTier> Suite<H> {
             same("reading what is published, by a view", view.bytes(0, frames.len()), &frames)?;
             self.passed.frames += 1;
         }
-        // A run of three frames: the core writes every length but the first.
+        // A burst of three frames: the core writes every length but the first.
         let (start, length) = (frames.len(), 64_u32);
         for fill in [1, 2, 3] {
             frames.extend(length.to_le_bytes());
@@ -272,7 +272,7 @@ impl<H: HotTier> Suite<H> {
         let rest = &frames[start + 4..];
         memory.bytes_mut(start as u64 + 4, rest.len()).copy_from_slice(rest);
         memory.publish_run(start as u64, length, 3 * span(length));
-        same("reading a published run, by a view", view.bytes(0, frames.len()), &frames)?;
+        same("reading a published burst, by a view", view.bytes(0, frames.len()), &frames)?;
         self.passed.steps += 1;
         // Taken back, as by a cut: a view sees that there is no frame.
         let at = frames.len() as u64;

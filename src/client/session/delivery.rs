@@ -116,7 +116,7 @@ impl Session {
         self.protocol.answered_through =
             ClientSequence(waits.unwrap_or(self.protocol.next_command).0 - 1);
         self.waits_since = now;
-        self.end.consume_run(now, &mut self.pool, bytes);
+        self.end.consume_burst(now, &mut self.pool, bytes);
         if let Some(asked) = self.asked_at.take() {
             self.reply_time.sample(now.since(asked));
             self.end.set_reply_time(self.reply_time);

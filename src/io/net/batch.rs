@@ -1,6 +1,6 @@
-//! Cuts bytes into datagrams and hands them to the host: straight from the caller's slices, runs of them in one call.
+//! Cuts bytes into datagrams and hands them to the host: straight from the caller's slices, trains of them in one call.
 //!
-//! A run is what segmentation offload (GSO) takes: datagrams of equal length, of which the last may be shorter. Where the host
+//! A train is what segmentation offload (GSO) takes: datagrams of equal length, of which the last may be shorter. Where the host
 //! or the path refuses it, the same datagrams go out one by one.
 
 use core::ops::Range;
@@ -17,10 +17,10 @@ use crate::stream::auth::authenticator::Guard;
 use crate::stream::auth::keys::KeyKind;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 
-/// Datagrams that the host takes in one run, at most (`UDP_MAX_SEGMENTS` of the oldest kernels that know runs).
-pub(super) const RUN_DATAGRAMS_MAX: usize = 64;
-/// Bytes of one run, at most: the largest UDP payload over IPv6.
-const RUN_BYTES_MAX: usize = 65_487;
+/// Datagrams that the host takes in one train, at most (`UDP_MAX_SEGMENTS` of the oldest kernels that know trains).
+pub(super) const TRAIN_DATAGRAMS_MAX: usize = 64;
+/// Bytes of one train, at most: the largest UDP payload over IPv6.
+const TRAIN_BYTES_MAX: usize = 65_487;
 /// Slices per datagram: header, prefix, body, tag.
 const SLICES: usize = 4;
 /// `UDP_SEGMENT`, the option and its control message (`linux/udp.h`).
@@ -31,7 +31,7 @@ const UDP_SEGMENT: i32 = 103;
 pub(super) struct Batcher {
     headers: Box<[DatagramHeader]>,
     tags: Box<[U64]>,
-    /// The datagrams of an encrypted run, back to back.
+    /// The datagrams of an encrypted train, back to back.
     ciphertext: Box<[u8]>,
     offload: bool,
     /// Error number of the last send that failed.
@@ -39,7 +39,7 @@ pub(super) struct Batcher {
     control: SegmentControl,
 }
 
-/// The control message that says how long the datagrams of a run are.
+/// The control message that says how long the datagrams of a train are.
 #[derive(Clone, Copy, Debug, IntoBytes, Immutable)]
 #[repr(C, align(8))]
 struct SegmentControl {
@@ -51,7 +51,7 @@ struct SegmentControl {
 }
 
 /// Datagrams that are ready to go: their numbered headers lie in the batcher, and so do their tags.
-pub(super) struct Run<'a> {
+pub(super) struct Train<'a> {
     prefix: &'a [u8],
     bytes: &'a [u8],
     /// Bytes that the MAC or the encryption adds to each datagram.
@@ -63,11 +63,11 @@ pub(super) struct Run<'a> {
 }
 
 impl Batcher {
-    /// With `offload`, runs go out in one call.
+    /// With `offload`, trains go out in one call.
     pub(super) fn new(template: DatagramHeader, offload: bool) -> Self {
         Self {
-            headers: vec![template; RUN_DATAGRAMS_MAX].into_boxed_slice(),
-            tags: vec![U64::new(0); RUN_DATAGRAMS_MAX].into_boxed_slice(),
+            headers: vec![template; TRAIN_DATAGRAMS_MAX].into_boxed_slice(),
+            tags: vec![U64::new(0); TRAIN_DATAGRAMS_MAX].into_boxed_slice(),
             ciphertext: vec![0; DATAGRAM_BYTES_MAX].into_boxed_slice(),
             offload,
             errno: None,
@@ -81,7 +81,7 @@ impl Batcher {
         }
     }
 
-    /// Whether runs go out in one call.
+    /// Whether trains go out in one call.
     pub(super) fn offload(&self) -> bool {
         self.offload
     }
@@ -91,8 +91,8 @@ impl Batcher {
         self.errno
     }
 
-    /// Takes the next run off `bytes`, with `each` bytes of it in a datagram; the guard numbers its headers and makes its tags.
-    pub(super) fn next_run<'a>(
+    /// Takes the next train off `bytes`, with `each` bytes of it in a datagram; the guard numbers its headers and makes its tags.
+    pub(super) fn next_train<'a>(
         &mut self,
         guard: &mut Guard,
         header: &DatagramHeader,
@@ -100,20 +100,20 @@ impl Batcher {
         each: usize,
         bytes: &mut &'a [u8],
         offset: u64,
-    ) -> Run<'a> {
+    ) -> Train<'a> {
         let sizes = (each, guard.tag_bytes());
-        let run = self.number_run(guard, header, prefix, sizes, bytes, offset);
+        let train = self.number_train(guard, header, prefix, sizes, bytes, offset);
         if guard.is_keyed() {
-            for (n, place) in self.tags[..run.datagrams].iter_mut().enumerate() {
-                *place = guard.tag(&self.headers[n], [prefix, run.body(n)]);
+            for (n, place) in self.tags[..train.datagrams].iter_mut().enumerate() {
+                *place = guard.tag(&self.headers[n], [prefix, train.body(n)]);
             }
         }
-        run
+        train
     }
 
-    /// Like [`Batcher::next_run`], but encrypts the datagrams, once for all their recipients.
+    /// Like [`Batcher::next_train`], but encrypts the datagrams, once for all their recipients.
     #[inline(never)]
-    pub(super) fn next_encrypted_run<'a>(
+    pub(super) fn next_encrypted_train<'a>(
         &mut self,
         (guard, cipher): (&mut Guard, &mut Cipher),
         header: &DatagramHeader,
@@ -121,18 +121,18 @@ impl Batcher {
         each: usize,
         bytes: &mut &'a [u8],
         offset: u64,
-    ) -> Run<'a> {
-        let run = self.number_run(guard, header, prefix, (each, OVERHEAD_BYTES), bytes, offset);
+    ) -> Train<'a> {
+        let train = self.number_train(guard, header, prefix, (each, OVERHEAD_BYTES), bytes, offset);
         let kind = KeyKind::of(header);
-        for (n, numbered) in self.headers[..run.datagrams].iter().enumerate() {
-            let parts = [numbered.as_bytes(), prefix, run.body(n)];
-            cipher.encrypt(kind, &parts, &mut self.ciphertext[run.place(n)]);
+        for (n, numbered) in self.headers[..train.datagrams].iter().enumerate() {
+            let parts = [numbered.as_bytes(), prefix, train.body(n)];
+            cipher.encrypt(kind, &parts, &mut self.ciphertext[train.place(n)]);
         }
-        Run { encrypted: true, ..run }
+        Train { encrypted: true, ..train }
     }
 
     #[inline(always)]
-    fn number_run<'a>(
+    fn number_train<'a>(
         &mut self,
         guard: &mut Guard,
         header: &DatagramHeader,
@@ -140,9 +140,9 @@ impl Batcher {
         (each, tag_bytes): (usize, usize),
         bytes: &mut &'a [u8],
         offset: u64,
-    ) -> Run<'a> {
+    ) -> Train<'a> {
         let datagram = DATAGRAM_HEADER_BYTES + prefix.len() + each + tag_bytes;
-        let most = if self.offload { (RUN_BYTES_MAX / datagram).min(RUN_DATAGRAMS_MAX) } else { 1 };
+        let most = if self.offload { (TRAIN_BYTES_MAX / datagram).min(TRAIN_DATAGRAMS_MAX) } else { 1 };
         let datagrams = bytes.len().div_ceil(each).clamp(1, most.max(1));
         let (body, rest) = bytes.split_at(bytes.len().min(datagrams * each));
         *bytes = rest;
@@ -154,18 +154,18 @@ impl Batcher {
             }
             guard.number(place);
         }
-        Run { prefix, bytes: body, tag_bytes, encrypted: false, each, datagrams }
+        Train { prefix, bytes: body, tag_bytes, encrypted: false, each, datagrams }
     }
 
-    /// Sends the run to one address. Returns whether the socket's buffer was full.
+    /// Sends the train to one address. Returns whether the socket's buffer was full.
     pub(super) fn transmit(
         &mut self,
         socket: &Socket,
         to: &SockAddr,
-        run: &Run<'_>,
+        train: &Train<'_>,
         counters: &mut NetworkCounters,
     ) -> bool {
-        let Err(error) = self.try_transmit(socket, to, run, counters) else { return false };
+        let Err(error) = self.try_transmit(socket, to, train, counters) else { return false };
         self.errno = error.raw_os_error();
         error.kind() == io::ErrorKind::WouldBlock
     }
@@ -174,28 +174,28 @@ impl Batcher {
         &mut self,
         socket: &Socket,
         to: &SockAddr,
-        run: &Run<'_>,
+        train: &Train<'_>,
         counters: &mut NetworkCounters,
     ) -> io::Result<()> {
         let (headers, tags, ciphertext) = (&self.headers, &self.tags, &self.ciphertext);
         let slices_of = |n: usize| {
-            if run.encrypted {
-                let whole: [&[u8]; SLICES] = [&ciphertext[run.place(n)], &[], &[], &[]];
+            if train.encrypted {
+                let whole: [&[u8]; SLICES] = [&ciphertext[train.place(n)], &[], &[], &[]];
                 whole.map(IoSlice::new)
             } else {
-                run.slices(&headers[n], &tags[n], n)
+                train.slices(&headers[n], &tags[n], n)
             }
         };
-        if run.datagrams == 1 {
+        if train.datagrams == 1 {
             return send_one(socket, to, &slices_of(0), counters);
         }
-        let mut slices = [IoSlice::new(&[]); SLICES * RUN_DATAGRAMS_MAX];
-        for (n, place) in slices.chunks_exact_mut(SLICES).take(run.datagrams).enumerate() {
+        let mut slices = [IoSlice::new(&[]); SLICES * TRAIN_DATAGRAMS_MAX];
+        for (n, place) in slices.chunks_exact_mut(SLICES).take(train.datagrams).enumerate() {
             place.copy_from_slice(&slices_of(n));
         }
-        let slices = &slices[..SLICES * run.datagrams];
+        let slices = &slices[..SLICES * train.datagrams];
         if self.offload {
-            let segment = DATAGRAM_HEADER_BYTES + run.prefix.len() + run.each + run.tag_bytes;
+            let segment = DATAGRAM_HEADER_BYTES + train.prefix.len() + train.each + train.tag_bytes;
             self.control.segment = segment as u16;
             let message = MsgHdr::new()
                 .with_addr(to)
@@ -204,7 +204,7 @@ impl Batcher {
             counters.send_calls += 1;
             match retry(|| socket.sendmsg(&message, 0)) {
                 Ok(bytes) => {
-                    counters.sent(run.datagrams, bytes);
+                    counters.sent(train.datagrams, bytes);
                     return Ok(());
                 }
                 Err(error) => match error.raw_os_error() {
@@ -216,7 +216,7 @@ impl Batcher {
                     // These datagrams are longer than this path takes (`EINVAL` from older kernels).
                     Some(libc::EMSGSIZE | libc::EINVAL) => counters.offload_refused += 1,
                     _ => {
-                        counters.send_failures += run.datagrams as u64;
+                        counters.send_failures += train.datagrams as u64;
                         return Err(error);
                     }
                 },
@@ -230,7 +230,7 @@ impl Batcher {
     }
 }
 
-impl Run<'_> {
+impl Train<'_> {
     fn body(&self, n: usize) -> &[u8] {
         let start = n * self.each;
         &self.bytes[start..self.bytes.len().min(start + self.each)]
@@ -258,7 +258,7 @@ impl Run<'_> {
     }
 }
 
-/// Does the host know runs of datagrams?
+/// Does the host know trains of datagrams?
 pub(super) fn offload_known(socket: &Socket) -> bool {
     super::socket_option::get::<i32>(socket, libc::SOL_UDP, UDP_SEGMENT).is_ok()
 }
@@ -306,9 +306,9 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
         /// However bytes are cut: in order, without a gap, each datagram with its own position and counter, the flag of the
-        /// padding on the last one only, and no run longer than the host takes.
+        /// padding on the last one only, and no train longer than the host takes.
         #[test]
-        fn runs_carry_every_byte_once(
+        fn trains_carry_every_byte_once(
             length in 0_usize..200_000,
             each in 1_usize..66_000,
             prefix in 0_usize..64,
@@ -321,13 +321,13 @@ mod tests {
             let (mut rest, mut position, mut counter) = (&bytes[..], 1_000, 0);
             loop {
                 let offset = (length - rest.len()) as u64;
-                let run = batcher.next_run(&mut guard, &header(), &prefix, each, &mut rest, offset);
-                prop_assert!(run.datagrams == 1 || offload);
-                prop_assert!(run.datagrams <= RUN_DATAGRAMS_MAX);
+                let train = batcher.next_train(&mut guard, &header(), &prefix, each, &mut rest, offset);
+                prop_assert!(train.datagrams == 1 || offload);
+                prop_assert!(train.datagrams <= TRAIN_DATAGRAMS_MAX);
                 let size = DATAGRAM_HEADER_BYTES + prefix.len() + each;
-                prop_assert!(run.datagrams == 1 || run.datagrams * size <= RUN_BYTES_MAX);
-                for (n, sent) in batcher.headers[..run.datagrams].iter().enumerate() {
-                    let [head, before, body, tag] = run.slices(sent, &batcher.tags[n], n);
+                prop_assert!(train.datagrams == 1 || train.datagrams * size <= TRAIN_BYTES_MAX);
+                for (n, sent) in batcher.headers[..train.datagrams].iter().enumerate() {
+                    let [head, before, body, tag] = train.slices(sent, &batcher.tags[n], n);
                     prop_assert!(tag.is_empty());
                     prop_assert_eq!(&head[..], sent.as_bytes());
                     prop_assert_eq!(&before[..], &prefix[..]);

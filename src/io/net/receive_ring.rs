@@ -1,6 +1,6 @@
 //! The receive ring: buffers that the host fills, many per call, and an index of the datagrams in them.
 //!
-//! With receive offload one buffer may hold a run of datagrams of equal length, so a buffer is not a datagram: the index is.
+//! With receive offload one buffer may hold a train of datagrams of equal length, so a buffer is not a datagram: the index is.
 //! All memory is made at construction and never moves, because the host is given pointers to it.
 #![allow(unsafe_code)]
 
@@ -15,18 +15,18 @@ use crate::stream::transport::datagram::{DATAGRAM_MAGIC, DatagramHeader};
 use crate::types::NodeId;
 use zerocopy::FromBytes;
 
-/// Bytes of a buffer that takes runs of datagrams: the largest UDP payload there is.
-pub(super) const RUN_BYTES: usize = 65_536;
-/// Datagrams that the host puts into one run, at most.
-const RUN_DATAGRAMS_MAX: usize = 128;
+/// Bytes of a buffer that takes trains of datagrams: the largest UDP payload there is.
+pub(super) const TRAIN_BYTES: usize = 65_536;
+/// Datagrams that the host puts into one train, at most.
+const TRAIN_DATAGRAMS_MAX: usize = 128;
 /// Added to the stride of the buffers, so that their first bytes do not all compete for the same cache sets.
 const STRIDE_SKEW_BYTES: usize = 192;
-/// Room for one control message with an `int`: the length of a run's datagrams.
+/// Room for one control message with an `int`: the length of a train's datagrams.
 const CONTROL_BYTES: usize = 24;
 /// `UDP_GRO`, the option and its control message (`linux/udp.h`).
 pub(super) const UDP_GRO: i32 = 104;
 
-/// A run of buffers for one socket.
+/// Consecutive buffers for one socket.
 #[derive(Debug)]
 pub(super) struct Ring {
     bytes: Heap<u8>,
@@ -64,13 +64,13 @@ impl Ring {
     /// `slots` buffers, each large enough for any datagram: peers choose their own sizes.
     pub(super) fn new(slots: usize, offload: bool) -> Self {
         assert!(slots > 0, "an empty ring receives nothing");
-        let stride = RUN_BYTES + STRIDE_SKEW_BYTES;
+        let stride = TRAIN_BYTES + STRIDE_SKEW_BYTES;
         let bytes = Heap::new(vec![0_u8; stride * slots]);
         // SAFETY: both are plain C structures of integers, for which zeros are a value.
         let names = Heap::new(vec![unsafe { zeroed::<libc::sockaddr_in6>() }; slots]);
         let controls = Heap::new(vec![Control([0; CONTROL_BYTES]); slots]);
         let vectors = (0..slots)
-            .map(|n| libc::iovec { iov_base: bytes.pointer(n * stride).cast(), iov_len: RUN_BYTES })
+            .map(|n| libc::iovec { iov_base: bytes.pointer(n * stride).cast(), iov_len: TRAIN_BYTES })
             .collect();
         let vectors = Heap::new(vectors);
         let headers = (0..slots)
@@ -94,7 +94,7 @@ impl Ring {
             headers: Heap::new(headers),
             _vectors: vectors,
             sources: vec![nowhere; slots].into_boxed_slice(),
-            pieces: Vec::with_capacity(slots * if offload { RUN_DATAGRAMS_MAX } else { 1 }),
+            pieces: Vec::with_capacity(slots * if offload { TRAIN_DATAGRAMS_MAX } else { 1 }),
             used: slots,
             offered: 1,
             after_silence: false,
@@ -188,7 +188,7 @@ impl Ring {
             return;
         };
         self.sources[slot] = source;
-        let each = if self.offload { self.run_length(slot).unwrap_or(filled) } else { filled };
+        let each = if self.offload { self.train_length(slot).unwrap_or(filled) } else { filled };
         let mut offset = 0;
         loop {
             let length = each.min(filled - offset);
@@ -211,8 +211,8 @@ impl Ring {
         }
     }
 
-    /// The length of the datagrams in a buffer, if the host put a run of them there.
-    fn run_length(&self, slot: usize) -> Option<u32> {
+    /// The length of the datagrams in a buffer, if the host put a train of them there.
+    fn train_length(&self, slot: usize) -> Option<u32> {
         let given = self.headers.get(slot).msg_hdr.msg_controllen;
         let control = &self.controls.get(slot).0;
         let word = |at: usize| {

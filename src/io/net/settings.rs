@@ -20,7 +20,7 @@ pub enum Transport {
     Multicast(MulticastSettings),
 }
 
-/// Whether runs of datagrams are handed over in one call.
+/// Whether trains of datagrams are handed over in one call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Gso {
     /// Where the host can do so.
@@ -49,7 +49,7 @@ pub struct UdpSettings {
     pub socket_buffer_bytes: usize,
     /// Let the host poll the network card this long in a receive call, in microseconds; 0 does not.
     pub busy_poll_us: u32,
-    /// Runs of datagrams in one call, out and in.
+    /// Trains of datagrams in one call, out and in.
     pub gso: Gso,
     /// Faults to bring in, for tests and demonstrations.
     pub faults: Option<FaultSettings>,

@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use self::encryption::Protection;
 use self::shared_memory::SharedMemory;
-use super::batch::{self, Batcher, Run};
+use super::batch::{self, Batcher, Train};
 use super::cipher::OVERHEAD_BYTES;
 use super::error::{NetworkError, SocketOwner};
 use super::faults::{Arrivals, FaultCounters, FaultLayer};
@@ -51,7 +51,7 @@ pub struct NetworkCounters {
     pub send_failures: u64,
     /// Datagrams to a node that is no member, or to an address to which nothing can be sent: dropped.
     pub send_nowhere: u64,
-    /// Runs that the host or the path refused, and that went out one by one.
+    /// Trains that the host or the path refused, and that went out one by one.
     pub offload_refused: u64,
     /// Datagrams received, before faults.
     pub datagrams_received: u64,
@@ -274,7 +274,7 @@ impl UdpNetwork {
         socket_option::get(&self.sockets.unicast.socket, level, name)
     }
 
-    /// Whether runs of datagrams go out in one call.
+    /// Whether trains of datagrams go out in one call.
     #[must_use]
     pub fn offloads(&self) -> bool {
         self.sockets.batcher.offload()
@@ -501,24 +501,24 @@ impl Sockets {
         let mut rest = bytes;
         loop {
             let offset = (bytes.len() - rest.len()) as u64;
-            let run = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
+            let train = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
                 let keys = (&mut *guard, cipher);
-                self.batcher.next_encrypted_run(keys, header, prefix, each, &mut rest, offset)
+                self.batcher.next_encrypted_train(keys, header, prefix, each, &mut rest, offset)
             } else {
-                self.batcher.next_run(guard, header, prefix, each, &mut rest, offset)
+                self.batcher.next_train(guard, header, prefix, each, &mut rest, offset)
             };
             match to {
-                Recipients::Group => self.send_to_group(&run),
+                Recipients::Group => self.send_to_group(&train),
                 Recipients::Destination(Destination::Members) => {
                     for index in 0..self.members.len() {
                         if Some(self.members[index].0) != self.node {
-                            self.send_to_member(index, &run);
+                            self.send_to_member(index, &train);
                         }
                     }
                 }
-                Recipients::Destination(Destination::Node(node)) => self.send_to_node(node, &run),
-                Recipients::Nodes(nodes) => nodes.iter().for_each(|n| self.send_to_node(*n, &run)),
-                Recipients::Destination(Destination::Address(to)) => self.send_to_client(to, &run),
+                Recipients::Destination(Destination::Node(node)) => self.send_to_node(node, &train),
+                Recipients::Nodes(nodes) => nodes.iter().for_each(|n| self.send_to_node(*n, &train)),
+                Recipients::Destination(Destination::Address(to)) => self.send_to_client(to, &train),
             }
             if rest.is_empty() {
                 return;
@@ -526,36 +526,36 @@ impl Sockets {
         }
     }
 
-    fn send_to_group(&mut self, run: &Run<'_>) {
+    fn send_to_group(&mut self, train: &Train<'_>) {
         match &self.group {
             Some(group) => {
-                self.batcher.transmit(&self.unicast.socket, group, run, &mut self.counters);
+                self.batcher.transmit(&self.unicast.socket, group, train, &mut self.counters);
             }
             None => self.counters.send_nowhere += 1,
         }
     }
 
-    fn send_to_node(&mut self, node: NodeId, run: &Run<'_>) {
+    fn send_to_node(&mut self, node: NodeId, train: &Train<'_>) {
         match self.members.iter().position(|member| member.0 == node) {
-            Some(index) => self.send_to_member(index, run),
+            Some(index) => self.send_to_member(index, train),
             None => self.counters.send_nowhere += 1,
         }
     }
 
-    fn send_to_member(&mut self, index: usize, run: &Run<'_>) {
+    fn send_to_member(&mut self, index: usize, train: &Train<'_>) {
         let (node, address) = &self.members[index];
         let socket = self.to_members.socket(node.0.into(), &self.unicast.socket);
-        self.batcher.transmit(socket, address, run, &mut self.counters);
+        self.batcher.transmit(socket, address, train, &mut self.counters);
     }
 
-    fn send_to_client(&mut self, to: SocketAddr, run: &Run<'_>) {
+    fn send_to_client(&mut self, to: SocketAddr, train: &Train<'_>) {
         if to.port() == 0 || to.ip().is_unspecified() {
             self.counters.send_nowhere += 1;
             return;
         }
         let key = SendSockets::key_of(to);
         let socket = self.to_clients.socket(key, &self.unicast.socket);
-        if self.batcher.transmit(socket, &to.into(), run, &mut self.counters) {
+        if self.batcher.transmit(socket, &to.into(), train, &mut self.counters) {
             self.to_clients.move_on(key);
         }
     }

@@ -39,29 +39,29 @@ pub enum ClaimError {
     },
 }
 
-/// Commands that are appended together: see [`HotLog::append_run`].
+/// Consecutive frames that are published together: see [`HotLog::append_burst`].
 #[derive(Debug)]
-pub struct Run<'a> {
+pub struct Burst<'a> {
     /// The rest of the segment, from `tail`.
     room: &'a mut [u8],
     tail: Predecessor,
     timestamp: Timestamp,
-    /// No frame of the run starts at or after this position, which the index must record.
+    /// No frame of the burst starts at or after this position, which the index must record.
     step_at: Position,
     payload_bytes_max: usize,
-    /// The length of the first frame, which is stored last. 0 while the run is empty.
+    /// The length of the first frame, which is stored last. 0 while the burst is empty.
     first: u32,
 }
 
-impl Run<'_> {
+impl Burst<'_> {
     /// Appends a command or batch whose payload `fill` writes. Returns false, and appends nothing,
-    /// if it must start another run.
+    /// if it must start another burst.
     #[inline(always)]
     pub fn push(&mut self, kind: Kind, payload_bytes: usize, fill: impl FnOnce(&mut [u8])) -> bool {
         self.push_packed(kind, 0, payload_bytes, fill)
     }
 
-    /// As [`Run::push`], for a [packed](crate::frame::run) frame with `further` commands after the first.
+    /// As [`Burst::push`], for a [packed](crate::frame::run) frame with `further` commands after the first.
     #[inline(always)]
     pub(crate) fn push_packed(
         &mut self,
@@ -126,6 +126,16 @@ fn write_header(frame: &mut [u8], header: &FrameHeader, before: Predecessor) -> 
 }
 
 impl<M: SegmentMemory> HotLog<M> {
+    #[doc(hidden)] // the released form of `append_burst`
+    pub fn append_run(
+        &mut self,
+        stamp: (Term, Timestamp),
+        first_bytes: usize,
+        write: impl FnOnce(&mut Burst<'_>),
+    ) -> Result<(), ClaimError> {
+        self.append_burst(stamp.0, stamp.1, first_bytes, write)
+    }
+
     /// Appends the commands that `write` pushes, and publishes them with one store: after a crash
     /// the log has all of them or none. The first push always succeeds if its payload has
     /// `first_bytes`, and `write` must make it.
@@ -133,11 +143,12 @@ impl<M: SegmentMemory> HotLog<M> {
     /// # Errors
     /// The first payload does not fit; nothing has changed.
     #[inline(always)]
-    pub fn append_run(
+    pub fn append_burst(
         &mut self,
-        (term, timestamp): (Term, Timestamp),
+        term: Term,
+        timestamp: Timestamp,
         first_bytes: usize,
-        write: impl FnOnce(&mut Run<'_>),
+        write: impl FnOnce(&mut Burst<'_>),
     ) -> Result<(), ClaimError> {
         assert!(term >= self.tail.term);
         if self.claimed.is_some() {
@@ -155,10 +166,10 @@ impl<M: SegmentMemory> HotLog<M> {
         let (offset, payload_bytes_max) = (self.offset(tail.position), self.payload_bytes_max);
         let memory = &mut self.slot().memory;
         let room = memory.bytes_mut(offset, room_end.since(tail.position) as usize);
-        let mut run = Run { room, tail, timestamp, step_at, payload_bytes_max, first: 0 };
-        write(&mut run);
-        let Run { tail, first, .. } = run;
-        assert!(first != 0, "a run has a frame");
+        let mut burst = Burst { room, tail, timestamp, step_at, payload_bytes_max, first: 0 };
+        write(&mut burst);
+        let Burst { tail, first, .. } = burst;
+        assert!(first != 0, "a burst has a frame");
         memory.publish_run(offset, first, tail.position.since(start));
         self.advance(tail);
         Ok(())

@@ -5,14 +5,14 @@
 //! the chain replaces the consistency check of `AppendEntries` (Raft §5.3).
 //!
 //! A frame becomes visible when its *publish word*, the length in its first four bytes, is stored.
-//! Both roles publish a *run* of consecutive frames at a time.
+//! Both roles publish a *burst* of consecutive frames at a time.
 //!
 //! # Invariants
 //!
 //! * There is one writer.
 //! * Every frame below the tail continues the checksum chain, and terms never decrease.
-//! * The publish word of a run's first frame is stored last, and the word after the run is 0. A scan
-//!   after a crash therefore stops exactly at the end of a run.
+//! * The publish word of a burst's first frame is stored last, and the word after the burst is 0. A scan
+//!   after a crash therefore stops exactly at the end of a burst.
 //! * Nothing here allocates after construction, blocks, or reads a clock.
 
 mod append;
@@ -29,7 +29,9 @@ use core::fmt;
 
 use zerocopy::FromBytes;
 
-pub use append::{Appended, ClaimError, Run};
+#[doc(hidden)]
+pub use append::Burst as Run;
+pub use append::{Appended, Burst, ClaimError};
 pub use change::{AddError, AddRefusal, CutError};
 pub use read::{Chunk, Frames};
 pub use receive::{BadFrame, Refusal, Verification};

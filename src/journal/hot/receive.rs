@@ -107,7 +107,7 @@ impl<M: SegmentMemory> HotLog<M> {
         while done.frames < frames_max && self.tail.position < received.0 {
             match self.next_frame(received.0, highest_term) {
                 Ok(Some(first)) => {
-                    done.frames += self.accept_run(&first, received.0, frames_max - done.frames);
+                    done.frames += self.accept_burst(&first, received.0, frames_max - done.frames);
                 }
                 Ok(None) => break,
                 Err(Refusal::Frame(FrameError::Short { needed })) => {
@@ -184,9 +184,9 @@ impl<M: SegmentMemory> HotLog<M> {
     }
 
     /// Accepts the verified frame `first` and the valid frames after it, up to one that must start
-    /// another run. One store publishes them, after the publish word that follows the run has been
+    /// another burst. One store publishes them, after the publish word that follows the burst has been
     /// moved to `frontier`. Returns their number, at most `frames_max`.
-    fn accept_run(&mut self, first: &FrameHeader, received: Position, frames_max: usize) -> usize {
+    fn accept_burst(&mut self, first: &FrameHeader, received: Position, frames_max: usize) -> usize {
         let offset = self.offset(self.tail.position);
         if first.kind == Kind::Padding as u8 {
             self.clear_padding_body();

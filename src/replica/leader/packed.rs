@@ -120,9 +120,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             client_sequence: start.into(),
             received_through: request.received_through,
         };
-        let (before, stamp) = (self.log.tail(), (self.fence.term, self.cluster_time(now)));
+        let (before, time) = (self.log.tail(), self.cluster_time(now));
         let length = COMMAND_PREFIX_BYTES + body.len();
-        let appended = self.log.append_run(stamp, length, |frames| {
+        let appended = self.log.append_burst(self.fence.term, time, length, |frames| {
             frames.push_packed(Kind::Command, (count - 1) as u8, length, |payload| {
                 let (front, rest) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
                 front.copy_from_slice(prefix.as_bytes());
@@ -150,9 +150,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let first_bytes = COMMAND_PREFIX_BYTES + commands.clone().next().map_or(0, <[u8]>::len);
         let session = self.clients.ingress[lane.0 as usize].session.0.into();
         let received_through = request.received_through;
-        let (before, stamp) = (self.log.tail(), (self.fence.term, self.cluster_time(now)));
+        let (before, time) = (self.log.tail(), self.cluster_time(now));
         let mut next = start;
-        let appended = self.log.append_run(stamp, first_bytes, |frames| {
+        let appended = self.log.append_burst(self.fence.term, time, first_bytes, |frames| {
             for command in commands.take(room as usize) {
                 let prefix =
                     CommandPrefix { session, client_sequence: next.into(), received_through };

@@ -1,8 +1,8 @@
 //! The leader takes requests from the client channels (*lanes*) and appends their commands to the log.
 //!
-//! A channel's consecutive commands form a run. The session, the quorum and the space are checked once
-//! for the run, the log publishes it with one store, and the channel's window moves once. A single
-//! command is a run of one. Each gets a frame, unless the client has packed them: see `packed.rs`.
+//! A channel's consecutive commands form a burst. The session, the quorum and the space are checked once
+//! for the burst, the log publishes it with one store, and the channel's window moves once. A single
+//! command is a burst of one. Each gets a frame, unless the client has packed them: see `packed.rs`.
 //!
 //! # Invariants
 //!
@@ -26,8 +26,8 @@ use crate::stream::channel::table::LaneIndex;
 use crate::stream::transport::network::Network;
 use crate::types::ClientSequence;
 
-/// A duty cycle starts no further run after this many runs, requests or bytes of log.
-const RUNS_MAX: usize = 256;
+/// A duty cycle starts no further burst after this many bursts, requests or bytes of log.
+const BURSTS_MAX: usize = 256;
 const REQUESTS_MAX: usize = 1024;
 const BYTES_MAX: u64 = 256 * 1024;
 
@@ -35,7 +35,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes requests from the ready channels in turn. Returns their number.
     pub(in crate::replica) fn take_requests(&mut self, now: Now) -> usize {
         let (mut requests, start) = (0, self.log.tail().position);
-        for _ in 0..RUNS_MAX {
+        for _ in 0..BURSTS_MAX {
             if self.event_room() == 0 {
                 break;
             }
@@ -56,7 +56,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         requests
     }
 
-    /// Takes the request at the front of a channel, and the rest of its run. Returns the number of
+    /// Takes the request at the front of a channel, and the rest of its burst. Returns the number of
     /// requests, or `None` if there is no room for the request or its answer now.
     #[inline(never)]
     fn take_front(&mut self, now: Now, lane: LaneIndex) -> Option<usize> {
@@ -109,10 +109,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         opened && known.is_some_and(|info| received_through > ingress.appended.max(info.last).0)
     }
 
-    /// Appends the run that starts with `first`, or drops or refuses that one command.
+    /// Appends the burst that starts with `first`, or drops or refuses that one command.
     fn take_commands(&mut self, now: Now, lane: LaneIndex, first: &RequestHeader) -> Option<usize> {
         let appended =
-            self.admit(now, lane, first).and_then(|room| self.append_run(now, lane, first, room));
+            self.admit(now, lane, first).and_then(|room| self.append_commands(now, lane, first, room));
         appended.map_or_else(|why| self.drop_request(now, lane, first, why), Some)
     }
 
@@ -135,7 +135,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         Some(1)
     }
 
-    /// Decides whether a run may start with `first`. Returns how many commands it may have.
+    /// Decides whether a burst may start with `first`. Returns how many commands it may have.
     #[inline(always)]
     pub(super) fn admit(
         &mut self,
@@ -185,7 +185,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the admitted command `first`, and the following ones that need no decision of their
     /// own, up to `room` in all. Returns their number.
     #[inline(never)]
-    fn append_run(
+    fn append_commands(
         &mut self,
         now: Now,
         lane: LaneIndex,
@@ -193,15 +193,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         room: u64,
     ) -> Result<usize, NotAppended> {
         let room = room.min(self.event_room());
-        // An entry whose latency is sampled ends its run.
+        // An entry whose latency is sampled ends its burst.
         let room = room.min(self.stages.until_next(self.log.tail().sequence) as u64);
         let session = U64::new(self.clients.ingress[lane.0 as usize].session.0);
         let (start, longest) = (first.client_sequence.get(), self.settings.command_bytes_max);
         let (mut next, end, mut bytes) = (start, start + room, 0);
-        let stamp = (self.fence.term, self.cluster_time(now));
+        let time = self.cluster_time(now);
         let messages = self.clients.lanes.messages(lane);
         let first_bytes = COMMAND_PREFIX_BYTES + payload_bytes(first);
-        let appended = self.log.append_run(stamp, first_bytes, |run| {
+        let appended = self.log.append_burst(self.fence.term, time, first_bytes, |burst| {
             for message in messages {
                 let (span, length) = (message.span(), message.payload.len());
                 let RequestHeader { kind, client_sequence, received_through, .. } =
@@ -221,7 +221,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     message.payload.copy_to(command);
                 };
                 if !(follows || next == start)
-                    || !run.push(kind, COMMAND_PREFIX_BYTES + length, write)
+                    || !burst.push(kind, COMMAND_PREFIX_BYTES + length, write)
                 {
                     break;
                 }
@@ -236,7 +236,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.joined(now);
         self.clients.ingress[lane.0 as usize].appended = ClientSequence(next - 1);
-        self.clients.lanes.consume_run(now.at, lane, bytes);
+        self.clients.lanes.consume_burst(now.at, lane, bytes);
         Ok((next - start) as usize)
     }
 

@@ -194,7 +194,7 @@ impl LaneIn {
     }
     /// Consumes the first message, which must be complete.
     pub fn consume(&mut self, pool: &mut Pool, received: Position) {
-        self.consume_run(pool, received, self.front_span());
+        self.consume_burst(pool, received, self.front_span());
     }
     /// The span of the message at the front, whose length has arrived.
     pub(crate) fn front_span(&self) -> u64 {
@@ -203,7 +203,7 @@ impl LaneIn {
     }
     /// Consumes several messages. `bytes` is the sum of their spans.
     #[inline]
-    pub(crate) fn consume_run(&mut self, pool: &mut Pool, received: Position, bytes: u64) {
+    pub(crate) fn consume_burst(&mut self, pool: &mut Pool, received: Position, bytes: u64) {
         let end = self.consumed.plus(bytes);
         assert!(end <= received, "only whole messages are taken");
         (self.consumed, self.front) = (end, None);
@@ -498,7 +498,7 @@ mod tests {
             prop_assert_eq!(cut_short.count(), sizes.len() - 1);
             let half = sizes.len() / 2;
             let bytes = lane_in.messages(&pool, end).take(half).map(|message| message.span()).sum();
-            lane_in.consume_run(&mut pool, end, bytes);
+            lane_in.consume_burst(&mut pool, end, bytes);
             for (number, &size) in sizes.iter().enumerate().skip(half) {
                 let message = lane_in.message(&pool, end).expect("good").expect("whole");
                 prop_assert_eq!(message.answer().client_sequence().0, number as u64);

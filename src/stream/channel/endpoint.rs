@@ -310,7 +310,7 @@ impl LaneEnd {
     }
     /// Consumes the first message, which must be complete.
     pub fn consume(&mut self, now: Nanos, pool: &mut Pool) {
-        self.consume_run(now, pool, self.input.front_span());
+        self.consume_burst(now, pool, self.input.front_span());
     }
     /// Iterates over the complete messages, in order.
     #[inline(always)]
@@ -318,8 +318,8 @@ impl LaneEnd {
         self.input.messages(pool, self.receiver.received().position())
     }
     /// Consumes several messages. `bytes` is the sum of their spans.
-    pub(crate) fn consume_run(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
-        self.input.consume_run(pool, self.receiver.received().position(), bytes);
+    pub(crate) fn consume_burst(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
+        self.input.consume_burst(pool, self.receiver.received().position(), bytes);
         self.move_window(now, pool);
     }
 

@@ -367,8 +367,8 @@ impl NodeLanes {
         self.lane(lane).end.messages(&self.input_pool)
     }
     /// Consumes several messages of a channel. `bytes` is the sum of their spans.
-    pub(crate) fn consume_run(&mut self, now: Nanos, lane: LaneIndex, bytes: u64) {
-        self.lanes[lane.0 as usize].end.consume_run(now, &mut self.input_pool, bytes);
+    pub(crate) fn consume_burst(&mut self, now: Nanos, lane: LaneIndex, bytes: u64) {
+        self.lanes[lane.0 as usize].end.consume_burst(now, &mut self.input_pool, bytes);
         self.after_consume(now, lane);
     }
     #[inline]

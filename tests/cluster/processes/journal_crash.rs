@@ -171,7 +171,7 @@ fn write_until_killed(directory: &Path) -> ! {
 fn abort_in_run(log: &mut HotLog<MappedMemory>) {
     let left = SEGMENT - log.tail().position.0 % SEGMENT;
     if left >= 1024 && log.room_for(32) {
-        let _ = log.append_run((Term(1), Timestamp(1)), 32, |run| {
+        let _ = log.append_burst(Term(1), Timestamp(1), 32, |run| {
             for _ in 0..3 {
                 run.push(Kind::Command, 32, |payload| payload.fill(0xEE));
             }
@@ -216,7 +216,7 @@ fn core_turn(
     let fill = log.tail().sequence.0 as u8 | 1;
     // If no segment is ready, the next turn tries again.
     let _ = log.append(Kind::Command, Term(1), Timestamp(1), &[&[fill; 2500]]);
-    let _ = log.append_run((Term(1), Timestamp(1)), 0, |run| {
+    let _ = log.append_burst(Term(1), Timestamp(1), 0, |run| {
         for size in [0, 40, 1000, 7] {
             run.push(Kind::Command, size, |payload| payload.fill(fill));
         }

@@ -132,7 +132,7 @@ impl NodeLanes {
             self.attend(now, gateway);
             return None;
         }
-        channel.end.consume_run(now, &mut self.input_pool, taken);
+        channel.end.consume_burst(now, &mut self.input_pool, taken);
         let Some((header, envelope)) = found else { return Some(Unpacked::Nothing) };
         let payload = HEADER_BYTES..header.length.get() as usize;
         let Some((session, tag)) = envelope else {

@@ -27,7 +27,7 @@ fn sample() -> Vec<u8> {
             }
             payload.extend(command.bytes());
         }
-        let appended = log.append_run((Term(1), Timestamp(first)), payload.len(), |frames| {
+        let appended = log.append_burst(Term(1), Timestamp(first), payload.len(), |frames| {
             let fill = |room: &mut [u8]| room.copy_from_slice(&payload);
             frames.push_packed(Kind::Command, (count - 1) as u8, payload.len(), fill);
         });
