@@ -22,6 +22,7 @@ mod durability;
 mod members;
 mod outlet;
 mod repair;
+mod role;
 mod stages;
 mod wake;
 
@@ -37,6 +38,7 @@ pub use counters::{
     SharedWords, StageWords, Table, ThreadOf, ThreadWords,
 };
 pub use repair::{RepairOrder, RepairReport};
+pub use role::CoreRole;
 pub use stages::{EntryStages, STAGES_TABLE, Stage};
 pub use wake::{CoreWakers, NoWake, Wake};
 

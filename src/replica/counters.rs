@@ -3,6 +3,7 @@
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
 use super::core::{Core, Now, Work};
+use crate::link::CoreRole;
 use crate::journal::SegmentMemory;
 use crate::service::Service;
 use crate::stream::DataOutcome;
@@ -175,15 +176,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let words = self.shared.words();
         words.generation.store(self.fence.generation.to_u64(), Relaxed);
         words.term.store(u64::from(self.fence.term.0), Relaxed);
-        words.leader.store(self.leader().map_or(0, |node| u64::from(node.0) + 1), Relaxed);
         let role = match &self.work {
-            Work::Idle | Work::Puller(_) | Work::Halted => 0,
-            Work::Follower(_) => 1,
-            Work::Leader(leading) if leading.over => 0,
-            Work::Leader(_) => 2,
+            Work::Idle | Work::Puller(_) | Work::Halted => CoreRole::Idle,
+            Work::Follower(_) => CoreRole::Follower,
+            Work::Leader(leading) if leading.over => CoreRole::Idle,
+            Work::Leader(_) => CoreRole::Leader,
         };
-        words.role.store(role, Relaxed);
-        self.list_followers(role == 2);
+        words.set_role(role, self.leader());
+        self.list_followers(role == CoreRole::Leader);
     }
 
     /// Resets the follower table: a leader lists its peers without progress, and other roles list none.

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 
 use quorate::cli::failure::{Failure, Outcome};
+use quorate::link::CoreRole;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, Tier};
 use quorate::journal::segment::header::Content;
@@ -108,9 +109,9 @@ fn live_fields(reader: &LogReader) -> Fields {
     let Some(shared) = reader.shared() else { return Vec::new() };
     let words: Map<_, _> =
         shared.words().map(|(name, value)| (name.to_owned(), json!(value))).collect();
-    let role = match words.get("role").and_then(Value::as_u64) {
-        Some(1) => "follower",
-        Some(2) => "leader",
+    let role = match words.get("role").and_then(Value::as_u64).map(CoreRole::from_counter) {
+        Some(CoreRole::Follower) => "follower",
+        Some(CoreRole::Leader) => "leader",
         _ => "none",
     };
     vec![

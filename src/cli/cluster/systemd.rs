@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
+use quorate::link::CoreRole;
 use quorate::io::clock::HostClock;
 use quorate::link::{Shared, SharedWords};
 use quorate::runtime::Node;
@@ -99,10 +100,10 @@ fn judge(words: &SharedWords) -> (bool, &'static str) {
     if core_problem(words, now).is_some() || now.0.saturating_sub(control_at) >= STALL_NS {
         return (false, "stalled");
     }
-    let status = match words.role.load(Ordering::Relaxed) {
-        1 => "follower",
-        2 => "leader",
-        _ => "waiting for a leader",
+    let status = match words.role() {
+        CoreRole::Follower => "follower",
+        CoreRole::Leader => "leader",
+        CoreRole::Idle => "waiting for a leader",
     };
     (true, status)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::limits::LANE_PIECE_BYTES;
 use crate::link::{MatchQuestion, MatchReply, Purpose, SharedWords, SnapshotPiece};
-use crate::types::{Commit, Generation, Leadership, Position, Term};
+use crate::types::{Commit, Leadership, Position};
 
 /// A catch-up request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -103,13 +103,10 @@ impl Source {
     /// Samples the shared counters.
     #[must_use]
     pub fn of(words: &SharedWords) -> Self {
-        /// The value of the shared `role` counter on a leader.
-        const LEADS: u64 = 2;
         // Read the leadership first: a core gives up its role before it enters another leadership.
-        let generation = Generation::from_u64(words.generation.load(Acquire));
-        let leadership = Leadership { generation, term: Term(words.term.load(Acquire) as u32) };
+        let leadership = words.leadership();
         Self {
-            leads: (words.role.load(Acquire) == LEADS).then_some(leadership),
+            leads: words.leads().then_some(leadership),
             committed: Commit(Position(words.commit.load(Acquire))),
             durable: Position(words.durable.load(Acquire)),
         }

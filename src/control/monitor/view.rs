@@ -6,9 +6,6 @@ use crate::control::election::Election;
 use crate::link::SharedWords;
 use crate::types::{Nanos, NodeId};
 
-/// The counter `role` of a leader.
-const LEADER: u64 = 2;
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct View {
     quorum: bool,
@@ -29,11 +26,10 @@ impl View {
         words: &SharedWords,
         election: &Election,
     ) {
-        let leads = words.role.load(Relaxed) == LEADER;
+        let leads = words.leads();
         let quorum = if leads { words.quorum.load(Relaxed) != 0 } else { election.hears(now) };
         // A follower's core still names a leader that has fallen silent.
-        let leader = words.leader.load(Relaxed).checked_sub(1).filter(|_| quorum || leads);
-        let leader = leader.map(|leader| NodeId(leader as u16));
+        let leader = words.leader().filter(|_| quorum || leads);
         let view = Self { quorum, leader, term: words.term.load(Relaxed), since: self.since };
         if view != *self {
             *self = Self { since: now, ..view };

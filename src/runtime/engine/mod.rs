@@ -34,6 +34,7 @@ use super::node::start::application::Application;
 use super::node::start::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
 use super::telemetry::event_sink::NodeEvent;
+use crate::link::CoreRole;
 use crate::control::event::Event;
 use crate::journal::recovery::AcceptedLoss;
 use crate::link::{Inlet, SharedWords, outlet};
@@ -555,15 +556,12 @@ impl EngineStatus {
         let (applied, commit) = (position(&words.applied), position(&words.commit));
         let (durable, tail) = (position(&words.durable), position(&words.verified));
         Self {
-            role: match words.role.load(Ordering::Relaxed) {
-                1 => Some(Role::Follower),
-                2 => Some(Role::Leader),
-                _ => None,
+            role: match words.role() {
+CoreRole::Follower => Some(Role::Follower),
+CoreRole::Leader => Some(Role::Leader),
+CoreRole::Idle => None,
             },
-            leader: match words.leader.load(Ordering::Relaxed) {
-                0 => None,
-                node => Some(NodeId((node - 1) as u16)),
-            },
+            leader: words.leader(),
             leadership: leadership(words),
             quorum: words.quorum.load(Ordering::Relaxed) != 0,
             applied_sequence: Sequence(words.applied_sequence.load(Ordering::Relaxed)),

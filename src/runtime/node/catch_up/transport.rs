@@ -25,6 +25,7 @@ use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
+use crate::link::CoreRole;
 use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
 use crate::control::lane::{
     Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, SnapshotRequest, Source,
@@ -225,7 +226,7 @@ impl<D: Disk> CatchUpTransport<D> {
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
             // A node that neither leads nor follows may be what an election waits for.
-            let has_role = self.shared.words().role.load(Ordering::Relaxed) != 0;
+            let has_role = self.shared.words().role() != CoreRole::Idle;
             background::enter_if(has_role && self.pace.leaves_time());
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             for event in &polled {

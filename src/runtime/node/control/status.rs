@@ -6,6 +6,7 @@ use super::cluster::{service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
+use crate::link::CoreRole;
 use crate::control::message;
 use crate::control::monitor::histories::Apart;
 use crate::frame::members::ListedMember;
@@ -25,12 +26,12 @@ impl ControlThread {
         let words = self.shared.words();
         let load = |word: &AtomicU64| word.load(Ordering::Relaxed);
         let diverged = self.divergence();
-        let role = match load(&words.role) {
+        let role = match words.role() {
             // A diverged node hears the leader, but replicates nothing.
             _ if diverged.is_some() => Role::None,
-            1 => Role::Follower,
-            2 => Role::Leader,
-            _ => Role::None,
+            CoreRole::Follower => Role::Follower,
+            CoreRole::Leader => Role::Leader,
+            CoreRole::Idle => Role::None,
         };
         let mut identity = self.monitor.identity.clone();
         let member_transports =

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use super::start::settings::node_settings;
 use super::threads::group_delay;
+use crate::link::CoreRole;
 use crate::control::constants::Constant;
 use crate::control::election::tests::rig;
 use crate::journal::rig::Rig;
@@ -154,8 +155,8 @@ fn delays(rung: &str, delay_us: &str) -> [u64; 2] {
     let settings = settings(0, &addresses(3), &set);
     let words = SharedWords::default();
     words.durability.store(settings.group.durability.value(), Relaxed);
-    [2, 1].map(|role| {
-        words.role.store(role, Relaxed);
+    [CoreRole::Leader, CoreRole::Follower].map(|role| {
+        words.set_role(role, None);
         group_delay(&words, settings.sync.group_delay_ns)
     })
 }

@@ -45,8 +45,6 @@ const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
 const BULK_BYTES: u64 = 32 * 1024;
 /// But with more than this it does not keep up: neither it nor the keeper gives way.
 const BACKLOG_BYTES: u64 = 8 * 1024 * 1024;
-/// The shared word `role` of a leader.
-const ROLE_LEADER: u64 = 2;
 /// How often the keeper looks by itself what the core gave back, ns.
 const KEEPER_SLEEP_NS: u64 = 2 * Nanos::MILLISECOND;
 /// After so many looks in vain it sleeps until the log or the disk reaches another segment, or for so long, ns.
@@ -312,8 +310,7 @@ impl SyncThread {
 /// What this node's acknowledgement says in its present role.
 fn rung(words: &SharedWords) -> Option<Rung> {
     let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
-    let leads = words.role.load(Ordering::Relaxed) == ROLE_LEADER;
-    durability.map(|of| if leads { of.leader } else { of.follower })
+    durability.map(|of| if words.leads() { of.leader } else { of.follower })
 }
 
 fn unsynced_bytes(words: &SharedWords) -> u64 {
@@ -428,6 +425,7 @@ pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::link::CoreRole;
     use crate::io::disk::files::HostDisk;
     use crate::io::disk::test_directory::TestDirectory;
     use crate::io::wake::parking;
@@ -491,11 +489,11 @@ mod tests {
         hurry.look(&words);
         let mut after = |role| {
             gathering.0.prepare();
-            words.role.store(role, Ordering::Relaxed);
+            words.set_role(role, None);
             hurry.look(&words);
             gathering.0.sleep(core::iter::empty(), Some(0))
         };
-        assert_eq!([after(1), after(ROLE_LEADER)], [Woke::Timeout, Woke::Bell]);
+        assert_eq!([after(CoreRole::Follower), after(CoreRole::Leader)], [Woke::Timeout, Woke::Bell]);
         assert_eq!(gathering.sleep(&words, Some(Rung::Memory), 0), Woke::Mail, "it rang before");
     }
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
 use crate::control::changes::{Changes, Fate};
+use crate::link::CoreRole;
 use crate::control::cluster::feature_level::NAMES_LEVEL;
 use crate::control::controller::{Controller, Input};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
@@ -73,7 +74,7 @@ impl Membership {
             return core.channels.to_core.is_empty() && core.channels.from_lists.is_empty();
         }
         let load = |word: &AtomicU64| word.load(Ordering::Acquire);
-        self.lists_requested = load(&words.role) != 0
+        self.lists_requested = words.role() != CoreRole::Idle
             && load(&words.last_generation) == load(&words.generation)
             && load(&words.last_term) == load(&words.term);
         if self.lists_requested {
