@@ -106,7 +106,8 @@ impl Scout {
     pub(super) fn ask(
         &mut self,
         now: Nanos,
-        (end, template): (&LaneEnd, &DatagramHeader),
+        end: &LaneEnd,
+        template: &DatagramHeader,
         members: &[SocketAddr],
         network: &mut impl Network,
     ) {

@@ -579,7 +579,7 @@ impl Session {
             return self.search(now, None);
         }
         if now >= self.scout_due() {
-            self.scout.ask(now, (&self.end, &self.template), &self.settings.members, network);
+            self.scout.ask(now, &self.end, &self.template, &self.settings.members, network);
         }
         if now >= self.probe_due(owed) {
             let first = self.unanswered_probes().map_or(now, |probes| probes.first);

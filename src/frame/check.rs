@@ -155,8 +155,10 @@ pub(crate) fn check_in_place(
 #[cold]
 #[inline(never)]
 fn check_run(
-    (position, sequence): (Position, Sequence),
-    (term, chain): (Term, Chain),
+    position: Position,
+    sequence: Sequence,
+    term: Term,
+    chain: Chain,
     segment_bytes: u64,
     word: u32,
     bytes: &[u8],
@@ -195,8 +197,10 @@ fn check<const RUN: bool>(
     }
     if !RUN && header.is_run() {
         return check_run(
-            (before.position, before.sequence),
-            (before.term, before.chain),
+            before.position,
+            before.sequence,
+            before.term,
+            before.chain,
             segment_bytes,
             word,
             bytes,

@@ -78,14 +78,14 @@ pub(crate) struct UncertainTail {
 
 impl UncertainTail {
     /// The part of a log after the entry `sequence`, which ends at `end`.
-    pub(crate) fn after((sequence, end): (Sequence, Position), tail: Predecessor) -> Self {
+    pub(crate) fn after(sequence: Sequence, end: Position, tail: Predecessor) -> Self {
         let distance = |to: u64, from| u32::try_from(to.saturating_sub(from)).unwrap_or(u32::MAX);
         let entries = distance(tail.sequence.0, sequence.0).into();
         Self { entries, bytes: distance(tail.position.0, end.0).into() }
     }
 
     /// The entry before this tail, and its end, in a log whose last entry is given likewise.
-    pub(crate) fn start(self, (last, end): (Sequence, Position)) -> (Sequence, Position) {
+    pub(crate) fn start(self, last: Sequence, end: Position) -> (Sequence, Position) {
         if self.bytes.get() == u32::MAX {
             return Default::default();
         }

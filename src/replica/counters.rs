@@ -3,8 +3,8 @@
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
 use super::core::{Core, Now, Work};
-use crate::link::CoreRole;
 use crate::journal::SegmentMemory;
+use crate::link::CoreRole;
 use crate::service::Service;
 use crate::stream::DataOutcome;
 use crate::stream::channel::message::AnswerKind;

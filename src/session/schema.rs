@@ -94,12 +94,18 @@ impl RecordedSchema {
 
     /// Whether this build has rejected a command or batch that the leader's build can decode.
     #[inline(always)]
-    pub(super) fn lacks(&self, entry: (Kind, &[u8]), version: u32, rejection: Rejection) -> bool {
-        self.difference.is_some() && self.lacks_variant(entry, version, rejection)
+    pub(super) fn lacks(
+        &self,
+        kind: Kind,
+        bytes: &[u8],
+        version: u32,
+        rejection: Rejection,
+    ) -> bool {
+        self.difference.is_some() && self.lacks_variant(kind, bytes, version, rejection)
     }
 
     #[cold]
-    fn lacks_variant(&self, (kind, bytes): (Kind, &[u8]), version: u32, why: Rejection) -> bool {
+    fn lacks_variant(&self, kind: Kind, bytes: &[u8], version: u32, why: Rejection) -> bool {
         let Some(build) = self.build.filter(|_| self.is_current) else { return false };
         let lacks = |command| build.lacks(&self.json, version, command, why);
         if kind == Kind::CommandBatch {

@@ -121,8 +121,7 @@ impl Sessions {
                 )?;
                 bytes.resize(length, 0);
                 reader.read_exact(bytes)?;
-                let entry = (ClientSequence(command), Sequence(sequence));
-                replies.push(entry, 0, answer, bytes, length);
+                replies.push(ClientSequence(command), Sequence(sequence), 0, answer, bytes, length);
                 io::Result::Ok(())
             })?;
         }

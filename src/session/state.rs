@@ -800,7 +800,7 @@ impl<S: Service> State<S> {
         let (version, generation) =
             (start.service_version.get(), Generation::from_u64(start.generation.get()));
         let (entry, uncertain) = (self.stamp(), UncertainTail::read_from_bytes(rest).ok());
-        self.output.get_mut().enter_term((term, entry), start, uncertain);
+        self.output.get_mut().enter_term(term, entry, start, uncertain);
         self.raise_level(start.reserved.get().into(), generation);
         self.schema.start_term();
         if self.sequence.0 == 1

@@ -82,8 +82,8 @@ impl Logins<'_> {
         host.check_room()?;
         let (mut view, log) = if stream == StreamName::LOG {
             let log = host.open_log()?;
-            let bounds = (log.oldest(), log.oldest().max(self.applied + 1));
-            (view(self.output, stream, bounds, self.applied), Some(log))
+            let next = log.oldest().max(self.applied + 1);
+            (view(self.output, stream, log.oldest(), next, self.applied), Some(log))
         } else {
             let view = stream_view(self.output, stream, self.applied);
             (view.map_err(|error| refusal(ReadError::Io(error)))?, None)
@@ -164,17 +164,12 @@ pub(crate) fn stream_view(
     stream: StreamName,
     applied: u64,
 ) -> io::Result<View> {
-    let bounds = output.bounds(stream)?;
-    Ok(view(output, stream, bounds, applied))
+    let (oldest, next) = output.bounds(stream)?;
+    Ok(view(output, stream, oldest, next, applied))
 }
 
 /// The bounds were read first, so that the cuts and the lineage cover them.
-fn view(
-    output: &OutputReader,
-    stream: StreamName,
-    (oldest, next): (u64, u64),
-    applied: u64,
-) -> View {
+fn view(output: &OutputReader, stream: StreamName, oldest: u64, next: u64, applied: u64) -> View {
     loop {
         let (generation, cuts) = output.history(stream);
         let (lineage, published) = output.lineage();

@@ -7,13 +7,13 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 
 use quorate::cli::failure::{Failure, Outcome};
-use quorate::link::CoreRole;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, Tier};
 use quorate::journal::segment::header::Content;
 use quorate::journal::state::node_state::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeState, decode_node_state,
 };
+use quorate::link::CoreRole;
 use quorate::types::Generation;
 
 use crate::args::Source;

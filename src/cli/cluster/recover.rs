@@ -150,13 +150,15 @@ pub(super) fn confirm(
     node_name: &str,
     plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<bool, Failure> {
-    ask_operator((args.yes, args.json), ("node", node_name), plan)
+    ask_operator(args.yes, args.json, "node", node_name, plan)
 }
 
 /// As [`confirm`], with the name of any `kind` of thing.
 pub(super) fn ask_operator(
-    (yes, json): (bool, bool),
-    (kind, name): (&str, &str),
+    yes: bool,
+    json: bool,
+    kind: &str,
+    name: &str,
     plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<bool, Failure> {
     if !json {

@@ -161,7 +161,7 @@ impl Caller<'_> {
         site: &str,
         plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<bool, Failure> {
-        self.deadline.excluding(|| ask_operator((yes, self.json), ("site", site), plan))
+        self.deadline.excluding(|| ask_operator(yes, self.json, "site", site, plan))
     }
 
     fn switch(&self, target: SiteName) -> Result<(), Failure> {

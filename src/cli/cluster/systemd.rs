@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
-use quorate::link::CoreRole;
 use quorate::io::clock::HostClock;
+use quorate::link::CoreRole;
 use quorate::link::{Shared, SharedWords};
 use quorate::runtime::Node;
 use quorate::runtime::liveness::{STALL_NS, core_problem};

@@ -108,7 +108,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         published: &|at| published(folder.disk(), &settings, at),
     };
     let taken =
-        take_with(&from, folder.disk(), (&extent, &context), &mut limit, &mut args.pace.pace());
+        take_with(&from, folder.disk(), &extent, &context, &mut limit, &mut args.pace.pace());
     let mut taken = taken.map_err(|error| match error {
         BackupError::Nothing => Failure::refused(error),
         _ => Failure::failed(error),

@@ -171,7 +171,7 @@ pub(crate) fn run(
             one(&LocationRequest::new(Act::Update, module, ""), within)
         }
         ModuleCommand::Expire { system, within } => {
-            all(caller, ("system", system), Act::Expire, within)
+            all(caller, "system", system, Act::Expire, within)
         }
         ModuleCommand::Start { system, within } => caller.run_system(system, true, within.time()),
         ModuleCommand::Stop { system, within } => caller.run_system(system, false, within.time()),
@@ -188,7 +188,8 @@ pub(crate) fn run(
 /// The same of each module of a system or a location.
 fn all(
     caller: &LocationCaller,
-    (kind, id): (&str, &str),
+    kind: &str,
+    id: &str,
     act: Act,
     within: &Timeout,
 ) -> Result<Ends, LocationError> {
@@ -213,7 +214,7 @@ fn repository(
     if let RequestEnd::Done(commit) = told.end {
         caller.edit(("location", location), json!({"commit": commit}))?;
         if then.reload {
-            ends.extend(all(caller, ("location", location), Act::Reload, &then.within)?);
+            ends.extend(all(caller, "location", location, Act::Reload, &then.within)?);
         }
     }
     Ok(ends)

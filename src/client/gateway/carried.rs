@@ -303,7 +303,8 @@ impl Carried {
         &mut self,
         now: Nanos,
         envelope: &AnswerHeader,
-        (header, reply): (&AnswerHeader, &[u8]),
+        header: &AnswerHeader,
+        reply: &[u8],
         handler: &mut impl FnMut(Answer<'_>),
     ) {
         if !self.is_attached() || envelope.client_sequence.get() != self.protocol.id.0 {

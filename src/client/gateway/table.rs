@@ -142,7 +142,7 @@ impl Table {
                         let key = session.key;
                         waits_since =
                             session.waits_since.filter(|_| session.link == Link::Attached);
-                        session.on_answer(now, &envelope, (header, payload), &mut |answer| {
+                        session.on_answer(now, &envelope, header, payload, &mut |answer| {
                             handler(key, SessionEvent::Answer(answer));
                         });
                     });

@@ -32,7 +32,9 @@ fn bytes(
     lane: &mut Lane,
     now: Nanos,
     number: u64,
-    (at, count, end): (u64, u64, u64),
+    at: u64,
+    count: u64,
+    end: u64,
 ) -> Vec<LaneOutput> {
     let answer = LaneAnswer::Bytes {
         number,
@@ -114,11 +116,11 @@ fn a_leader_sync_takes_piece_after_piece_and_nothing_beyond_the_goal() {
     let now = Nanos(MS);
     let first: Vec<_> = (0..ahead).map(|n| (320 + n * PIECE, 320 + (n + 1) * PIECE)).collect();
     assert_eq!(asked(&stands(&mut lane, now, number, 320)), first, "a few pieces ahead");
-    assert_eq!(bytes(&mut lane, now, number - 1, (320, 64, 0)), [], "of another take-over");
+    assert_eq!(bytes(&mut lane, now, number - 1, 320, 64, 0), [], "of another take-over");
     let mut tail = 320;
     while tail < goal {
         let count = PIECE.min(goal - tail);
-        let reported = bytes(&mut lane, now, number, (tail, PIECE, goal + 9999));
+        let reported = bytes(&mut lane, now, number, tail, PIECE, goal + 9999);
         assert_eq!(given(&reported), [(tail, count)]);
         tail += count;
         let reported = stands(&mut lane, now, number, tail);
@@ -137,7 +139,7 @@ fn pieces_wait_for_the_core_in_order_and_never_more_than_were_asked_for() {
     stands(&mut lane, now, number, 0);
     let depth = LANE_MAILBOX_DEPTH as u64;
     for n in 0..depth + 2 * LANE_PIECES_MAX as u64 {
-        let reported = given(&bytes(&mut lane, now, number, (n * PIECE, PIECE, 0)));
+        let reported = given(&bytes(&mut lane, now, number, n * PIECE, PIECE, 0));
         assert_eq!(reported, if n < depth { vec![(n * PIECE, PIECE)] } else { vec![] });
     }
     let Some(Transfer { step: Step::Receiving(receiving), .. }) = &lane.pull else {
@@ -163,9 +165,9 @@ fn missing_bytes_are_requested_again_from_the_gap() {
     let now = Nanos(MS);
     stands(&mut lane, now, number, 0);
     // Only half a piece is synced. The rest is requested later, and the requests after it are dropped.
-    let reported = bytes(&mut lane, now, number, (0, PIECE / 2, 0));
+    let reported = bytes(&mut lane, now, number, 0, PIECE / 2, 0);
     assert_eq!((given(&reported), asked(&reported)), (vec![(0, PIECE / 2)], vec![]));
-    assert_eq!(bytes(&mut lane, now, number, (PIECE, PIECE, 0)), []);
+    assert_eq!(bytes(&mut lane, now, number, PIECE, PIECE, 0), []);
     let later = now.plus(RESEND_NS);
     lane.handle(later, LaneInput::Tick);
     assert_eq!(asked(&outputs(&mut lane))[0], (PIECE / 2, PIECE / 2 + PIECE));
@@ -191,11 +193,11 @@ fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     let (number, source) = match_up(&mut lane, now, CATCH_UP(), 0, 2 * PIECE);
     assert_eq!(source, NodeId(2), "not the leader, node 1");
     assert_eq!(asked(&stands(&mut lane, now, number, 0)).len(), 2, "so much it has");
-    let reported = bytes(&mut lane, now, number, (0, PIECE, 4 * PIECE));
+    let reported = bytes(&mut lane, now, number, 0, PIECE, 4 * PIECE);
     assert!(matches!(reported[0], LaneOutput::Event(Event::CatchUpStarted { .. })), "{reported:?}");
     assert_eq!(asked(&reported).len(), 2, "it has more by now");
     for n in 1..4 {
-        bytes(&mut lane, now, number, (n * PIECE, PIECE, 4 * PIECE));
+        bytes(&mut lane, now, number, n * PIECE, PIECE, 4 * PIECE);
         stands(&mut lane, now, number, n * PIECE);
     }
     let progress = lane.progress(now.plus(1000 * MS)).unwrap();
@@ -506,7 +508,7 @@ fn late_answers_after_a_break_cause_no_third_request() {
     lane.handle(Nanos(0), LaneInput::Broken(SOURCE));
     let mut now = Nanos(0);
     let mut then_asked = |piece: u64| {
-        let mut reported = bytes(&mut lane, now, number, (piece * PIECE, PIECE, 0));
+        let mut reported = bytes(&mut lane, now, number, piece * PIECE, PIECE, 0);
         now = now.plus(RESEND_NS);
         lane.handle(now, LaneInput::Tick);
         reported.extend(outputs(&mut lane));
@@ -543,7 +545,7 @@ fn full_local_log_is_not_reported_as_a_silent_source() {
     behind(&mut lane, Nanos(0), 3 * PIECE);
     let (number, from) = match_up(&mut lane, Nanos(0), CATCH_UP(), 0, 9 * PIECE);
     stands(&mut lane, Nanos(0), number, 0);
-    bytes(&mut lane, Nanos(0), number, (0, PIECE, 9 * PIECE));
+    bytes(&mut lane, Nanos(0), number, 0, PIECE, 9 * PIECE);
     lane.handle(Nanos(CATCH_UP_TIMEOUTS.stall_ns), LaneInput::Tick);
     let failed = Event::CatchUpFailed { from, why: CatchUpFailure::NoRoom };
     assert_eq!(outputs(&mut lane), [LaneOutput::Event(failed)]);

@@ -129,7 +129,8 @@ impl Skips {
     /// `is_listed`: the message comes from the member's address.
     pub(in crate::control) fn receive(
         &mut self,
-        (node, is_listed): (NodeId, bool),
+        node: NodeId,
+        is_listed: bool,
         message: SkipMessage,
         outputs: &mut Outputs,
     ) {

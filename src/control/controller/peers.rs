@@ -99,7 +99,7 @@ impl Controller {
                 return self.admit(now, from, envelope, &sender);
             }
             Datagram::Skip(node, message) => {
-                self.skips.receive((node, is_listed), message, &mut self.outputs);
+                self.skips.receive(node, is_listed, message, &mut self.outputs);
             }
             Datagram::IntakeLimit(node, limit) if is_listed => {
                 self.intake.receive(now, node, limit);

@@ -202,7 +202,7 @@ impl Controller {
             always_follower: self.overwrite.modes().always_follower,
             has_marks: self.levels.in_use() >= OUTPUT_LEVEL,
         };
-        self.recovery.plan(now, self.members.list(), (&survivor, request), random)
+        self.recovery.plan(now, self.members.list(), &survivor, request, random)
     }
 
     /// Confirms the plan with this token. The node then restarts, with an [`Order::Recover`].

@@ -134,7 +134,8 @@ impl Controller {
             cannot_write: self.disk.state() >= DiskState::Full,
             is_isolated: !self.site_progress.hears_majorities(
                 now,
-                (self.own, self.election.leads()),
+                self.own,
+                self.election.leads(),
                 self.members.list(),
             ),
             ..ProgressReport::default()

@@ -834,7 +834,7 @@ impl Election {
             }
             Message::Vote { granted, instance, standing, incarnation, least } => {
                 let ballot = granted.then_some(vote::Ballot { standing, incarnation });
-                self.on_vote(now, index, leadership, instance, (ballot, least));
+                self.on_vote(now, index, leadership, instance, ballot, least);
             }
             Message::Founded => self.on_founded(now, Target { leadership, leader: from }),
             Message::Stand => self.on_campaign_request(now, from, leadership),

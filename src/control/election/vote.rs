@@ -126,7 +126,8 @@ impl Election {
         from: usize,
         leadership: Leadership,
         instance: u64,
-        (ballot, least): (Option<Ballot>, Recency),
+        ballot: Option<Ballot>,
+        least: Recency,
     ) {
         let count_old_votes = self.has(Mutant::CountOldVotes);
         let Phase::Candidate(candidacy) = &mut self.phase else {

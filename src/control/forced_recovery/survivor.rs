@@ -82,7 +82,8 @@ impl Recovery {
         &mut self,
         now: Nanos,
         list: &MemberList,
-        (survivor, request): (&Survivor, Request),
+        survivor: &Survivor,
+        request: Request,
         random: u64,
     ) -> Result<Option<Plan>, Refusal> {
         let recent = self.poll.take().filter(|poll| now.since(poll.since) <= POLL_AGE_MAX_NS);

@@ -206,7 +206,8 @@ impl Progress {
     pub(in crate::control) fn hears_majorities(
         &self,
         now: Nanos,
-        (own, leads): (NodeId, bool),
+        own: NodeId,
+        leads: bool,
         list: &MemberList,
     ) -> bool {
         let hears_most = |nodes: Vec<NodeId>| {

@@ -203,7 +203,7 @@ fn leadership_never_moves_to_a_member_that_cannot_reach_a_majority() {
         for &node in heard {
             there.receive(rig.now, NodeId(node), report(100));
         }
-        rig.distant.0.is_isolated = !there.hears_majorities(rig.now, (NodeId(4), false), &rig.list);
+        rig.distant.0.is_isolated = !there.hears_majorities(rig.now, NodeId(4), false, &rig.list);
         assert_eq!(rig.run(&ALL, 1), steps, "{heard:?}");
     }
 }

@@ -50,6 +50,17 @@ struct SegmentControl {
     rest: [u8; 6],
 }
 
+/// The rest of a message that is being cut into datagrams.
+pub(super) struct Unsent<'a> {
+    /// Repeated in every datagram, after the header.
+    pub(super) prefix: &'a [u8],
+    /// The most of `bytes` that one datagram carries.
+    pub(super) each: usize,
+    pub(super) bytes: &'a [u8],
+    /// How many bytes came before `bytes`.
+    pub(super) offset: u64,
+}
+
 /// Datagrams that are ready to go: their numbered headers lie in the batcher, and so do their tags.
 pub(super) struct Train<'a> {
     prefix: &'a [u8],
@@ -91,21 +102,18 @@ impl Batcher {
         self.errno
     }
 
-    /// Takes the next train off `bytes`, with `each` bytes of it in a datagram; the guard numbers its headers and makes its tags.
+    /// Takes the next train from `unsent`. The guard numbers its headers and computes its MACs.
     pub(super) fn next_train<'a>(
         &mut self,
         guard: &mut Guard,
         header: &DatagramHeader,
-        prefix: &'a [u8],
-        each: usize,
-        bytes: &mut &'a [u8],
-        offset: u64,
+        unsent: &mut Unsent<'a>,
     ) -> Train<'a> {
-        let sizes = (each, guard.tag_bytes());
-        let train = self.number_train(guard, header, prefix, sizes, bytes, offset);
+        let tag_bytes = guard.tag_bytes();
+        let train = self.number_train(guard, header, unsent, tag_bytes);
         if guard.is_keyed() {
             for (n, place) in self.tags[..train.datagrams].iter_mut().enumerate() {
-                *place = guard.tag(&self.headers[n], [prefix, train.body(n)]);
+                *place = guard.tag(&self.headers[n], [train.prefix, train.body(n)]);
             }
         }
         train
@@ -115,17 +123,15 @@ impl Batcher {
     #[inline(never)]
     pub(super) fn next_encrypted_train<'a>(
         &mut self,
-        (guard, cipher): (&mut Guard, &mut Cipher),
+        guard: &mut Guard,
+        cipher: &mut Cipher,
         header: &DatagramHeader,
-        prefix: &'a [u8],
-        each: usize,
-        bytes: &mut &'a [u8],
-        offset: u64,
+        unsent: &mut Unsent<'a>,
     ) -> Train<'a> {
-        let train = self.number_train(guard, header, prefix, (each, OVERHEAD_BYTES), bytes, offset);
+        let train = self.number_train(guard, header, unsent, OVERHEAD_BYTES);
         let kind = KeyKind::of(header);
         for (n, numbered) in self.headers[..train.datagrams].iter().enumerate() {
-            let parts = [numbered.as_bytes(), prefix, train.body(n)];
+            let parts = [numbered.as_bytes(), train.prefix, train.body(n)];
             cipher.encrypt(kind, &parts, &mut self.ciphertext[train.place(n)]);
         }
         Train { encrypted: true, ..train }
@@ -136,16 +142,16 @@ impl Batcher {
         &mut self,
         guard: &mut Guard,
         header: &DatagramHeader,
-        prefix: &'a [u8],
-        (each, tag_bytes): (usize, usize),
-        bytes: &mut &'a [u8],
-        offset: u64,
+        unsent: &mut Unsent<'a>,
+        tag_bytes: usize,
     ) -> Train<'a> {
+        let Unsent { prefix, each, bytes, offset } = *unsent;
         let datagram = DATAGRAM_HEADER_BYTES + prefix.len() + each + tag_bytes;
-        let most = if self.offload { (TRAIN_BYTES_MAX / datagram).min(TRAIN_DATAGRAMS_MAX) } else { 1 };
+        let most =
+            if self.offload { (TRAIN_BYTES_MAX / datagram).min(TRAIN_DATAGRAMS_MAX) } else { 1 };
         let datagrams = bytes.len().div_ceil(each).clamp(1, most.max(1));
         let (body, rest) = bytes.split_at(bytes.len().min(datagrams * each));
-        *bytes = rest;
+        (unsent.bytes, unsent.offset) = (rest, offset + body.len() as u64);
         for (n, place) in self.headers[..datagrams].iter_mut().enumerate() {
             *place = *header;
             place.position.set(header.position.get() + offset + (n * each) as u64);
@@ -318,10 +324,10 @@ mod tests {
             let bytes: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let prefix = vec![9; prefix];
             let (mut batcher, mut guard) = (Batcher::new(header(), offload), Guard::default());
-            let (mut rest, mut position, mut counter) = (&bytes[..], 1_000, 0);
+            let mut unsent = Unsent { prefix: &prefix, each, bytes: &bytes, offset: 0 };
+            let (mut position, mut counter) = (1_000, 0);
             loop {
-                let offset = (length - rest.len()) as u64;
-                let train = batcher.next_train(&mut guard, &header(), &prefix, each, &mut rest, offset);
+                let train = batcher.next_train(&mut guard, &header(), &mut unsent);
                 prop_assert!(train.datagrams == 1 || offload);
                 prop_assert!(train.datagrams <= TRAIN_DATAGRAMS_MAX);
                 let size = DATAGRAM_HEADER_BYTES + prefix.len() + each;
@@ -342,7 +348,7 @@ mod tests {
                     let flags = if last { FLAG_PADS | FLAG_REPAIR } else { FLAG_REPAIR };
                     prop_assert_eq!(sent.flags, flags);
                 }
-                if rest.is_empty() {
+                if unsent.bytes.is_empty() {
                     break;
                 }
             }

@@ -50,7 +50,8 @@ pub(crate) fn multicast_sender(
 /// host still gets its own copy of every datagram.
 pub(crate) fn multicast_receiver(
     settings: &MulticastSettings,
-    (node, own): (NodeId, IpAddr),
+    node: NodeId,
+    own: IpAddr,
     source: IpAddr,
 ) -> io::Result<UdpSocket> {
     let interface = multicast::check(settings, SocketAddr::new(own, 0), own);

@@ -70,7 +70,10 @@ impl Ring {
         let names = Heap::new(vec![unsafe { zeroed::<libc::sockaddr_in6>() }; slots]);
         let controls = Heap::new(vec![Control([0; CONTROL_BYTES]); slots]);
         let vectors = (0..slots)
-            .map(|n| libc::iovec { iov_base: bytes.pointer(n * stride).cast(), iov_len: TRAIN_BYTES })
+            .map(|n| libc::iovec {
+                iov_base: bytes.pointer(n * stride).cast(),
+                iov_len: TRAIN_BYTES,
+            })
             .collect();
         let vectors = Heap::new(vectors);
         let headers = (0..slots)

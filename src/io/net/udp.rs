@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use self::encryption::Protection;
 use self::shared_memory::SharedMemory;
-use super::batch::{self, Batcher, Train};
+use super::batch::{self, Batcher, Train, Unsent};
 use super::cipher::OVERHEAD_BYTES;
 use super::error::{NetworkError, SocketOwner};
 use super::faults::{Arrivals, FaultCounters, FaultLayer};
@@ -366,7 +366,7 @@ impl Network for UdpNetwork {
         let spared = self.sockets.datagram_bytes.saturating_sub(datagram_bytes);
         let each = self.body_bytes(prefix.len()).saturating_sub(spared);
         assert!(each > 0, "a prefix that leaves no room for a body");
-        self.sockets.send(&mut self.guard, to, header, (prefix, bytes, each));
+        self.sockets.send(&mut self.guard, to, header, prefix, bytes, each);
     }
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.sockets.set_members(members);
@@ -484,7 +484,9 @@ impl Sockets {
         guard: &mut Guard,
         to: Recipients<'_>,
         header: &DatagramHeader,
-        (prefix, bytes, each): (&[u8], &[u8], usize),
+        prefix: &[u8],
+        bytes: &[u8],
+        each: usize,
     ) {
         let to = match to {
             Recipients::Destination(Destination::Members) if !self.optional_multicast => {
@@ -498,14 +500,12 @@ impl Sockets {
         {
             self.protection.ask(node);
         }
-        let mut rest = bytes;
+        let mut unsent = Unsent { prefix, each, bytes, offset: 0 };
         loop {
-            let offset = (bytes.len() - rest.len()) as u64;
             let train = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
-                let keys = (&mut *guard, cipher);
-                self.batcher.next_encrypted_train(keys, header, prefix, each, &mut rest, offset)
+                self.batcher.next_encrypted_train(guard, cipher, header, &mut unsent)
             } else {
-                self.batcher.next_train(guard, header, prefix, each, &mut rest, offset)
+                self.batcher.next_train(guard, header, &mut unsent)
             };
             match to {
                 Recipients::Group => self.send_to_group(&train),
@@ -517,10 +517,14 @@ impl Sockets {
                     }
                 }
                 Recipients::Destination(Destination::Node(node)) => self.send_to_node(node, &train),
-                Recipients::Nodes(nodes) => nodes.iter().for_each(|n| self.send_to_node(*n, &train)),
-                Recipients::Destination(Destination::Address(to)) => self.send_to_client(to, &train),
+                Recipients::Nodes(nodes) => {
+                    nodes.iter().for_each(|n| self.send_to_node(*n, &train))
+                }
+                Recipients::Destination(Destination::Address(to)) => {
+                    self.send_to_client(to, &train)
+                }
             }
-            if rest.is_empty() {
+            if unsent.bytes.is_empty() {
                 return;
             }
         }

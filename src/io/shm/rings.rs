@@ -137,7 +137,8 @@ impl Rings {
         &mut self,
         guard: &mut Guard,
         header: &DatagramHeader,
-        (prefix, bytes): (&[u8], &[u8]),
+        prefix: &[u8],
+        bytes: &[u8],
         counters: &mut NetworkCounters,
     ) -> Option<usize> {
         let overhead = DATAGRAM_HEADER_BYTES + prefix.len() + guard.tag_bytes();

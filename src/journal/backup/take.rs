@@ -70,7 +70,7 @@ pub fn take<S: Disk, T: Disk>(
     limit: &mut dyn FnMut() -> Option<Position>,
     pace: &mut Pace<'_>,
 ) -> Result<Taken, BackupError> {
-    take_with(from, to, (taking, &Context { description: None, published: &|_| None }), limit, pace)
+    take_with(from, to, taking, &Context { description: None, published: &|_| None }, limit, pace)
 }
 
 /// What only a node's program knows.
@@ -86,7 +86,8 @@ pub(crate) struct Context<'a> {
 pub(crate) fn take_with<S: Disk, T: Disk>(
     from: &S,
     to: &T,
-    (taking, context): (&Taking, &Context<'_>),
+    taking: &Taking,
+    context: &Context<'_>,
     limit: &mut dyn FnMut() -> Option<Position>,
     pace: &mut Pace<'_>,
 ) -> Result<Taken, BackupError> {
@@ -186,7 +187,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             let name = snapshot_name(position);
             manifest.files.push(self.summed(&name)?);
         }
-        let output = back_up((self.from, self.to), (group, manifest.end.position), self.pace);
+        let output = back_up(self.from, self.to, group, manifest.end.position, self.pace);
         let mut output = output.map_err(failed("copying", "the output files"))?;
         // The backup's log rebuilds the messages after this total.
         let start = stamps.first().filter(|_| first > Position(0));

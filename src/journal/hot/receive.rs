@@ -186,7 +186,12 @@ impl<M: SegmentMemory> HotLog<M> {
     /// Accepts the verified frame `first` and the valid frames after it, up to one that must start
     /// another burst. One store publishes them, after the publish word that follows the burst has been
     /// moved to `frontier`. Returns their number, at most `frames_max`.
-    fn accept_burst(&mut self, first: &FrameHeader, received: Position, frames_max: usize) -> usize {
+    fn accept_burst(
+        &mut self,
+        first: &FrameHeader,
+        received: Position,
+        frames_max: usize,
+    ) -> usize {
         let offset = self.offset(self.tail.position);
         if first.kind == Kind::Padding as u8 {
             self.clear_padding_body();

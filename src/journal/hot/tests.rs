@@ -1,6 +1,6 @@
 //! Tests of the hot log: append, send, receive in any order, truncate, retire and restart.
-mod receiving;
 mod bursts;
+mod receiving;
 
 use zerocopy::IntoBytes;
 

@@ -60,8 +60,10 @@ pub(crate) fn is_output_file(name: &str) -> bool {
 
 /// Copies the valid blocks of the entries up to `limit`, and indexes them. The node may be running.
 pub(in crate::journal) fn back_up(
-    (from, to): (&impl Disk, &impl Disk),
-    (group, limit): (GroupId, Position),
+    from: &impl Disk,
+    to: &impl Disk,
+    group: GroupId,
+    limit: Position,
     pace: &mut Pace<'_>,
 ) -> io::Result<Copied> {
     let (names, mut copied) = (from.list()?, Copied::default());
@@ -72,7 +74,7 @@ pub(in crate::journal) fn back_up(
             Err(error) if error.kind() == ErrorKind::NotFound => continue, // purged meanwhile
             source => source?,
         };
-        let (scan, damage) = copy_blocks(&source, to, (group, number), limit, pace)?;
+        let (scan, damage) = copy_blocks(&source, to, group, number, limit, pace)?;
         // The newest segment ends within a block during a write, and after a crash.
         let is_torn = |error: &io::Error| Some(&number) == segments.last() && is_cut_short(error);
         if let Some(error) = damage.filter(|error| !is_torn(error)) {
@@ -104,7 +106,8 @@ fn is_cut_short(error: &io::Error) -> bool {
 fn copy_blocks(
     source: &impl DurableFile,
     to: &impl Disk,
-    (group, number): (GroupId, u64),
+    group: GroupId,
+    number: u64,
     limit: Position,
     pace: &mut Pace<'_>,
 ) -> io::Result<(Scan, Option<io::Error>)> {

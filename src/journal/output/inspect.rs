@@ -96,7 +96,7 @@ pub fn inspect(
             && number < FIRST_FILL
             && filled < Some(start)
         {
-            found.damage.extend(check_sequence((*earlier, before), (number, &scan)));
+            found.damage.extend(check_sequence(*earlier, before, number, &scan));
         }
         if let Some((offset, error)) = &scan.damage {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -140,7 +140,7 @@ fn by_first_message(disk: &impl Disk, segments: &[u64], fills: &[u64]) -> Vec<(u
 }
 
 /// Checks that a segment continues the one before.
-fn check_sequence((earlier, before): (u64, &Scan), (number, scan): (u64, &Scan)) -> Option<Damage> {
+fn check_sequence(earlier: u64, before: &Scan, number: u64, scan: &Scan) -> Option<Damage> {
     let follows = scan.blocks.first()?.0.follows;
     let (segment, offset, problem) = if number != earlier + 1 {
         (earlier + 1, 0, "the file is missing".to_owned())

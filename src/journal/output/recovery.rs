@@ -128,7 +128,7 @@ impl<D: Disk + Clone> OutputStore<D> {
         wakers: QueueWakers,
         (segment_bytes, limit): (u64, Position),
     ) -> io::Result<(Self, Producer, Reopened)> {
-        Self::open_with(disk, settings, wakers, (segment_bytes, limit), &Lineage::default())
+        Self::open_with(disk, settings, wakers, segment_bytes, limit, &Lineage::default())
     }
 
     /// As [`OutputStore::open`]. The restored snapshot's `lineage` judges outputs that precede the log.
@@ -136,7 +136,8 @@ impl<D: Disk + Clone> OutputStore<D> {
         disk: &D,
         settings: OutputSettings,
         wakers: QueueWakers,
-        (segment_bytes, limit): (u64, Position),
+        segment_bytes: u64,
+        limit: Position,
         lineage: &Lineage,
     ) -> io::Result<(Self, Producer, Reopened)> {
         let (sender, events) = bounded(EVENTS_MAX);

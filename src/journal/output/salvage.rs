@@ -27,7 +27,9 @@ pub(super) enum Salvage {
 /// Reads the block at `offset` into `bytes`. `None` if it is corrupt or unreadable.
 pub(super) fn intact_block<'a>(
     file: &impl DurableFile,
-    (group, segment, offset): (GroupId, u64, u64),
+    group: GroupId,
+    segment: u64,
+    offset: u64,
     bytes: &'a mut Vec<u8>,
 ) -> Option<(Mark, Vec<Run<'a>>)> {
     read_block(file, offset, bytes).ok()?;
@@ -46,7 +48,7 @@ pub(super) fn salvage(disk: &impl Disk, history: &History, segment: u64) -> io::
         }
     })?;
     let mut fill = None;
-    let result = copy_blocks(disk, history, (segment, &spans), &mut fill);
+    let result = copy_blocks(disk, history, segment, &spans, &mut fill);
     if let Some(fill) = fill {
         fill.discard(disk);
     }
@@ -56,7 +58,8 @@ pub(super) fn salvage(disk: &impl Disk, history: &History, segment: u64) -> io::
 fn copy_blocks(
     disk: &impl Disk,
     history: &History,
-    (segment, spans): (u64, &[Span]),
+    segment: u64,
+    spans: &[Span],
     fill: &mut Option<Fill>,
 ) -> io::Result<()> {
     let (name, group) = (output_segment_name(segment), history.0.settings.group);
@@ -69,7 +72,7 @@ fn copy_blocks(
     };
     let (source, mut bytes, mut offset, mut declared) = (disk.open(&name)?, Vec::new(), 0, 0);
     while let Some(&next_end) = ends.get(ends.partition_point(|&end| end <= offset)) {
-        let Some((mark, runs)) = intact_block(&source, (group, segment, offset), &mut bytes) else {
+        let Some((mark, runs)) = intact_block(&source, group, segment, offset, &mut bytes) else {
             publish(fill)?;
             offset = next_end; // a block starts where some run ends
             continue;

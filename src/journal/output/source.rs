@@ -106,7 +106,7 @@ impl HistorySource {
     /// If the block is indeed corrupt, has the rest of its segment salvaged for a later round.
     fn check_block(&self, disk: &impl Disk, number: u64, offset: u64) -> io::Result<Vec<u8>> {
         let (store, file) = (&self.history.0, disk.open(&output_segment_name(number))?);
-        if intact_block(&file, (store.settings.group, number, offset), &mut Vec::new()).is_some() {
+        if intact_block(&file, store.settings.group, number, offset, &mut Vec::new()).is_some() {
             return Ok(encode(ABSENT, 0, 0));
         }
         store.mark_damaged(number, offset);

@@ -83,8 +83,8 @@ impl Opening<'_> {
         let uncertain = known_commit.map(|commit| {
             let files = LogFiles::new(disk, recovery.segment_bytes);
             let last = files.predecessor_at(recovery.group, commit.0).ok().flatten();
-            let last = last.map(|last| (last.sequence, last.position));
-            UncertainTail::after(last.unwrap_or_default(), log.tail())
+            let (sequence, end) = last.map(|it| (it.sequence, it.position)).unwrap_or_default();
+            UncertainTail::after(sequence, end, log.tail())
         });
         let opening = [opening.as_bytes(), uncertain.as_slice().as_bytes()].concat();
         let entries = [(Kind::TermStart, &opening[..]), (Kind::Membership, self.list.payload())];

@@ -65,7 +65,7 @@ pub fn kept_file<D: Disk>(disk: &D, from: Position, to: Position) -> io::Result<
 /// Any I/O error, or `InvalidData` if the file has no valid header.
 pub fn count<D: Disk>(disk: &D, name: &str, to: Position, promised: Position) -> io::Result<Loss> {
     let mut loss = Loss::default();
-    add(disk, name, (Position(0), to), promised, &mut loss)?;
+    add(disk, name, Position(0), to, promised, &mut loss)?;
     Ok(loss)
 }
 
@@ -83,7 +83,7 @@ pub fn count_log<D: Disk>(
     let mut base = from.segment_base(segment_bytes);
     while base < to {
         let end = base.plus(segment_bytes).min(to);
-        add(disk, &segment_name(base), (from, end), to, &mut loss)?;
+        add(disk, &segment_name(base), from, end, to, &mut loss)?;
         base = base.plus(segment_bytes);
     }
     Ok(loss)
@@ -93,7 +93,8 @@ pub fn count_log<D: Disk>(
 fn add<D: Disk>(
     disk: &D,
     name: &str,
-    (from, to): (Position, Position),
+    from: Position,
+    to: Position,
     promised: Position,
     loss: &mut Loss,
 ) -> io::Result<()> {

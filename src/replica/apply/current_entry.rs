@@ -35,7 +35,9 @@ pub(in crate::replica) fn during<T>(
 #[inline(always)]
 pub(in crate::replica) fn apply_run<S: Service>(
     state: &mut State<S>,
-    (position, header, payload): (Position, &FrameHeader, &[u8]),
+    position: Position,
+    header: &FrameHeader,
+    payload: &[u8],
     through: Sequence,
     other: &mut Outcome,
 ) -> Option<(SessionId, ClientSequence, Answer)> {

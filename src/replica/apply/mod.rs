@@ -90,7 +90,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 let replied = current_entry::apply_run(
                     &mut self.state,
-                    (position, &header, payload),
+                    position,
+                    &header,
+                    payload,
                     through,
                     &mut outcome,
                 );
@@ -117,11 +119,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 pause_at = at;
             }
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
-            if let Some(replied) = replied {
+            if let Some((session, command, answer)) = replied {
                 commands += count;
                 if leads
                     && at == frame_end
-                    && let Some(lane) = self.clients.reply(&self.state, replied)
+                    && let Some(lane) = self.clients.reply(&self.state, session, command, answer)
                     && chosen
                 {
                     self.stages.replies_in(self.clients.lanes.sending_end(lane));

@@ -114,13 +114,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             // The route of another client of the session makes this hello look delayed, so the
             // leader will never see it.
-            let to = (Origin::Address(from), nonce);
             if hello.claimant.standing == Standing::Claims {
-                self.refuse_claim(now, to, (REFUSE_LOW_EPOCH, 0), routed);
+                self.refuse_claim(now, Origin::Address(from), nonce, REFUSE_LOW_EPOCH, 0, routed);
                 return true;
             }
             if self.was_replaced(&body, hello.claimant) {
-                self.refuse_claim(now, to, (REFUSE_REPLACED, 0), hello.claimant.id);
+                self.refuse_claim(
+                    now,
+                    Origin::Address(from),
+                    nonce,
+                    REFUSE_REPLACED,
+                    0,
+                    hello.claimant.id,
+                );
                 return true;
             }
         }

@@ -65,7 +65,8 @@ enum Decision {
 
 /// `sender` is the hello's client and epoch, and `channel` those of the session's open channel.
 fn decide(
-    (sender, standing): (Holder, Standing),
+    sender: Holder,
+    standing: Standing,
     holder: Option<Holder>,
     channel: Option<Holder>,
 ) -> Decision {
@@ -89,7 +90,8 @@ fn decide(
 
 /// As [`decide`], for an old client. `opens` says that the hello names no session.
 fn decide_for_old(
-    (sender, opens): (Holder, bool),
+    sender: Holder,
+    opens: bool,
     holder: Option<Holder>,
     channel: Option<Holder>,
 ) -> Decision {
@@ -189,11 +191,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let holder = self.state.sessions().holder(session);
         let channel = self.clients.lanes.find(session).map(|lane| self.channel_client(lane));
         let decision = if hello.claimant.is_old() {
-            decide_for_old((sender, hello.opens), holder, channel)
+            decide_for_old(sender, hello.opens, holder, channel)
         } else {
-            decide((sender, standing), holder, channel)
+            decide(sender, standing, holder, channel)
         };
-        let to = (hello.from, hello.nonce);
+        let PendingHello { from, nonce, .. } = *hello;
         match decision {
             // Two old clients may be indistinguishable, and only applied commands can be compared.
             Decision::Welcome if hello.claimant.is_old() && has_unapplied => {
@@ -205,13 +207,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Decision::Record if !opened => return Admission::Later,
             Decision::Record => self.start_takeover(now, session, hello),
-            Decision::Replaced => self.refuse_claim(now, to, (REFUSE_REPLACED, 0), sender.client),
-            Decision::RaiseTo(epoch) => self.refuse_claim(now, to, (REFUSE_LOW_EPOCH, 0), epoch),
+            Decision::Replaced => {
+                self.refuse_claim(now, from, nonce, REFUSE_REPLACED, 0, sender.client)
+            }
+            Decision::RaiseTo(epoch) => {
+                self.refuse_claim(now, from, nonce, REFUSE_LOW_EPOCH, 0, epoch)
+            }
             Decision::Stall { may_be_replaced } => {
                 if may_be_replaced && self.clients.stalled.only_reconnects(now.at, session, sender)
                 {
-                    let reason = (RefuseReason::UnknownSession as u32, REFUSE_OLD_CLIENT);
-                    self.refuse_claim(now, to, reason, 0);
+                    let reason = RefuseReason::UnknownSession as u32;
+                    self.refuse_claim(now, from, nonce, reason, REFUSE_OLD_CLIENT, 0);
                 } else {
                     self.refuse(now, hello.from, hello.nonce.into(), RefuseReason::BackPressure);
                 }
@@ -228,7 +234,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let sender = Holder { client: claimant.id, epoch: hello.epoch.get() };
         !claimant.is_old()
             && holder.is_some()
-            && decide((sender, claimant.standing), holder, None) == Decision::Replaced
+            && decide(sender, claimant.standing, holder, None) == Decision::Replaced
     }
 
     fn channel_client(&self, lane: LaneIndex) -> Holder {
@@ -272,8 +278,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn refuse_claim(
         &mut self,
         now: Now,
-        (to, nonce): (Origin, u64),
-        (reason, detail): (u32, u32),
+        to: Origin,
+        nonce: u64,
+        reason: u32,
+        detail: u32,
         stamp: u64,
     ) {
         let body =

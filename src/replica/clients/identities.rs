@@ -83,7 +83,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         now: Now,
         from: Origin,
         hello: &HelloBytes,
-        (body, rest): (&HelloBody, &[u8]),
+        body: &HelloBody,
+        rest: &[u8],
     ) -> Option<Caller> {
         let Some((proof, name, id)) = HelloProof::read(rest) else {
             return Some(Caller::Anonymous);

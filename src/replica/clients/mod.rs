@@ -283,7 +283,8 @@ impl Clients {
         &mut self,
         now: Nanos,
         session: SessionId,
-        (appended, comparison): (ClientSequence, Option<Comparison>),
+        appended: ClientSequence,
+        comparison: Option<Comparison>,
         hello: PendingHello,
     ) -> Option<LaneIndex> {
         let opened = match hello.from {
@@ -339,7 +340,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return self.refuse(now, from, body.nonce, RefuseReason::NoQuorum);
             }
         };
-        let Some(caller) = self.authenticate(now, from, hello, (&body, name)) else { return };
+        let Some(caller) = self.authenticate(now, from, hello, &body, name) else { return };
         let mut session = SessionId(body.session.get());
         if self.state.feature_level() >= LEVEL_5 {
             session.0 &= !SESSION_FENCED_ONLY;
@@ -366,8 +367,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if session.0 != 0 {
             if self.was_replaced(&body, hello.claimant) {
-                let to = (from, pending.nonce);
-                return self.refuse_claim(now, to, (REFUSE_REPLACED, 0), hello.claimant.id);
+                return self.refuse_claim(
+                    now,
+                    from,
+                    pending.nonce,
+                    REFUSE_REPLACED,
+                    0,
+                    hello.claimant.id,
+                );
             }
             return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
         }
@@ -446,7 +453,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.state.identities().of_session(session) != hello.caller.credential() {
             if hello.takes_over {
                 // A standby that heard of an expiry would start afresh beside a live primary.
-                self.refuse_claim(now, (hello.from, hello.nonce), (REFUSE_BAD_CREDENTIAL, 0), 0);
+                self.refuse_claim(now, hello.from, hello.nonce, REFUSE_BAD_CREDENTIAL, 0, 0);
             } else {
                 self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::UnknownSession);
             }
@@ -473,7 +480,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if matches!(hello.from, Origin::Gateway(_)) && self.planted(Mutant::ForgetCarriedCommands) {
             appended = last;
         }
-        let Some(lane) = self.clients.begin(now.at, session, (appended, comparison), hello) else {
+        let Some(lane) = self.clients.begin(now.at, session, appended, comparison, hello) else {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
         };

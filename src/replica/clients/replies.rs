@@ -71,7 +71,9 @@ impl Clients {
     pub(in crate::replica) fn reply<S: Service>(
         &mut self,
         state: &State<S>,
-        (session, command, answer): (SessionId, ClientSequence, Answer),
+        session: SessionId,
+        command: ClientSequence,
+        answer: Answer,
     ) -> Option<LaneIndex> {
         let lane = self.lanes.find_again(session)?;
         let answered = &mut self.ingress[lane.0 as usize].answered;

@@ -140,7 +140,7 @@ impl Entering {
                 *self = Self::Matching { request: next_request, limit };
                 Step::AskAgain
             }
-            Verdict::Match(at) => self.matched(log, (theirs, answerable), at, mutants),
+            Verdict::Match(at) => self.matched(log, theirs, answerable, at, mutants),
             Verdict::Gone(lowest) => {
                 *self = Self::Stuck;
                 Step::Gone(lowest)
@@ -156,7 +156,8 @@ impl Entering {
     fn matched<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
-        (theirs, answerable): (Generation, Answerable),
+        theirs: Generation,
+        answerable: Answerable,
         at: Predecessor,
         mutants: Mutants,
     ) -> Step {

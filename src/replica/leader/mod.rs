@@ -245,7 +245,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let may_be_replaced = self.fence.term.0 > tail.term.0.saturating_add(1)
             && self.cluster.durability.leader == Rung::Memory;
         let uncertain = if may_be_replaced {
-            UncertainTail::after((self.state.sequence(), self.applied.0), tail)
+            UncertainTail::after(self.state.sequence(), self.applied.0, tail)
         } else {
             UncertainTail::default()
         };

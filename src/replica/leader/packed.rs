@@ -61,9 +61,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             let room = room.min(self.event_room());
             if self.packs() {
-                self.append_packed(now, lane, (request, bytes), start, room)
+                self.append_packed(now, lane, request, bytes, start, room)
             } else {
-                self.append_singly(now, lane, (request, bytes), start, room)
+                self.append_singly(now, lane, request, bytes, start, room)
             }
         });
         let count = match appended {
@@ -99,7 +99,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &mut self,
         now: Now,
         lane: LaneIndex,
-        (request, bytes): (&RequestHeader, usize),
+        request: &RequestHeader,
+        bytes: usize,
         start: u64,
         room: u64,
     ) -> Result<u64, NotAppended> {
@@ -141,7 +142,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &mut self,
         now: Now,
         lane: LaneIndex,
-        (request, bytes): (&RequestHeader, usize),
+        request: &RequestHeader,
+        bytes: usize,
         start: u64,
         room: u64,
     ) -> Result<u64, NotAppended> {

@@ -201,7 +201,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         path.received = Position(status.received.get());
         let mut changed = returns | path.mtu.on_status(path.received, echo);
         if options.optional_multicast {
-            changed |= path.multicast.on_status(now.at, (status.reserved.get(), echo), interval_ns);
+            changed |= path.multicast.on_status(now.at, status.reserved.get(), echo, interval_ns);
         }
         if status.flags.get() & STATUS_MTU_PROBED != 0 {
             path.mtu = PathMtu::new(options.datagram_bytes);

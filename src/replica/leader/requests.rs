@@ -111,8 +111,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Appends the burst that starts with `first`, or drops or refuses that one command.
     fn take_commands(&mut self, now: Now, lane: LaneIndex, first: &RequestHeader) -> Option<usize> {
-        let appended =
-            self.admit(now, lane, first).and_then(|room| self.append_commands(now, lane, first, room));
+        let appended = self
+            .admit(now, lane, first)
+            .and_then(|room| self.append_commands(now, lane, first, room));
         appended.map_or_else(|why| self.drop_request(now, lane, first, why), Some)
     }
 

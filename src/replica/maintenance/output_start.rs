@@ -60,13 +60,8 @@ impl<D: Disk + Clone> OutputStart<D> {
         limit: Position,
         lineage: &Lineage,
     ) -> io::Result<Self> {
-        let (store, producer, reopened) = OutputStore::open_with(
-            log.disk,
-            settings,
-            wakers,
-            (log.segment_bytes, limit),
-            lineage,
-        )?;
+        let (store, producer, reopened) =
+            OutputStore::open_with(log.disk, settings, wakers, log.segment_bytes, limit, lineage)?;
         let mark = store.mark();
         let repeats = settings.mutants.has(Mutant::RepeatOutput);
         let (tap, report) = (OutputTap::new(producer, mark.generation), OutputReport::default());

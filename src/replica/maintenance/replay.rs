@@ -312,7 +312,7 @@ fn apply_run<S: Service>(
 ) -> Predecessor {
     let Found { position, header, payload } = found;
     loop {
-        current_entry::apply_run(state, (*position, header, payload), last, &mut Outcome::None);
+        current_entry::apply_run(state, *position, header, payload, last, &mut Outcome::None);
         let end = run::entry_end(*position, header, state.sequence());
         applied(state, end);
         if end.sequence == last || state.stopped().is_some() {

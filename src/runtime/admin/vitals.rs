@@ -108,7 +108,8 @@ impl Vitals {
         let mut state = self.lock();
         let (now, phase, at) = (HostClock.now(), state.phase, self.replayed.load(Relaxed));
         let replay = state.replay.map(|(from, to)| (at.clamp(from, to) - from, to - from));
-        let problems = Vec::from_iter(describe(phase, replay.unwrap_or_default()));
+        let (done, total) = replay.unwrap_or_default();
+        let problems = Vec::from_iter(describe(phase, done, total));
         let mut health = Health { alive: true, problems, ..Health::default() };
         let (mut control_age_ns, mut disk_stalled) = (None, false);
         if let Some((shared, disk)) = &mut state.running {
@@ -137,7 +138,7 @@ impl Vitals {
     }
 }
 
-fn describe(phase: Phase, (done, total): (u64, u64)) -> Option<String> {
+fn describe(phase: Phase, done: u64, total: u64) -> Option<String> {
     let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100);
     let activity = match phase {
         Phase::Resolving => "starting: resolving its DNS name",

@@ -57,7 +57,8 @@ pub(crate) fn login(
 
 /// Starts to connect to a node's output port, with TLS if there are authorities to trust.
 pub(crate) fn dial(
-    (node, address): (NodeId, SocketAddr),
+    node: NodeId,
+    address: SocketAddr,
     trust: Option<&Trust>,
     registry: &Registry,
     token: Token,
@@ -76,8 +77,8 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
     let mut addresses = MemberAddresses::of(config.outputs.clone());
     addresses.wait_at_most(Duration::from_nanos(SILENCE_NS.min(deadline.since(HostClock.now()))));
     let mut reasons = Vec::new();
-    for node in addresses.located() {
-        match ask(node, trust.as_ref(), &request, deadline) {
+    for (node, address) in addresses.located() {
+        match ask(node, address, trust.as_ref(), &request, deadline) {
             Ok(json) if json.is_empty() => return Ok(json),
             Ok(json) => return Ok([SCHEMA_ANSWER, &json[..]].concat()),
             Err(error) => reasons.push(format!("node {}: {error}", node.0)),
@@ -88,13 +89,14 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
 }
 
 fn ask(
-    node: (NodeId, SocketAddr),
+    node: NodeId,
+    address: SocketAddr,
     trust: Option<&Trust>,
     mut request: &[u8],
     deadline: Nanos,
 ) -> io::Result<Vec<u8>> {
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1));
-    let mut socket = dial(node, trust, poll.registry(), Token(0))?;
+    let mut socket = dial(node, address, trust, poll.registry(), Token(0))?;
     let (mut reader, mut bytes, mut heard_at) =
         (SchemaReader::default(), [0; 4096], HostClock.now());
     loop {

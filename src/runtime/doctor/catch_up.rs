@@ -41,7 +41,8 @@ pub(super) enum Connected {
 /// Connects to `node` at `to`, with TLS if there are `credentials`.
 pub(super) fn probe(
     from: IpAddr,
-    (node, to): (NodeId, SocketAddr),
+    node: NodeId,
+    to: SocketAddr,
     credentials: Option<&Credentials>,
     timeout: Duration,
 ) -> Result<Connected, Failure> {

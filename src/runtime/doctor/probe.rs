@@ -288,10 +288,12 @@ impl Prober {
     pub(super) fn receives_multicast(
         &self,
         settings: &MulticastSettings,
-        own: (NodeId, IpAddr),
-        (leader, source): (NodeId, IpAddr),
+        node: NodeId,
+        own: IpAddr,
+        leader: NodeId,
+        source: IpAddr,
     ) -> io::Result<bool> {
-        let socket = probe_socket::multicast_receiver(settings, own, source)?;
+        let socket = probe_socket::multicast_receiver(settings, node, own, source)?;
         let take = |bytes: &[u8]| {
             if is_encrypted(bytes) {
                 let (envelope, _) = Envelope::ref_from_prefix(bytes).ok()?;

@@ -109,8 +109,8 @@ impl Survey<'_> {
         let control = (!too_old).then(ask);
         let info = control.as_ref().and_then(|reply| reply.as_ref().ok()?.info());
         let credentials = self.credentials.as_ref().filter(|_| info.is_none_or(|info| info.tls));
-        let (from, to) = (self.source(own.catch_up), (peer.node, peer.catch_up));
-        let catch_up = catch_up::probe(from, to, credentials, prober.timeout);
+        let from = self.source(own.catch_up);
+        let catch_up = catch_up::probe(from, peer.node, peer.catch_up, credentials, prober.timeout);
         let wanted = self.settings.transport.datagram_bytes;
         let measure = || prober.largest_datagram(self.source(own.data), peer.data, wanted);
         let largest_datagram = data.is_ok().then(measure);
@@ -144,8 +144,13 @@ impl Survey<'_> {
             let reached = reached.as_ref().map(|nodes| nodes.contains(&peer.node));
             let leads = seen.info().is_some_and(|info| info.leader == Some(peer.node));
             if leads && matches!(reached, Ok(true)) {
-                let (own, leader) = ((self.own.node, from), (peer.node, peer.data.ip()));
-                let received = self.prober.receives_multicast(&settings, own, leader);
+                let received = self.prober.receives_multicast(
+                    &settings,
+                    self.own.node,
+                    from,
+                    peer.node,
+                    peer.data.ip(),
+                );
                 seen.multicast_in = Some(received.map_err(|error| error.to_string()));
             }
             seen.multicast_out = Some(reached.map_err(ToString::to_string));

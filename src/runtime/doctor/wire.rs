@@ -114,7 +114,7 @@ fn tag(key: Option<&Key>, signed: &[u8]) -> U64 {
 }
 
 /// Whether `message` has, at offset `at`, the MAC of its earlier bytes under the named key.
-fn is_signed(keys: &Keyring, (kind, id): (KeyKind, u8), message: &[u8], at: usize) -> bool {
+fn is_signed(keys: &Keyring, kind: KeyKind, id: u8, message: &[u8], at: usize) -> bool {
     let found = U64::read_from_prefix(&message[at..]).ok().map(|(tag, _)| tag.get());
     keys.find(kind, id).is_some_and(|key| Some(key.tag(&[&message[..at]])) == found)
 }
@@ -153,7 +153,7 @@ impl Request {
             (None, _) => Err(Refusal::NoKeys),
             (Some(_), 0) => Err(Refusal::KeyRequired),
             (Some(keys), id) => {
-                let signed = is_signed(keys, (KeyKind::Group, id), self.as_bytes(), GROUP_TAG_AT);
+                let signed = is_signed(keys, KeyKind::Group, id, self.as_bytes(), GROUP_TAG_AT);
                 if !signed {
                     return Err(Refusal::WrongKey);
                 }
@@ -170,9 +170,9 @@ impl Request {
 
     /// The answer to an authenticated request.
     pub(super) fn answer(&self, info: &NodeInfo, keys: Option<&Keyring>) -> Answer {
-        let client_key = (KeyKind::Client, self.client_key);
-        let client_accepted =
-            keys.is_none_or(|keys| is_signed(keys, client_key, self.as_bytes(), CLIENT_TAG_AT));
+        let client_accepted = keys.is_none_or(|keys| {
+            is_signed(keys, KeyKind::Client, self.client_key, self.as_bytes(), CLIENT_TAG_AT)
+        });
         let signer = keys.and_then(|keys| keys.signer(KeyKind::Group));
         let bit = |node: &NodeId| 1_u32.checked_shl(node.0.into()).unwrap_or(0);
         let mut answer = Answer {
@@ -197,12 +197,13 @@ impl Answer {
     pub(super) fn decode(bytes: &[u8], keys: Option<&Keyring>) -> Option<(u64, Reply)> {
         use Refusal::{KeyRequired, NoKeys, OtherEncryption, OtherGroup, WrongKey};
         let answer = Self::ref_from_bytes(bytes).ok().filter(|it| it.prefix == ANSWER_PREFIX)?;
-        let signer = (KeyKind::Group, answer.group_key);
         let reply = if answer.refusal != 0 {
             let mut known =
                 [OtherGroup, KeyRequired, NoKeys, WrongKey, OtherEncryption].into_iter();
             Reply::Refused(known.find(|why| *why as u8 == answer.refusal)?)
-        } else if keys.is_some_and(|keys| !is_signed(keys, signer, bytes, GROUP_TAG_AT)) {
+        } else if keys.is_some_and(|keys| {
+            !is_signed(keys, KeyKind::Group, answer.group_key, bytes, GROUP_TAG_AT)
+        }) {
             Reply::UnknownSigner(answer.group_key)
         } else {
             let accepts_client_key = answer.flags & FLAG_CLIENT_KEY != 0;

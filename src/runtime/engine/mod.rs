@@ -34,9 +34,9 @@ use super::node::start::application::Application;
 use super::node::start::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
 use super::telemetry::event_sink::NodeEvent;
-use crate::link::CoreRole;
 use crate::control::event::Event;
 use crate::journal::recovery::AcceptedLoss;
+use crate::link::CoreRole;
 use crate::link::{Inlet, SharedWords, outlet};
 use crate::runtime::client::reader::HostReader;
 pub use crate::runtime::client::session::Executed;
@@ -557,9 +557,9 @@ impl EngineStatus {
         let (durable, tail) = (position(&words.durable), position(&words.verified));
         Self {
             role: match words.role() {
-CoreRole::Follower => Some(Role::Follower),
-CoreRole::Leader => Some(Role::Leader),
-CoreRole::Idle => None,
+                CoreRole::Follower => Some(Role::Follower),
+                CoreRole::Leader => Some(Role::Leader),
+                CoreRole::Idle => None,
             },
             leader: words.leader(),
             leadership: leadership(words),

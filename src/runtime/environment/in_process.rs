@@ -106,7 +106,8 @@ impl InProcess {
     fn end(
         &self,
         address: SocketAddr,
-        (count, bytes): (usize, usize),
+        count: usize,
+        bytes: usize,
         wake: Arc<dyn Wake>,
     ) -> Result<End, Taken> {
         let (free, take) = bounded(count);
@@ -137,7 +138,7 @@ impl InProcess {
         let most = datagram_bytes.max(DATAGRAM_BYTES_DEFAULT);
         let most = if node.is_some() { most } else { DATAGRAM_BYTES_MAX };
         let count = (QUEUE_BYTES / most).clamp(QUEUE_MIN, QUEUE_MAX);
-        let end = self.end(address, (count, most), wake)?;
+        let end = self.end(address, count, most, wake)?;
         let batch = Vec::with_capacity(BATCH);
         Ok(ProcessNetwork { end, node, members, datagram_bytes, batch, counter: 0 })
     }
@@ -163,8 +164,7 @@ impl Transport for InProcess {
         settings: &Settings,
         wake: Arc<dyn Wake>,
     ) -> Result<ProcessControl, NodeError> {
-        let room = (CONTROL_QUEUE, CONTROL_BYTES_MAX);
-        let end = self.end(settings.own().control, room, wake);
+        let end = self.end(settings.own().control, CONTROL_QUEUE, CONTROL_BYTES_MAX, wake);
         let end = end.map_err(|error| NodeError::Environment(error.into()))?;
         Ok(ProcessControl { end })
     }

@@ -204,7 +204,7 @@ impl Connection {
             let why = self.addresses.failures();
             io::Error::other(why.unwrap_or_else(|| "its DNS name is not resolved yet".to_owned()))
         })?;
-        dial((node, address), self.trust.as_ref(), self.poll.registry(), Token(0))
+        dial(node, address, self.trust.as_ref(), self.poll.registry(), Token(0))
     }
 }
 

@@ -50,7 +50,8 @@ impl Publisher {
         settings: &MoldSettings,
         transport: &TransportSettings,
         output: &OutputReader,
-        (registry, token): (&Registry, Token),
+        registry: &Registry,
+        token: Token,
     ) -> io::Result<Self> {
         let destination = settings.destination;
         let any: IpAddr = if destination.is_ipv4() {

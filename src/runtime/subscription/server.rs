@@ -123,8 +123,7 @@ impl Server {
         };
         let listener: io::Result<_> = settings.listen.map(listen).transpose();
         let listener = listener.map_err(host("listening on output.listen"))?;
-        let publish =
-            |mold| Publisher::open(mold, &node.transport, &output, (poll.registry(), MOLD));
+        let publish = |mold| Publisher::open(mold, &node.transport, &output, poll.registry(), MOLD);
         let mold = settings.mold.as_ref().map(publish).transpose();
         let mold = mold.map_err(host("opening the socket of output.mold"))?;
         let (keys, checked) = (state.lock().keys.clone(), identities.read().registry.changed());

@@ -39,7 +39,10 @@ pub fn told(
         return told;
     };
     let anchor = word("time").zip(word("clock")).filter(|(time, _)| *time > 0);
-    told.insert(TIME_KEY.into(), json!(anchor.map(|anchor| by_the_wall(received, anchor))));
+    told.insert(
+        TIME_KEY.into(),
+        json!(anchor.map(|(time, clock)| by_the_wall(received, time, clock))),
+    );
     for stage in &Stage::ALL[1..] {
         if let Some(after) = found.between(Stage::Received, *stage) {
             told.insert(format!("{}_ns", stage.name()), json!(after));
@@ -68,7 +71,7 @@ pub fn summary(layout: &Layout, values: &[u64]) -> Value {
 }
 
 /// A moment of the monotonic clock, ns since the Unix epoch: both clocks were read at one moment.
-fn by_the_wall(at: Nanos, (time, clock): (u64, u64)) -> u64 {
+fn by_the_wall(at: Nanos, time: u64, clock: u64) -> u64 {
     let since = at.0.wrapping_sub(clock).cast_signed();
     time.saturating_add_signed(since)
 }

@@ -39,7 +39,8 @@ impl Output {
     /// Applies the term start `entry`. It has an `uncertain` tail if committed entries may be lost.
     pub(crate) fn enter_term(
         &mut self,
-        (term, entry): (Term, Stamp),
+        term: Term,
+        entry: Stamp,
         start: &TermStart,
         uncertain: Option<UncertainTail>,
     ) {
@@ -59,7 +60,7 @@ impl Output {
             } else {
                 generation
             };
-            let (shared, shared_end) = uncertain.unwrap_or_default().start((last_entry, base));
+            let (shared, shared_end) = uncertain.unwrap_or_default().start(last_entry, base);
             // Only the clock tells two restores of one backup apart.
             let tag = self.unused_tag(time.0 / Nanos::SECOND + term + leader * TAGS_PER_NODE);
             let ended = self.generation();
@@ -131,7 +132,7 @@ mod tests {
 
     fn elect(output: &mut Output, term: u32, at: Stamp, may_lack: bool) {
         let start = TermStart { generation: FIRST.to_u64().into(), ..TermStart::new_zeroed() };
-        output.enter_term((Term(term), at), &start, may_lack.then(UncertainTail::default));
+        output.enter_term(Term(term), at, &start, may_lack.then(UncertainTail::default));
     }
 
     #[test]

@@ -30,7 +30,7 @@ impl<S: Service> State<S> {
             *other = Outcome::Malformed;
             return None;
         };
-        self.commands(prefix, (kind, bytes), (skip, self.sequence), other, |_| None)
+        self.commands(prefix, kind, bytes, skip, self.sequence, other, |_| None)
     }
 
     #[inline(never)]
@@ -84,14 +84,16 @@ impl<S: Service> State<S> {
         let singly = has_skip || prefix.received_through >= prefix.client_sequence;
         let through = if singly { sequence } else { through.min(header.sequence()) };
         entering(sequence);
-        let first = (Kind::Command, items.next().unwrap_or_default());
+        let first = items.next().unwrap_or_default();
         if skip {
-            return self.skip_command(&prefix, first.1, other);
+            return self.skip_command(&prefix, first, other);
         }
         let replied = self.commands(
             &prefix,
+            Kind::Command,
             first,
-            (false, through),
+            false,
+            through,
             other,
             #[inline(always)]
             |next| {
@@ -110,16 +112,19 @@ impl<S: Service> State<S> {
         bytes: &[u8],
         other: &mut Outcome,
     ) -> Option<Replied> {
-        self.commands(prefix, (Kind::Command, bytes), (true, self.sequence), other, |_| None)
+        self.commands(prefix, Kind::Command, bytes, true, self.sequence, other, |_| None)
     }
 
     /// Applies the current entry, and then those up to `through`, whose commands `fetch` returns.
     #[inline(always)]
+    #[allow(clippy::too_many_arguments)] // it is always inlined
     fn commands<'a>(
         &mut self,
         prefix: &CommandPrefix,
-        (kind, mut bytes): (Kind, &'a [u8]),
-        (skip, through): (bool, Sequence),
+        kind: Kind,
+        mut bytes: &'a [u8],
+        skip: bool,
+        through: Sequence,
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
     ) -> Option<Replied> {
@@ -152,13 +157,14 @@ impl<S: Service> State<S> {
                         Err(Rejection::SKIPPED)
                     } else {
                         let fits = |length| replies.fits(length);
-                        transaction(&mut self.service, (kind, bytes), &context, &mut reply, fits)
+                        transaction(&mut self.service, kind, bytes, &context, &mut reply, fits)
                     };
                     let answer = match result {
                         Ok(()) => {
                             let (buffer, length) = reply.parts();
                             replies.push(
-                                (client_sequence, sequence),
+                                client_sequence,
+                                sequence,
                                 command_digest(kind, bytes),
                                 Answer::Applied,
                                 buffer,
@@ -175,7 +181,7 @@ impl<S: Service> State<S> {
                             if self.feature_level >= LEVEL_4 {
                                 reply.add_details(rejection);
                             }
-                            if self.schema.lacks((kind, bytes), self.version, rejection) {
+                            if self.schema.lacks(kind, bytes, self.version, rejection) {
                                 self.stopped =
                                     self.schema.blame(sequence, ", and a command needs it");
                                 *other = Outcome::None;
@@ -187,13 +193,7 @@ impl<S: Service> State<S> {
                             reply.truncate(if replies.fits(bytes) { bytes } else { 0 });
                             let (answer, (buffer, length)) =
                                 (Answer::Rejected(rejection), reply.parts());
-                            replies.push(
-                                (client_sequence, sequence),
-                                digest,
-                                answer,
-                                buffer,
-                                length,
-                            );
+                            replies.push(client_sequence, sequence, digest, answer, buffer, length);
                             answer
                         }
                     };
@@ -265,7 +265,8 @@ impl<S: Service> State<S> {
 #[inline(always)]
 fn transaction<S: Service>(
     service: &mut S,
-    (kind, bytes): (Kind, &[u8]),
+    kind: Kind,
+    bytes: &[u8],
     context: &Context<'_>,
     reply: &mut Reply<'_>,
     fits: impl FnOnce(usize) -> bool,

@@ -145,7 +145,8 @@ impl Recorder<'_> {
     #[inline(always)]
     pub(in crate::session) fn push(
         &mut self,
-        (command, sequence): (ClientSequence, Sequence),
+        command: ClientSequence,
+        sequence: Sequence,
         command_digest: u32,
         answer: Answer,
         buffer: &[u8],

@@ -292,13 +292,15 @@ impl Guard {
         if key.tag(&[signed]) != tag && !self.mutants.has(Mutant::AnyTag) {
             return Err(KeyRefusal::WrongTag);
         }
-        self.take_counter((kind, node, counter), is_elsewhere)
+        self.take_counter(kind, node, counter, is_elsewhere)
     }
 
     #[inline(always)]
     fn take_counter(
         &mut self,
-        (kind, node, counter): (KeyKind, u16, u64),
+        kind: KeyKind,
+        node: u16,
+        counter: u64,
         is_elsewhere: impl FnOnce(NodeId) -> bool,
     ) -> Result<(), KeyRefusal> {
         // Client traffic has no window here: nonces, epochs, positions and client sequences make
@@ -344,7 +346,7 @@ impl Guard {
                     && KeyKind::of(header) == kind
                     && header.key_id != 0 =>
             {
-                self.take_counter((kind, header.node.get(), header.counter.get()), is_elsewhere)
+                self.take_counter(kind, header.node.get(), header.counter.get(), is_elsewhere)
             }
             _ => Err(KeyRefusal::WrongTag),
         };

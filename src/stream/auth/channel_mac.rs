@@ -65,17 +65,17 @@ impl ChannelMac {
     /// The MAC of the next message of a carried session. It covers the message's place in the order.
     pub(crate) fn sign_message(&mut self, header: &[u8], payload: &[&[u8]]) -> u64 {
         self.sent += 1;
-        self.message_mac((self.side, self.sent), header, payload)
+        self.message_mac(self.side, self.sent, header, payload)
     }
 
     /// Whether `tag` is the other end's MAC of its next message.
     pub(crate) fn verify_message(&mut self, header: &[u8], payload: &[u8], tag: u64) -> bool {
         self.received += 1;
         let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
-        self.message_mac((sender, self.received), header, &[payload]) == tag
+        self.message_mac(sender, self.received, header, &[payload]) == tag
     }
 
-    fn message_mac(&self, (sender, number): (Side, u64), header: &[u8], payload: &[&[u8]]) -> u64 {
+    fn message_mac(&self, sender: Side, number: u64, header: &[u8], payload: &[&[u8]]) -> u64 {
         self.tag(
             [&[MESSAGE, sender as u8][..], &number.to_le_bytes(), header].iter().chain(payload),
         )
@@ -86,7 +86,8 @@ impl ChannelMac {
     pub(in crate::stream) fn send(
         &mut self,
         network: &mut impl Network,
-        (to, datagram_bytes): (Destination, usize),
+        to: Destination,
+        datagram_bytes: usize,
         header: &DatagramHeader,
         lane: &LaneHeader,
         mut bytes: &[u8],

@@ -226,7 +226,7 @@ impl LaneEnd {
     ) -> Result<(), LaneError> {
         // The first piece extends the window to the end of a long message.
         bytes.chunks((self.window_bytes as usize).div_ceil(2)).try_for_each(|piece| {
-            self.on_data(now, (self.receiver.received().position(), 0), piece, pool)
+            self.on_data(now, self.receiver.received().position(), 0, piece, pool)
         })
     }
     /// Returns the input buffer's chunks to the pool.
@@ -267,7 +267,7 @@ impl LaneEnd {
             return Err(LaneError::Future);
         }
         let outcome = match kind {
-            DatagramKind::Data => self.on_data(now, (header.position(), header.flags), body, pool),
+            DatagramKind::Data => self.on_data(now, header.position(), header.flags, body, pool),
             DatagramKind::Heartbeat => {
                 self.receiver.on_tail(now, header.position());
                 // This may be a window probe: the last window update may have been lost.
@@ -365,7 +365,7 @@ impl LaneEnd {
         let limit = self.path.datagram_bytes();
         let mut send = |header: &DatagramHeader, bytes: &[u8]| {
             if let Some(mac) = &mut self.mac {
-                mac.send(network, (to, limit), header, &lane, bytes);
+                mac.send(network, to, limit, header, &lane, bytes);
             } else if limit == usize::MAX {
                 network.send(to, header, lane.as_bytes(), bytes);
             } else {
@@ -412,7 +412,7 @@ impl LaneEnd {
             header.position = header.commit;
             let (status, window_end) = self.status(now);
             match &mut self.mac {
-                Some(mac) => mac.send(network, (to, limit), &header, &lane, status.as_bytes()),
+                Some(mac) => mac.send(network, to, limit, &header, &lane, status.as_bytes()),
                 None => network.send(to, &header, lane.as_bytes(), status.as_bytes()),
             }
             calls += 1;
@@ -467,7 +467,8 @@ impl LaneEnd {
     fn on_data(
         &mut self,
         now: Nanos,
-        (from, flags): (Position, u8),
+        from: Position,
+        flags: u8,
         body: &[u8],
         pool: &mut Pool,
     ) -> Result<(), LaneError> {

@@ -45,7 +45,8 @@ impl MulticastTrust {
     pub(crate) fn on_status(
         &mut self,
         now: Nanos,
-        (count, echo): (u32, Nanos),
+        count: u32,
+        echo: Nanos,
         interval_ns: u64,
     ) -> bool {
         if count != self.count && count != 0 {
@@ -92,7 +93,7 @@ mod tests {
                 let probed = self.trust.needs_probe(self.now, INTERVAL);
                 self.count += u32::from(multicast);
                 if multicast || (probed && unicast) {
-                    self.trust.on_status(self.now, (self.count, self.now), INTERVAL);
+                    self.trust.on_status(self.now, self.count, self.now, INTERVAL);
                 }
             }
             self.trust.is_trusted()

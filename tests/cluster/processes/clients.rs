@@ -29,14 +29,16 @@ fn site() -> (Site, String) {
 }
 
 /// The file of a new client.
-fn client(site: &Site, name: &str, (secret, edge, nodes): (&Path, &str, &str)) -> PathBuf {
-    new_client(site, name, (secret, edge, nodes), &[])
+fn client(site: &Site, name: &str, secret: &Path, edge: &str, nodes: &str) -> PathBuf {
+    new_client(site, name, secret, edge, nodes, &[])
 }
 
 fn new_client(
     site: &Site,
     name: &str,
-    (secret, edge, nodes): (&Path, &str, &str),
+    secret: &Path,
+    edge: &str,
+    nodes: &str,
     more: &[&str],
 ) -> PathBuf {
     let file = site.group.path().join(name);
@@ -81,7 +83,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     let (mut site, at) = site();
     let (wired, direct) = (site.nodes(true), site.nodes(false));
     let secret = site.secret.clone();
-    let panel = client(&site, "panel", (&secret, &at, &wired));
+    let panel = client(&site, "panel", &secret, &at, &wired);
     let done = |side: &'static str, right: &'static str| {
         move |told: &Value| {
             let text = told["text"].as_str().unwrap();
@@ -112,15 +114,15 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--failover", "true"]);
     site.done(lead, &["create", "paris", "--secret-file", other.to_str().unwrap()]);
-    let stranger = client(&site, "stranger", (&other, &at, &direct));
+    let stranger = client(&site, "stranger", &other, &at, &direct);
     let refused = ask(&stranger, "x", &[]);
     assert_eq!(refused["end"], "not_done", "{refused}");
     assert!(refused["text"].as_str().unwrap().contains("rejected this client"), "{refused}");
 
     // The group has it. A client that knows only the edge is told where that is, and another one is not sent there.
     let nobody = "0=127.0.0.1:1";
-    let fresh = client(&site, "fresh", (&secret, &at, nobody));
-    let lazy = client(&site, "lazy", (&secret, &at, nobody));
+    let fresh = client(&site, "fresh", &secret, &at, nobody);
+    let lazy = client(&site, "lazy", &secret, &at, nobody);
     site.done(lead, &["take-over", "london"]);
     until("the group does it", || ask(&fresh, "2", &[]), done("on the group", "granted"));
     assert_eq!(last(&fresh).trim(), format!("group {wired}"), "kept for the next start");
@@ -134,7 +136,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
 
     // Each side alone. Clients start meanwhile, and know where to go.
     site.done(lead, &["edit", "london", "--failover", "false"]);
-    let far = client(&site, "far", (&secret, &at, &direct));
+    let far = client(&site, "far", &secret, &at, &direct);
     site.cut(true);
     until("it is alone", || ask(&far, "x", &[]), done("on the edge", "autonomous"));
     let alone = ask(&far, "5", &[]);
@@ -166,7 +168,7 @@ fn one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is() {
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--failover", "false"]);
     let (secret, wired) = (site.secret.clone(), site.nodes(true));
-    let [panel, other] = ["panel", "other"].map(|name| client(&site, name, (&secret, &at, &wired)));
+    let [panel, other] = ["panel", "other"].map(|name| client(&site, name, &secret, &at, &wired));
     site.start_edge();
     site.until("the edge has it", edge_has);
     let is_done = |told: &Value| told["end"] == "done";
@@ -206,7 +208,7 @@ fn one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is() {
     // A leader that never heard the edge sends clients there.
     site.kill_edge();
     site.group.kill(lead);
-    let lost = client(&site, "lost", (&secret, "127.0.0.1:1", &wired));
+    let lost = client(&site, "lost", &secret, "127.0.0.1:1", &wired);
     let said = format!("the cluster is not the owner and has not heard from the edge at {at}");
     until(
         "the next one leads",
@@ -224,8 +226,8 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     }
     site.done(lead, &["edit", "london", "--failover", "false"]);
     let (secret, wired) = (site.secret.clone(), site.nodes(true));
-    let file = new_client(&site, "panel", (&secret, &at, &wired), &["--may-change"]);
-    let guest = client(&site, "guest", (&secret, &at, &wired));
+    let file = new_client(&site, "panel", &secret, &at, &wired, &["--may-change"]);
+    let guest = client(&site, "guest", &secret, &at, &wired);
     site.start_edge();
     site.until("the edge has it", edge_has);
     let set = |file: &Path, module: &str, fields: &[&str]| {

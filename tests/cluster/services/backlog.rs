@@ -70,7 +70,8 @@ impl Service for SlowReplay {
 fn load_until(
     group: &Group,
     caller: &mut Caller,
-    (node, what): (usize, &str),
+    node: usize,
+    what: &str,
     wanted: impl Fn(&Value) -> bool,
 ) {
     let deadline = Instant::now() + PATIENCE;
@@ -107,7 +108,7 @@ fn restarted_follower_slows_the_leader_while_another_member_is_down() {
     let _follower = follower.open(SlowReplay::default()).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     let mut caller = group.client("load");
-    load_until(&group, &mut caller, (0, "the follower slows the leader"), |status| {
+    load_until(&group, &mut caller, 0, "the follower slows the leader", |status| {
         status["snapshot"]["slowed_by"] == 1
     });
 }
@@ -123,21 +124,21 @@ fn setting_snapshot_backlog_bytes() {
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     let mut caller = group.client("load");
 
-    load_until(&group, &mut caller, (0, "the follower slows the leader"), |status| {
+    load_until(&group, &mut caller, 0, "the follower slows the leader", |status| {
         let limit = status["words"]["intake_limit"].as_u64().unwrap();
         status["snapshot"]["slowed_by"] == 1 && (MIB / 2..=8 * MIB).contains(&limit)
     });
     assert!(group.events_with(0, "Q-1310") > 0);
     // The next snapshot is always due, and the rate limit alone would need minutes to get here.
-    load_until(&group, &mut caller, (1, "the follower purges under load"), |status| {
+    load_until(&group, &mut caller, 1, "the follower purges under load", |status| {
         status["retention"]["first"].as_u64() >= Some(4 * MIB)
     });
 
     hangs.store(true, Ordering::Relaxed);
-    load_until(&group, &mut caller, (0, "the limit lapses"), |status| {
+    load_until(&group, &mut caller, 0, "the limit lapses", |status| {
         status["words"]["intake_limit"] == 0
     });
-    load_until(&group, &mut caller, (1, "the backlog grows freely"), |status| {
+    load_until(&group, &mut caller, 1, "the backlog grows freely", |status| {
         status["snapshot"]["backlog_bytes"].as_u64() > Some(16 * MIB)
     });
     assert!(group.events_with(1, "Q-1312") > 0);

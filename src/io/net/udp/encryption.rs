@@ -111,7 +111,8 @@ impl Protection {
 
     fn admit_plain(
         &mut self,
-        (from, datagram): (SocketAddr, &[u8]),
+        from: SocketAddr,
+        datagram: &[u8],
         guard: &mut Guard,
         members: Members<'_>,
     ) -> Option<Range<usize>> {
@@ -135,7 +136,8 @@ impl Protection {
 
     fn admit_encrypted(
         &mut self,
-        (from, datagram): (SocketAddr, &mut [u8]),
+        from: SocketAddr,
+        datagram: &mut [u8],
         guard: &mut Guard,
         members: Members<'_>,
     ) -> Option<Range<usize>> {
@@ -240,9 +242,9 @@ impl Sockets {
             (Err(index), _) => self.unicast.ring.datagram_mut(index),
         };
         if is_encrypted(datagram) {
-            self.protection.admit_encrypted((from, datagram), guard, &self.members)
+            self.protection.admit_encrypted(from, datagram, guard, &self.members)
         } else {
-            self.protection.admit_plain((from, &*datagram), guard, &self.members)
+            self.protection.admit_plain(from, &*datagram, guard, &self.members)
         }
     }
 
@@ -268,7 +270,7 @@ impl Sockets {
                 let (nonce, reason, reserved) = (0.into(), REFUSE_BAD_KEY.into(), 0.into());
                 let body = RefuseBody { nonce, reason, reserved };
                 let to = Recipients::Destination(Destination::Address(to));
-                self.send(guard, to, &header, (&[], body.as_bytes(), size_of::<RefuseBody>()));
+                self.send(guard, to, &header, &[], body.as_bytes(), size_of::<RefuseBody>());
             }
         }
     }

@@ -176,11 +176,11 @@ impl UdpNetwork {
                 header.position.set(0);
                 let (lane, body) = (prefix.get(..size_of::<LaneHeader>()), offer.as_bytes());
                 let to = Recipients::Destination(Destination::Address(to));
-                sockets.send(guard, to, &header, (lane.unwrap_or(prefix), body, body.len()));
+                sockets.send(guard, to, &header, lane.unwrap_or(prefix), body, body.len());
                 Some(0)
             }
             Route::Rings(rings) => {
-                let rest = rings.send(guard, header, (prefix, bytes), &mut sockets.counters);
+                let rest = rings.send(guard, header, prefix, bytes, &mut sockets.counters);
                 if rings.peer_sleeps() {
                     sockets.ring_doorbell(to);
                 }

@@ -12,8 +12,9 @@ use crate::types::Received;
 fn burst(log: &mut HotLog<HeapMemory>, payloads: &[Vec<u8>]) -> usize {
     let mut count = 0;
     log.append_burst(Term(1), NOW, payloads[0].len(), |burst| {
-        let pushed =
-            |bytes: &&Vec<u8>| burst.push(Kind::Command, bytes.len(), |to| to.copy_from_slice(bytes));
+        let pushed = |bytes: &&Vec<u8>| {
+            burst.push(Kind::Command, bytes.len(), |to| to.copy_from_slice(bytes))
+        };
         count = payloads.iter().take_while(pushed).count();
     })
     .unwrap();

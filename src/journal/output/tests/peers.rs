@@ -235,8 +235,9 @@ fn the_oldest_message_is_unknown_while_an_earlier_hole_may_be_filled() {
 #[test]
 fn a_backup_reports_holes_but_not_purged_messages() {
     let flaws = |node: Node| {
-        let disks = (&node.rig.disk, &MemoryDisk::new());
-        let mut copied = copy::back_up(disks, (settings().group, END), &mut |_| Ok(())).unwrap();
+        let to = MemoryDisk::new();
+        let mut copied =
+            copy::back_up(&node.rig.disk, &to, settings().group, END, &mut |_| Ok(())).unwrap();
         copied.note_holes(0);
         copied.damaged
     };

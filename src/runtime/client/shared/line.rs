@@ -225,11 +225,11 @@ impl Line {
         self.check_number(carrier)?;
         let (id, job, gate) = (self.id, &self.queue[0], &mut self.session.gate);
         if let Some(own) = self.backlog.schema.get() {
-            ready!(gate.compare((carrier, id), own))?;
+            ready!(gate.compare(carrier, id, own))?;
         }
         let (mut encoded, mut decoder) = (None, None);
         if job.is_json && !matches!(job.operation, Operation::Open | Operation::TakeOver(_)) {
-            (encoded, decoder) = Some(ready!(gate.encode((carrier, id), &job.operation))?).unzip();
+            (encoded, decoder) = Some(ready!(gate.encode(carrier, id, &job.operation))?).unzip();
         }
         let sent = match encoded.as_ref().unwrap_or(&job.operation) {
             Operation::Command(bytes) => carrier.send(id, bytes).map(Request::Command),

@@ -24,7 +24,8 @@ impl SchemaGate {
     /// Compares the client's schema with the leader's, once.
     pub(super) fn compare(
         &mut self,
-        (carrier, line): (&mut dyn Carrier, LineId),
+        carrier: &mut dyn Carrier,
+        line: LineId,
         own: &Schema,
     ) -> Poll<Result<(), ClientError>> {
         let comparison = if let Some(comparison) = &self.comparison {
@@ -39,7 +40,8 @@ impl SchemaGate {
     /// Converts a request. Only a schema that was just fetched can refuse it.
     pub(super) fn encode(
         &mut self,
-        (carrier, line): (&mut dyn Carrier, LineId),
+        carrier: &mut dyn Carrier,
+        line: LineId,
         operation: &Operation,
     ) -> Poll<Result<(Operation, Decoder), ClientError>> {
         if let Some((schema, channel)) = &self.schema

@@ -25,7 +25,6 @@ use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
-use crate::link::CoreRole;
 use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
 use crate::control::lane::{
     Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, SnapshotRequest, Source,
@@ -36,6 +35,7 @@ use crate::journal::Disk;
 use crate::journal::segment::files::LogFiles;
 use crate::journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
+use crate::link::CoreRole;
 use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::catch_up_rate::{Pace, read_range};
 use crate::runtime::environment::lane::LaneNet;

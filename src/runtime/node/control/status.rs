@@ -6,11 +6,11 @@ use super::cluster::{service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
-use crate::link::CoreRole;
 use crate::control::message;
 use crate::control::monitor::histories::Apart;
 use crate::frame::members::ListedMember;
 use crate::io::process::resident_bytes;
+use crate::link::CoreRole;
 use crate::link::{Layout, SharedWords};
 use crate::runtime::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Standing, Status,

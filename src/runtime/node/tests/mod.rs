@@ -10,11 +10,11 @@ use std::path::Path;
 
 use super::start::settings::node_settings;
 use super::threads::group_delay;
-use crate::link::CoreRole;
 use crate::control::constants::Constant;
 use crate::control::election::tests::rig;
 use crate::journal::rig::Rig;
 use crate::journal::state::node_state::NodeState;
+use crate::link::CoreRole;
 use crate::link::SharedWords;
 use crate::replica::tests::{GROUP, leadership};
 use crate::runtime::config::{KEYS, Layers, Settings};

@@ -425,13 +425,13 @@ pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::link::CoreRole;
     use crate::io::disk::files::HostDisk;
     use crate::io::disk::test_directory::TestDirectory;
     use crate::io::wake::parking;
     use crate::journal::segment::allocator::KeeperSettings;
     use crate::journal::{Disk, DurableFile, HeapHotTier};
     use crate::limits::SEGMENT_BYTES_MIN;
+    use crate::link::CoreRole;
     use crate::link::link;
 
     #[test]
@@ -493,7 +493,10 @@ mod tests {
             hurry.look(&words);
             gathering.0.sleep(core::iter::empty(), Some(0))
         };
-        assert_eq!([after(CoreRole::Follower), after(CoreRole::Leader)], [Woke::Timeout, Woke::Bell]);
+        assert_eq!(
+            [after(CoreRole::Follower), after(CoreRole::Leader)],
+            [Woke::Timeout, Woke::Bell]
+        );
         assert_eq!(gathering.sleep(&words, Some(Rung::Memory), 0), Woke::Mail, "it rang before");
     }
 }

@@ -9,8 +9,8 @@ use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
-use crate::link::CoreRole;
 use crate::io::process::panic_shield::{self, Panic};
+use crate::link::CoreRole;
 use crate::link::{Shared, SharedWords};
 use crate::replica::apply::current_entry;
 use crate::replica::maintenance::skip_files::Unapplied;
@@ -137,5 +137,5 @@ fn on_panic(info: &PanicHookInfo<'_>) {
 /// Shows a node without a role to everything that reads its counters.
 fn clear_role(words: &SharedWords) {
     words.set_role(CoreRole::Idle, None);
-words.quorum.store(0, Ordering::Relaxed);
+    words.quorum.store(0, Ordering::Relaxed);
 }

@@ -128,8 +128,10 @@ pub(super) struct Party {
 pub(super) fn trade(
     context: &Context<'_>,
     store: &Store,
-    (side, size): (Side, u32),
-    (maker, taker): (Party, Option<Party>),
+    side: Side,
+    size: u32,
+    maker: Party,
+    taker: Option<Party>,
 ) -> Result<(), Rejection> {
     let (price, trade) = (U64::new(store.scalars.last_price), U64::new(store.scalars.trades));
     let size = U32::new(size);

@@ -93,7 +93,7 @@ fn change(
             store.resize(slot, size)?;
             feed::level(context, store, before.side, price)?;
         }
-        return reply.write(placed(before.id, END_RESTS, size, (0, 0)).as_bytes());
+        return reply.write(placed(before.id, END_RESTS, size, 0, 0).as_bytes());
     }
     store.unlink(slot)?;
     feed::level(context, store, before.side, before.price)?;
@@ -124,7 +124,7 @@ fn enter(
     let identity = context.identity();
     let taker = Party { identity, order: id, left: size };
     let (left, fills) =
-        if crossing { meet(store, context, (side, price), taker, reply)? } else { (size, 0) };
+        if crossing { meet(store, context, side, price, taker, reply)? } else { (size, 0) };
     let end = match left {
         0 => END_FILLED,
         _ if flags & FLAG_IMMEDIATE != 0 => END_CANCELLED,
@@ -138,14 +138,15 @@ fn enter(
         store.link(rest, identity)?;
         feed::level(context, store, side, price)?;
     }
-    reply.write(placed(id, end, resting, (size - left, fills)).as_bytes())
+    reply.write(placed(id, end, resting, size - left, fills).as_bytes())
 }
 
 /// Matches `taker` against the other side, as far as `price` allows: the size left, and how many orders were met.
 fn meet(
     store: &mut Store,
     context: &Context<'_>,
-    (side, price): (Side, u64),
+    side: Side,
+    price: u64,
     taker: Party,
     reply: &mut Reply<'_>,
 ) -> Result<(u32, u32), Rejection> {
@@ -171,7 +172,7 @@ fn meet(
         note_trade(store, maker.price, matched);
         left -= matched;
         fills += 1;
-        feed::trade(context, store, (side, matched), (resting, Some(Party { left, ..taker })))?;
+        feed::trade(context, store, side, matched, resting, Some(Party { left, ..taker }))?;
         if is_last || left == 0 {
             feed::level(context, store, maker.side, maker.price)?;
         }
@@ -233,7 +234,7 @@ fn take_message(
         let left = order.size.checked_sub(taken).ok_or(BAD_SIZE)?;
         let maker = Party { identity: store.identity(slot), order: order.id, left };
         note_trade(store, price, taken);
-        feed::trade(context, store, (side.opposite(), taken), (maker, None))?;
+        feed::trade(context, store, side.opposite(), taken, maker, None)?;
     }
     take(store, context, slot, taken, reply)
 }
@@ -258,7 +259,7 @@ fn submit(
     }
     store.link(order, None)?;
     feed::level(context, store, order.side, order.price)?;
-    let record = placed(order.id, END_RESTS, order.size, (0, 0));
+    let record = placed(order.id, END_RESTS, order.size, 0, 0);
     reply.write(Placed { reserved: dropped.to_le_bytes(), ..record }.as_bytes())
 }
 
@@ -357,7 +358,7 @@ fn check_size(size: u32) -> Result<u32, Rejection> {
     if size > 0 { Ok(size) } else { Err(BAD_SIZE) }
 }
 
-fn placed(order: u64, end: u8, resting: u32, (filled, fills): (u32, u32)) -> Placed {
+fn placed(order: u64, end: u8, resting: u32, filled: u32, fills: u32) -> Placed {
     Placed {
         kind: ReportKind::Placed as u8,
         end,

@@ -214,7 +214,8 @@ impl Naive {
                 let side = if buy { Side::Buy } else { Side::Sell };
                 self.message(
                     session,
-                    (event, drops),
+                    event,
+                    drops,
                     OrderView {
                         order: id,
                         owner: 0,
@@ -249,7 +250,8 @@ impl Naive {
     fn message(
         &mut self,
         session: u64,
-        (event, drops): (u8, bool),
+        event: u8,
+        drops: bool,
         told: OrderView,
     ) -> Result<(), Rejection> {
         Self::check(told.price, told.size)?;

@@ -96,7 +96,7 @@ fn every_order_gets_a_final_report() {
 }
 
 /// Sends a request with one more field, which a fuller dictionary admits.
-fn send_with(market: &mut Market, (kind, number): (&str, u64), request: &str, field: &str) {
+fn send_with(market: &mut Market, kind: &str, number: u64, request: &str, field: &str) {
     let tag = field.split_once('=').unwrap().0;
     let xml = XML.replace(r#""Order">"#, r#""Order"><field name="Extra" required="N"/>"#).replace(
         "<fields>",
@@ -115,15 +115,15 @@ fn terms_that_only_a_fuller_dictionary_admits_are_refused() {
     let mut number = || numbers.next().unwrap();
     for field in ["15=USD", "167=CS", "423=2", "854=0", "63=0", "114=N", "461=ESXXXX", "526=mine"] {
         let id = field.split_once('=').unwrap().0;
-        send_with(&mut market, ("D", number()), &order(id, 1, 5, "1"), field);
+        send_with(&mut market, "D", number(), &order(id, 1, 5, "1"), field);
         market.expect(&["150=0"]);
     }
     for field in refused.split(' ') {
-        send_with(&mut market, ("D", number()), &order("a", 1, 5, "1"), field);
+        send_with(&mut market, "D", number(), &order("a", 1, 5, "1"), field);
         market.expect(&["150=8|103=11"]);
         let tag = field.split_once('=').unwrap().0;
         assert_eq!(last_field(&market, "58"), format!("Unsupported field or value: tag {tag}"));
-        send_with(&mut market, ("G", number()), &format!("41=15|{}", order("a", 1, 5, "1")), field);
+        send_with(&mut market, "G", number(), &format!("41=15|{}", order("a", 1, 5, "1")), field);
         market.expect(&["35=9|102=99|39=0"]);
     }
 }
