@@ -5,6 +5,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::control::admission::GroupConstants;
 use crate::control::monitor::disk::DiskState;
+use crate::frame::levels::NEWEST_LEVEL;
 use crate::frame::versions::VersionRange;
 use crate::link::Recency;
 use crate::types::{
@@ -15,8 +16,6 @@ use crate::types::{
 pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 /// Version of the control protocol.
 pub const CONTROL_VERSION: u8 = 4;
-/// Highest cluster feature level that this build understands. `cluster/feature_level.rs` lists them.
-pub(crate) const FEATURE_LEVEL: u64 = crate::frame::levels::LEVEL_5;
 /// The size of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 
@@ -291,7 +290,7 @@ impl Envelope {
                 flags = announce.standing.flags() | (announce.disk as u16) << DISK_SHIFT;
                 wire.instance = U64::new(announce.instance);
                 wire.first = U64::new(announce.holds.0);
-                wire.round = U64::new(FEATURE_LEVEL);
+                wire.round = U64::new(NEWEST_LEVEL);
                 1
             }
             Message::Lead { founder, covers } => {

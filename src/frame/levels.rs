@@ -1,19 +1,59 @@
-//! The cluster feature levels that a leader switches to with a log entry.
+//! The cluster feature levels: what each adds, and the log entries that switch to them.
+//!
+//! | Level | First release | Used once |
+//! |---|---|---|
+//! | 1 | 0.1.1 | a logged member list has a DNS name |
+//! | 2 | 0.1.1 | the service version is raised, or a new command of a built-in service is applied |
+//! | 3 | 0.1.1 | the leader has appended the switch |
+//! | 4 | 0.1.2 | the leader has appended the switch |
+//! | 5 | 0.1.3 | an operator has finalized the upgrade |
+//!
+//! `control::cluster::feature_level` decides when a cluster switches.
 
 use zerocopy::FromBytes;
 
-use super::output::{OUTPUT_LEVEL, SETTING_FEATURE_LEVEL};
+use super::output::SETTING_FEATURE_LEVEL;
 use super::payload::{GroupSetting, TermStart};
 use super::{FrameHeader, Kind};
 
-/// The cluster feature level of the log records and messages that release 0.1.1 lacks.
-pub const LEVEL_4: u64 = 4;
+/// DNS names in the member list.
+pub const NAMES_LEVEL: u64 = 1;
+/// Service versions, skipped entries, and new commands of the built-in services.
+pub const SERVICE_LEVEL: u64 = 2;
 
-/// The cluster feature level of the log records and messages that release 0.1.2 lacks.
-///
-/// A new cluster starts at this level. An upgraded cluster reaches it when an operator finalizes
-/// the upgrade.
+/// Output streams. This is the first level to which a log entry switches.
+pub const OUTPUT_LEVEL: u64 = 3;
+/// Client identities.
+pub const IDENTITIES_LEVEL: u64 = 3;
+/// Encrypted datagrams.
+pub const ENCRYPTION_LEVEL: u64 = 3;
+/// The settings of an edge's modules.
+pub const MODULE_SETTINGS_LEVEL: u64 = 3;
+/// The message with which a follower limits its snapshot backlog.
+pub const BACKLOG_LIMIT_LEVEL: u64 = 3;
+
+/// All log records and messages that release 0.1.1 lacks.
+pub const LEVEL_4: u64 = 4;
+/// Several commands in one frame.
+pub const RUNS_LEVEL: u64 = LEVEL_4;
+/// Many sessions on one client channel.
+pub const GATEWAY_LEVEL: u64 = LEVEL_4;
+/// Active and standby sites.
+pub const SITES_LEVEL: u64 = LEVEL_4;
+/// The schema of a typed service in the log.
+pub const SCHEMA_LEVEL: u64 = LEVEL_4;
+/// Recycled segment files.
+pub const RECYCLING_LEVEL: u64 = LEVEL_4;
+/// Filling holes in output streams from another member.
+pub const OUTPUT_FETCH_LEVEL: u64 = LEVEL_4;
+
+/// All log records and messages that release 0.1.2 lacks. A new cluster starts at this level.
 pub const LEVEL_5: u64 = 5;
+
+/// The highest level to which a leader switches without an operator.
+pub(crate) const AUTOMATIC_LEVEL: u64 = LEVEL_4;
+/// The highest level that this build understands.
+pub const NEWEST_LEVEL: u64 = LEVEL_5;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub(crate) const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";

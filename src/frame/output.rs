@@ -6,12 +6,12 @@ use core::str::FromStr;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+#[doc(hidden)]
+pub use super::levels::OUTPUT_LEVEL;
 use super::payload::GroupSetting;
 use crate::limits::{IDENTITY_NAME_BYTES_MAX, PUBLIC_STREAM_NAME_BYTES_MAX};
 use crate::types::Generation;
 
-/// The cluster feature level that adds output streams and client identities.
-pub const OUTPUT_LEVEL: u64 = 3;
 /// The [`GroupSetting::key`] of a [`LevelRecord`].
 pub const SETTING_FEATURE_LEVEL: u32 = 0x104;
 /// The size of a stored name, which is padded with zeros.

@@ -19,12 +19,12 @@ use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::holder::HolderRecord;
 use crate::frame::identities::{Change, SessionCredential};
 use crate::frame::levels::{
-    IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, LEVEL_4, LEVEL_5, switched_level,
+    IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, LEVEL_4, LEVEL_5, OUTPUT_LEVEL, switched_level,
 };
 use crate::frame::lineage::{Stamp, UncertainTail};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
-use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, SETTING_FEATURE_LEVEL};
+use crate::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use crate::frame::payload::{
     EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
 };

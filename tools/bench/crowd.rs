@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate::cli::failure::Failure;
 use quorate::client::{Answer, Outcome, Refusal};
-use quorate::frame::levels::LEVEL_4;
+use quorate::frame::levels::GATEWAY_LEVEL;
 use quorate::io::clock::HostClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::limits::SESSION_IN_FLIGHT_MAX;
@@ -126,7 +126,7 @@ impl Crowd {
 /// A new cluster raises its feature level after the first election. Another release (`--program`) may never reach ours.
 fn has_final_level(node: &Settings) -> bool {
     ask_value(&node.node.admin_socket, "status").is_ok_and(|status| {
-        status["words"]["feature_level"].as_u64() >= Some(LEVEL_4)
+        status["words"]["feature_level"].as_u64() >= Some(GATEWAY_LEVEL)
             || status["version"] != env!("CARGO_PKG_VERSION")
     })
 }

@@ -9,7 +9,7 @@ use zerocopy::FromBytes;
 use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::Kind;
-use quorate::frame::levels::LEVEL_4;
+use quorate::frame::levels::SCHEMA_LEVEL;
 use quorate::frame::payload::TermStart;
 use quorate::frame::schema::SchemaPart;
 use quorate::io::disk::read_only::BesideDisk;
@@ -119,7 +119,8 @@ fn search(path: &Path, mut reader: LogReader, wanted: Wanted) -> (Option<Schema>
             }
             Some(Kind::TermStart) => {
                 let start = TermStart::ref_from_prefix(found.payload);
-                may_follow &= start.is_ok_and(|(it, _)| u64::from(it.reserved.get()) < LEVEL_4);
+                may_follow &=
+                    start.is_ok_and(|(it, _)| u64::from(it.reserved.get()) < SCHEMA_LEVEL);
             }
             Some(Kind::Command | Kind::CommandBatch) if wanted == Wanted::First && !may_follow => {
                 break;

@@ -10,8 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::io::clock::HostClock;
-use quorate::link::CoreRole;
-use quorate::link::{Shared, SharedWords};
+use quorate::link::{CoreRole, Shared, SharedWords};
 use quorate::runtime::Node;
 use quorate::runtime::liveness::{STALL_NS, core_problem};
 use quorate::runtime::terminal::complain;

@@ -1,13 +1,5 @@
 //! Feature levels: which one each member's release supports, which ones the log uses, and when the
-//! cluster switches to the newest.
-//!
-//! | Level | Adds | Used once |
-//! |---|---|---|
-//! | 1 | DNS names in the member list | a logged list has one |
-//! | 2 | service versions, and new commands of built-in services | the version is raised, or such a command is applied |
-//! | 3 | output streams, identities, encryption | the leader has appended the switch |
-//! | 4 | the records and messages that release 0.1.1 lacks | the leader has appended the switch |
-//! | 5 | the records and messages that release 0.1.2 lacks | an operator has finalized the upgrade |
+//! cluster switches to the newest. [`crate::frame::levels`] lists the levels.
 //!
 //! # Invariants
 //!
@@ -26,20 +18,15 @@
 
 use crate::control::datagram::Release;
 use crate::control::election::Election;
-use crate::control::message::{Announce, FEATURE_LEVEL, Message, Standing};
+use crate::control::message::{Announce, Message, Standing};
 use crate::control::output::{Output, Outputs, Record, Report};
-use crate::frame::levels::{LEVEL_4, switched_level};
+use crate::frame::levels::{AUTOMATIC_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL, switched_level};
 use crate::frame::members::{ListedMember, MemberList};
-use crate::frame::output::OUTPUT_LEVEL;
 use crate::limits::NODES_MAX;
 use crate::link::ControlToCore;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Nanos, NodeId};
 
-pub(crate) const NAMES_LEVEL: u64 = 1;
-pub(crate) const SERVICE_LEVEL: u64 = 2;
-/// The highest level to which a leader switches without an operator.
-const AUTOMATIC_LEVEL: u64 = LEVEL_4;
 /// The pause between a leader's requests for the switch, ns.
 const SWITCH_RETRY_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The pause before a marker that could not be stored is tried again, ns.
@@ -103,7 +90,7 @@ pub(crate) struct FeatureLevels {
     /// By node id, including this node.
     peers: [Peer; NODES_MAX],
     /// By level.
-    levels: [Level; FEATURE_LEVEL as usize + 1],
+    levels: [Level; NEWEST_LEVEL as usize + 1],
     /// `used` once this node knows that an operator has finalized the upgrade to `supported`.
     finalizing: Level,
     in_force: u64,
@@ -342,7 +329,7 @@ mod tests {
     use crate::types::{Incarnation, Position};
 
     fn levels() -> FeatureLevels {
-        FeatureLevels::new((NodeId(0), FEATURE_LEVEL), |_| false, Mutants::NONE)
+        FeatureLevels::new((NodeId(0), NEWEST_LEVEL), |_| false, Mutants::NONE)
     }
 
     #[test]
@@ -420,7 +407,7 @@ mod tests {
 
     #[test]
     fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
-        for in_use in 1..=FEATURE_LEVEL {
+        for in_use in 1..=NEWEST_LEVEL {
             let (mut levels, node, mut outputs) = (levels(), NodeId(2), Outputs::default());
             levels.record(node, in_use - 1, false);
             assert!(levels.admit(node, &mut outputs), "the level is not in use yet");

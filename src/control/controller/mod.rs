@@ -41,7 +41,7 @@ pub(crate) use self::requests::{ClusterStopRefusal, Resolved};
 use self::peers::Addresses;
 use crate::control::admission::{Door, GroupConstants};
 use crate::control::catch_up::{Lane, LaneInput, LaneOutput};
-use crate::control::cluster::feature_level::{FeatureLevels, NAMES_LEVEL, SERVICE_LEVEL};
+use crate::control::cluster::feature_level::FeatureLevels;
 use crate::control::cluster::service_version::VersionReports;
 use crate::control::cluster::skips::Skips;
 use crate::control::cluster::stop::{Closing, Ending, Surroundings};
@@ -53,7 +53,6 @@ use crate::control::forced_recovery::overwrite::{Modes, Overwrite};
 use crate::control::forced_recovery::survivor::Recovery;
 use crate::control::membership::changes::{ChangeOutput, Changes};
 use crate::control::message::{Envelope, Standing};
-use crate::control::monitor::backlog::LIMIT_FEATURE_LEVEL;
 use crate::control::monitor::disk::{DiskFacts, DiskSettings, DiskWatch};
 use crate::control::monitor::histories::Histories;
 use crate::control::monitor::intake::IntakeLimiter;
@@ -62,7 +61,7 @@ use crate::control::monitor::view::View;
 use crate::control::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::control::sites::progress::Progress;
 use crate::control::sites::switch::Switch;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::{BACKLOG_LIMIT_LEVEL, LEVEL_4, NAMES_LEVEL, SERVICE_LEVEL};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::versions::VersionRange;
 use crate::link::{ControlToCore, CoreToControl, ListInForce, Shared};
@@ -400,8 +399,8 @@ impl Controller {
         let (leads, words) = (self.election.leads(), self.shared.words());
         if let Some(limit) = self.intake.tick(now, leads, words, &mut self.outputs)
             // After a restart, only the log shows the level of a member that is down.
-            && (self.levels.in_use() >= LIMIT_FEATURE_LEVEL
-                || self.member_below(LIMIT_FEATURE_LEVEL).is_none())
+            && (self.levels.in_use() >= BACKLOG_LIMIT_LEVEL
+                || self.member_below(BACKLOG_LIMIT_LEVEL).is_none())
             && let Some(leader) = self.view.leader()
         {
             self.send(leader, &Datagram::IntakeLimit(self.own, limit));

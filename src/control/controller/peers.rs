@@ -18,8 +18,8 @@ use crate::control::forced_recovery::online::{Notice, Order, Reaction};
 use crate::control::forced_recovery::overwrite::Situation;
 use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::control::output::{Output, Record, Report};
+use crate::frame::levels::OUTPUT_LEVEL;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::frame::output::OUTPUT_LEVEL;
 use crate::types::{Nanos, NodeId};
 
 /// Least time between two notices to removed nodes that still send messages, ns.

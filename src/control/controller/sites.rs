@@ -12,7 +12,7 @@ use crate::control::monitor::disk::DiskState;
 use crate::control::output::Report;
 use crate::control::sites::progress::{Progress, ProgressReport};
 use crate::control::sites::switch::{Situation, Step, Switch, SwitchRefusal};
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::SITES_LEVEL;
 use crate::frame::members::ListedMember;
 use crate::frame::members::sites::SiteName;
 use crate::types::{Nanos, NodeId};
@@ -78,7 +78,7 @@ impl Controller {
 
     pub(super) fn tick_sites(&mut self, now: Nanos) {
         let Some(sites) = self.members.list().sites() else { return };
-        if self.levels.in_use() < LEVEL_4 {
+        if self.levels.in_use() < SITES_LEVEL {
             return;
         }
         self.report_progress(now);

@@ -12,8 +12,6 @@ use crate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, i
 use crate::limits::NODES_MAX;
 use crate::types::{GroupId, Nanos, NodeId, Position};
 
-/// The feature level that adds the limit message.
-pub(crate) const LIMIT_FEATURE_LEVEL: u64 = 3;
 const KIND_INTAKE_LIMIT: u8 = 20;
 /// A member that is slower than this, in bytes a second, does not slow the group.
 const SPEED_MIN: u64 = 1024 * 1024;

@@ -11,7 +11,8 @@ use super::gateway::Origin;
 use crate::frame::Kind;
 use crate::frame::controls::Who;
 use crate::frame::identities::{Change, SessionCredential};
-use crate::frame::output::{IdentityName, OUTPUT_LEVEL};
+use crate::frame::levels::IDENTITIES_LEVEL;
+use crate::frame::output::IdentityName;
 use crate::journal::SegmentMemory;
 use crate::link::mail;
 use crate::mutants::Mutant;
@@ -137,7 +138,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         while let Some((change, by)) =
             self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
         {
-            if self.may_append(now) && self.state.feature_level() >= OUTPUT_LEVEL {
+            if self.may_append(now) && self.state.feature_level() >= IDENTITIES_LEVEL {
                 let record = change.record();
                 self.append_entry(now, Kind::GroupSetting, &[record.as_bytes(), by.bytes()]);
             }

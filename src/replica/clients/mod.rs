@@ -49,7 +49,7 @@ use super::leader::quorum;
 use super::leader::unapplied;
 use super::settings::CoreSettings;
 use crate::frame::Kind;
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::frame::levels::{LEVEL_5, RUNS_LEVEL};
 use crate::frame::payload::SessionOpen;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
@@ -508,7 +508,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The datagram flag that tells clients of feature level 4.
     #[inline]
     pub(super) fn level_flag(&self) -> u8 {
-        if self.state.feature_level() >= LEVEL_4 { FLAG_RUNS } else { 0 }
+        if self.state.feature_level() >= RUNS_LEVEL { FLAG_RUNS } else { 0 }
     }
 
     /// The most commands that a session may have in flight.

@@ -8,7 +8,7 @@
 use zerocopy::IntoBytes;
 
 use crate::frame::Kind;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::SCHEMA_LEVEL;
 use crate::frame::schema::SchemaPart;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, Now, Work};
@@ -32,7 +32,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);
         let is_due = self.state.schema().is_empty()
             || self.state.service_version() == self.state.service().version();
-        if !ready || !is_due || self.state.feature_level() < LEVEL_4 {
+        if !ready || !is_due || self.state.feature_level() < SCHEMA_LEVEL {
             return;
         }
         if self.cluster.schema.leadership != self.fence {

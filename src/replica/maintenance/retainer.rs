@@ -20,7 +20,7 @@ use std::io;
 use zerocopy::FromBytes;
 
 use crate::frame::FrameHeader;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::RECYCLING_LEVEL;
 use crate::journal::output::OutputFloor;
 use crate::journal::segment::files::LogFiles;
 use crate::journal::segment::reader::LogBytes;
@@ -242,7 +242,7 @@ impl<D: Disk> Retainer<D> {
         }
         // Older releases know neither spares nor end markers. Expired entries must not linger.
         let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        let purged = self.purge(base, level >= LEVEL_4 && !retention.is_expired(&segment), pace)?;
+        let purged = self.purge(base, level >= RECYCLING_LEVEL && !retention.is_expired(&segment), pace)?;
         if purged {
             self.released = released;
         }

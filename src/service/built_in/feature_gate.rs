@@ -14,7 +14,7 @@ pub struct FeatureGate {
 
 impl FeatureGate {
     /// The cluster feature level that the gate stands for.
-    pub const LEVEL: u64 = 2;
+    pub const LEVEL: u64 = crate::frame::levels::SERVICE_LEVEL;
 
     /// Whether clients may send the new form: every member understands it, or it is in the log.
     pub fn is_open(&self) -> bool {

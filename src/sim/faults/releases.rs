@@ -9,10 +9,7 @@
 //!   an older release than the log needs never becomes a voter.
 
 use super::nemesis::Phase;
-use crate::control::cluster::feature_level::SERVICE_LEVEL;
-use crate::control::message::FEATURE_LEVEL;
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
-use crate::frame::output::OUTPUT_LEVEL;
+use crate::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL};
 use crate::mutants::Mutant;
 use crate::sim::campaigns::upgrade::NEW_VERSION;
 use crate::sim::check::Violation;
@@ -30,7 +27,7 @@ impl Machine {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
         match (plan.seed % 3, self.node) {
             _ if self.finalizing.is_rolled_back() => LEVEL_4,
-            _ if !is_old || plan.guest.is_some() => FEATURE_LEVEL,
+            _ if !is_old || plan.guest.is_some() => NEWEST_LEVEL,
             _ if plan.seed % 5 == 2 => LEVEL_4,
             // Some runs mix two older releases, and may switch twice.
             (1, _) | (2, 0) => OUTPUT_LEVEL,
@@ -46,7 +43,7 @@ impl World {
             && self.plan.guest.is_none()
             && self.plan.allows(&[Mutant::AdmitOldRelease]);
         let mut others = self.machines.iter().filter(|machine| machine.node != node);
-        if chosen && others.all(|machine| machine.files.0.has_level(FEATURE_LEVEL)) {
+        if chosen && others.all(|machine| machine.files.0.has_level(NEWEST_LEVEL)) {
             self.machines[node].old_release_until = Some(at.plus(OLD_NS / self.plan.pace));
         }
     }

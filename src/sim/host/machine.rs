@@ -27,7 +27,7 @@ use crate::frame::Predecessor;
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
 use crate::frame::identities::Change;
-use crate::frame::levels::LEVEL_5_MARKER;
+use crate::frame::levels::{LEVEL_5_MARKER, SERVICE_LEVEL};
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::output::OUTPUT_FOLDER;

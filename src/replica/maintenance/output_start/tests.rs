@@ -4,9 +4,9 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::frame::Kind;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
 use crate::frame::lineage::UncertainTail;
-use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, StreamName};
+use crate::frame::output::{LevelRecord, StreamName};
 use crate::frame::payload::{CommandPrefix, SessionOpen, TermStart};
 use crate::journal::DurableFile;
 use crate::journal::backup::{Restoring, Taking, check, restore, take};

@@ -238,7 +238,9 @@ fn a_failure_is_tried_again_later() {
 
 #[test]
 fn files_are_recycled_only_from_level_4_and_before_they_expire() {
-    for (level, time, spares) in [(LEVEL_4, 7, 3), (LEVEL_4 - 1, 7, 0), (LEVEL_4, 1000, 0)] {
+    for (level, time, spares) in
+        [(RECYCLING_LEVEL, 7, 3), (RECYCLING_LEVEL - 1, 7, 0), (RECYCLING_LEVEL, 1000, 0)]
+    {
         let mut rig = long(6);
         rig.node().shared.feature_level.store(level, Release);
         snapshot(&rig, 3 * SEGMENT + 2000);

@@ -27,10 +27,10 @@ use super::api::fields as location_fields;
 use super::api::fields::{FieldError, warnings};
 use crate::edge::{Masters, Wish};
 use crate::frame::controls::Who;
+use crate::frame::levels::MODULE_SETTINGS_LEVEL;
 use crate::frame::locations::{
     Body, Kept, Ordered, Record, RecordError, RecordId, RecordKind, is_id,
 };
-use crate::frame::output::OUTPUT_LEVEL;
 use crate::link::ControlLink;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
@@ -69,7 +69,9 @@ enum CommandError {
     Id(String),
     #[error("the command needs a non-zero `order` ID")]
     NoOrderId,
-    #[error("module settings need feature level {OUTPUT_LEVEL}; upgrade and start every member")]
+    #[error(
+        "module settings need feature level {MODULE_SETTINGS_LEVEL}; upgrade and start every member"
+    )]
     FeatureLevel,
     #[error("{}", Refusal::NotLeader)]
     NotLeader,
@@ -278,7 +280,8 @@ impl LocationHandler {
             Ok(Outcome::Wish(id, wish)) => self.want(now, &id, wish, who),
             Ok(Outcome::Done(entry)) => Ok(Response::LocationChanged(entry)),
             Ok(Outcome::Wanted(record, _))
-                if record.module_settings().is_some() && core.feature_level < OUTPUT_LEVEL =>
+                if record.module_settings().is_some()
+                    && core.feature_level < MODULE_SETTINGS_LEVEL =>
             {
                 Err(Refusal::declined(CommandError::FeatureLevel))
             }

@@ -2,9 +2,8 @@
 
 use super::state::{LocationHandler, OldEdge};
 use crate::edge::{LinkId, TIMEOUT_MIN_NS};
-use crate::frame::levels::LEVEL_5;
+use crate::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
 use crate::frame::locations::{RecordId, RecordKind};
-use crate::frame::output::OUTPUT_LEVEL;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
@@ -18,7 +17,7 @@ impl LocationHandler {
 
     /// Whether the edge runs a release without module settings.
     pub(super) fn ignores_settings(&self, link: LinkId) -> bool {
-        self.old_edges.get(&link).is_some_and(|edge| edge.level < OUTPUT_LEVEL)
+        self.old_edges.get(&link).is_some_and(|edge| edge.level < MODULE_SETTINGS_LEVEL)
     }
 
     /// Each location, with the feature level of its edge if that is connected.

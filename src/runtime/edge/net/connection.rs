@@ -5,9 +5,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
 use crate::edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
-use crate::frame::levels::LEVEL_5;
+use crate::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
 use crate::frame::locations::RecordId;
-use crate::frame::output::OUTPUT_LEVEL;
 use crate::limits::LOCATION_RECORDS_MAX;
 use crate::runtime::environment::tls::TlsStream;
 
@@ -47,7 +46,7 @@ impl EdgeConnection {
     pub(crate) fn feature_level(&self) -> u64 {
         match self.stream.protocol() {
             Some(LEVEL_5_PROTOCOL) => LEVEL_5,
-            Some(SETTINGS_PROTOCOL) => OUTPUT_LEVEL,
+            Some(SETTINGS_PROTOCOL) => MODULE_SETTINGS_LEVEL,
             _ => 0,
         }
     }

@@ -10,8 +10,7 @@ use crate::control::message;
 use crate::control::monitor::histories::Apart;
 use crate::frame::members::ListedMember;
 use crate::io::process::resident_bytes;
-use crate::link::CoreRole;
-use crate::link::{Layout, SharedWords};
+use crate::link::{CoreRole, Layout, SharedWords};
 use crate::runtime::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Standing, Status,
 };

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::frame::Predecessor;
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::frame::levels::{LEVEL_5, RUNS_LEVEL};
 use crate::journal::Disk;
 use crate::journal::segment::files::LogFiles;
 use crate::journal::segment::reader::FrameWalker;
@@ -41,7 +41,7 @@ impl<D: Disk> RunSearch<D> {
         state: &State<S>,
         snapshot: Option<Position>,
     ) -> Self {
-        let is_needed = state.feature_level() == LEVEL_4 && !state.allows_runs();
+        let is_needed = state.feature_level() == RUNS_LEVEL && !state.allows_runs();
         Self {
             disk,
             shared,

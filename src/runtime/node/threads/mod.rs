@@ -431,8 +431,7 @@ mod tests {
     use crate::journal::segment::allocator::KeeperSettings;
     use crate::journal::{Disk, DurableFile, HeapHotTier};
     use crate::limits::SEGMENT_BYTES_MIN;
-    use crate::link::CoreRole;
-    use crate::link::link;
+    use crate::link::{CoreRole, link};
 
     #[test]
     fn segments_are_reserved_during_a_catch_up_and_while_no_commit_waits_for_the_disk() {

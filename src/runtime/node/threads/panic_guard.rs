@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use crate::io::process::panic_shield::{self, Panic};
-use crate::link::CoreRole;
-use crate::link::{Shared, SharedWords};
+use crate::link::{CoreRole, Shared, SharedWords};
 use crate::replica::apply::current_entry;
 use crate::replica::maintenance::skip_files::Unapplied;
 use crate::runtime::node::recovery::skip_files::DataDirectory;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::CatchUpTransport;
 use crate::control::lane::wire::LaneMessage;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::OUTPUT_FETCH_LEVEL;
 use crate::journal::Disk;
 use crate::journal::output::History;
 use crate::journal::output::fetch::HistoryFetch;
@@ -54,7 +54,7 @@ impl<D: Disk> CatchUpTransport<D> {
             drop(log);
             let Some((to, number, body)) = request else { return };
             let nodes = self.nodes();
-            if self.shared.words().feature_level.load(Ordering::Relaxed) >= LEVEL_4
+            if self.shared.words().feature_level.load(Ordering::Relaxed) >= OUTPUT_FETCH_LEVEL
                 && let Some(token) = self.dialled(now, to)
                 && let Some(connection) = self.connections.get_mut(&token)
             {

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 
 use crate::control::controller::Controller;
-use crate::control::message::FEATURE_LEVEL;
+use crate::frame::levels::NEWEST_LEVEL;
 use crate::io::random::random_u64;
 use crate::runtime::admin::group::{GroupStatus, Observation};
 use crate::runtime::admin::members::Member;
@@ -126,7 +126,7 @@ impl Running {
                 status,
                 reachable: status.is_some() || is_heard,
                 silent_ms: heard.map(|at| now.since(at) / Nanos::MILLISECOND),
-                feature_level: if is_own { Some(FEATURE_LEVEL) } else { level },
+                feature_level: if is_own { Some(NEWEST_LEVEL) } else { level },
             }
         };
         let observed: Vec<_> = Member::all(controller.members().list()).map(observe).collect();

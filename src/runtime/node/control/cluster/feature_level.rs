@@ -15,7 +15,6 @@ use crate::service::built_in::feature_gate::FeatureGate;
 use crate::session::State;
 use crate::types::Nanos;
 
-const _: () = assert!(FeatureGate::LEVEL == SERVICE_LEVEL);
 const _: () = assert!(LEVEL_MARKERS.len() as u64 == FEATURE_LEVEL);
 
 #[derive(Debug)]

@@ -11,6 +11,7 @@ use zerocopy::FromBytes;
 use super::certificates::CertificateHandler;
 use super::encryption::{EncryptionSwitch, PeerMode};
 use crate::control::message::is_ours;
+use crate::frame::levels::ENCRYPTION_LEVEL;
 use crate::io::net::cipher::{Cipher, Port, is_encrypted};
 use crate::link::SharedWords;
 use crate::runtime::admin::protocol::response::KeysInUse;
@@ -27,8 +28,6 @@ use crate::types::{GroupId, Nanos, NodeId};
 /// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
-/// The feature level from which every member can decrypt.
-const ENCRYPTION_LEVEL: u64 = 3;
 const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt";
 
 #[derive(Debug)]
