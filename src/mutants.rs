@@ -387,6 +387,19 @@ impl Mutants {
         planted: 0,
     };
 
+    /// Whether invariants are asserted. They are not while a bug is planted, because the checkers of
+    /// the simulator and the models must find that bug.
+    pub(crate) fn asserts(self) -> bool {
+        self == Self::NONE
+    }
+
+    /// Whether the invariants that cost time on the hot path are asserted too. This is a constant
+    /// `false` outside tests and builds with the simulator.
+    #[inline(always)]
+    pub(crate) fn asserts_hot_path(self) -> bool {
+        cfg!(any(test, feature = "sim")) && self.asserts()
+    }
+
     /// Returns this set with `mutant` added.
     #[cfg(any(test, feature = "sim"))]
     #[must_use]

@@ -189,6 +189,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Runs one duty cycle. Returns the amount of work done; after 0 the thread may idle until
     /// [`Core::deadlines`].
     pub fn step(&mut self, now: Now) -> usize {
+        let before = self.settings.mutants.asserts_hot_path().then(|| self.observe());
         self.serving.locals.cycle_begins(now.at);
         let quiet =
             !self.as_follower.is_truncating() && self.list_is_reported() && !self.has_mail();
@@ -203,6 +204,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             work += self.work(now);
         }
         self.wake_others(now);
+        if let Some(before) = before {
+            self.assert_cycle(&before);
+        }
         work
     }
 

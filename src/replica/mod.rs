@@ -70,6 +70,8 @@
 //!
 //! # Invariants
 //!
+//! Tests and the simulator assert these after every duty cycle (`invariants.rs`).
+//!
 //! * The core accepts and acknowledges nothing from a leadership older than its *fence*. Control
 //!   raises the fence before the node votes (`core.rs`).
 //! * The commit position never decreases. Neither it nor the durable position passes the tail.
@@ -111,6 +113,7 @@ mod compat;
 mod core;
 mod counters;
 mod follower;
+mod invariants;
 mod leader;
 pub(crate) mod maintenance;
 mod notify;

@@ -299,6 +299,13 @@ impl FeatureLevels {
             }
             let level = self.common_level(members, |node| election.is_present(node));
             if level > self.in_force {
+                if self.mutants.asserts() {
+                    for node in members.members().map(ListedMember::node) {
+                        assert!(self.of(node) >= Some(level), "every member supports the level");
+                        let is_bound = level <= AUTOMATIC_LEVEL || self.has_finalizing_marker(node);
+                        assert!(is_bound, "every member keeps older releases out");
+                    }
+                }
                 outputs.push(Output::ToCore(ControlToCore::RaiseLevel(level)));
             }
         }

@@ -3,19 +3,15 @@
 //! Each one follows from this node's own steps, whatever its peers send. All are skipped while a
 //! bug is planted, because the checkers of the simulator and the models must find that bug.
 
-use super::{Election, Mutants, Phase, Target};
+use super::{Election, Phase, Target};
 use crate::control::message::Standing;
 use crate::link::Promise;
 use crate::types::{Leadership, NodeId};
 
 impl Election {
-    fn has_planted_bug(&self) -> bool {
-        self.settings.mutants != Mutants::NONE
-    }
-
     /// Checks the role that this node has just entered.
     pub(super) fn assert_role(&self) {
-        if self.has_planted_bug() {
+        if !self.settings.mutants.asserts() {
             return;
         }
         match &self.phase {
@@ -36,7 +32,7 @@ impl Election {
 
     /// Checks that the vote for `candidate` in `leadership` is durable and was decided after a fence.
     pub(super) fn assert_voted(&self, leadership: Leadership, candidate: NodeId) {
-        if self.has_planted_bug() {
+        if !self.settings.mutants.asserts() {
             return;
         }
         assert_eq!(
@@ -50,7 +46,7 @@ impl Election {
 
     /// Checks the hard state that answers a vote request, before it is written.
     pub(super) fn assert_single_vote(&self, promise: &Promise) {
-        if self.has_planted_bug() {
+        if !self.settings.mutants.asserts() {
             return;
         }
         assert!(promise.leadership >= self.current_term, "a node does not vote in an older term");

@@ -469,6 +469,9 @@ impl Changes {
         let promised = if keeps_up { known.commit.0 } else { known.promised };
         match self.decide(&wish, &Weighed { promised, ..*known }, live) {
             Ok(list) => {
+                if self.mutants.asserts() {
+                    self.assert_safe_change(&list, known);
+                }
                 if let Some(asked) = &mut self.asked {
                     asked.proposed = Some(list);
                 }
@@ -477,6 +480,16 @@ impl Changes {
             }
             Err(why) if why.passes() => self.record_status(Fate::Open(Some(why))),
             Err(why) => self.end(Fate::Refused(why)),
+        }
+    }
+
+    /// Checks the rules of single-server changes (Raft thesis §4.1) for the next list, `after`.
+    fn assert_safe_change(&self, after: &MemberList, known: &Weighed) {
+        assert!(known.commit.0 >= known.term_opened, "the leader has committed in its term");
+        assert!(known.commit.0 >= self.now.end, "the previous change is committed");
+        for node in self.list().members().chain(after.members()).map(ListedMember::node) {
+            let keeps_role = self.list().votes(node) == after.votes(node);
+            assert!(keeps_role || node == known.node, "a change adds or removes one voter at most");
         }
     }
 

@@ -373,6 +373,9 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     /// Writes, syncs and reports one batch that ends at or before `end`.
     fn make_durable(&mut self, end: Position) -> Result<(), SyncFailure> {
         let batch = self.gather(end);
+        assert!(self.failure.is_none(), "nothing is written after a failure");
+        assert!(self.certain <= self.durable.position, "only synced entries are certain");
+        assert!(batch.end.position > self.durable.position, "a batch has a frame");
         let bytes = batch.end.position.since(self.durable.position);
         self.write(&batch)?;
         self.record_extent(batch.end.position)?;
@@ -522,6 +525,8 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     }
 
     fn publish(&mut self, bytes: u64) {
+        let base = seal_base(self.durable.position, self.log_start, self.settings.segment_bytes);
+        assert_eq!(self.recorded, Some((base, self.epoch)), "the extent is recorded first");
         let words = self.shared.words();
         words.durable.store(self.durable.position.0, Ordering::Release);
         words.syncs.fetch_add(1, Ordering::Relaxed);
@@ -551,6 +556,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             return Ok(0);
         };
         let (at, end, epoch) = (pending.at, pending.end, pending.epoch);
+        assert!(epoch > self.epoch, "each truncation has a new epoch");
         // Sync the entries that stay first, so that the truncation record refers to durable bytes.
         while self.durable.position < at.position {
             if !self.holds(at.position) {

@@ -622,4 +622,23 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Idle | Work::Puller(_) | Work::Halted => None,
         }
     }
+
+    /// Checks a follower at the end of a duty cycle that began with the commit position `before`.
+    pub(super) fn assert_follower(&self, following: &Following, before: Commit) {
+        assert_eq!(following.leadership, self.fence, "the core follows where it is fenced");
+        if self.commit > before && !following.is_behind() {
+            assert!(self.commit.0 <= following.leader_commit, "the leader commits first");
+        }
+        let (verified, acked) = following.reported.unwrap_or_default();
+        assert!(acked <= verified && verified <= self.log.tail().position, "it holds what it acks");
+        if following.is_matched() {
+            assert!(!following.is_behind(), "a follower has left the stream for a catch-up");
+            assert!(!self.as_follower.is_truncating(), "the stream starts after the truncation");
+        } else {
+            assert_eq!(verified, Position(0), "only a prefix of the leader's log is acknowledged");
+        }
+        if self.provisional || !self.may_ack_memory {
+            assert!(acked <= self.durable.0, "unsynced entries need `may_ack_memory`");
+        }
+    }
 }

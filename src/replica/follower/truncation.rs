@@ -53,6 +53,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// truncation rule.
     pub(super) fn start_truncation(&mut self, at: Predecessor) {
         let (from, end) = (at, self.log.tail());
+        if self.settings.mutants.asserts() {
+            assert!(!matches!(self.work, Work::Leader(_)), "a leader never truncates its log");
+            assert!(!self.as_follower.is_truncating(), "one truncation runs at a time");
+            assert!(at.position >= self.commit.0, "committed entries are never truncated");
+            assert!(at.position < end.position, "a truncation removes something");
+        }
         let promised_bytes =
             self.acked_position(self.cluster.durability.follower).0.saturating_sub(at.position.0);
         if !self.planted(Mutant::CutUntold) {
@@ -104,6 +110,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         };
         assert_eq!(epoch, self.as_follower.cut_epoch, "one cut at a time");
+        if self.settings.mutants.asserts() {
+            assert_eq!(self.log.tail().position, truncation.end, "the saved suffix is complete");
+        }
         self.log.cut(truncation.at).expect("the match point is a frame's end in the hot log");
         self.stages.cut();
         self.durable = Durable(self.durable.0.min(truncation.at.position));

@@ -199,6 +199,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if leadership != self.fence || matches!(self.work, Work::Leader(_)) {
             return; // a newer fence has superseded the request, or this node already leads
         }
+        assert!(!self.as_follower.is_truncating(), "a leader never truncates its log");
         self.log.forget_above_tail();
         let tail = self.log.tail();
         let mut others = [Progress::default(); PEERS_MAX];
@@ -301,6 +302,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Appends an entry that is not a client command. Returns false if the log has no room.
     pub(super) fn append_entry(&mut self, now: Now, kind: Kind, parts: &[&[u8]]) -> bool {
+        if self.settings.mutants.asserts_hot_path() {
+            assert!(matches!(self.work, Work::Leader(_)), "only a leader appends");
+        }
         let term = self.fence.term;
         let time = self.cluster_time(now);
         let appended = self.log.append(kind, term, time, parts).is_ok();
@@ -556,6 +560,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(commit) = quorum::commit_position(side, others, voters, self.commit) else {
             return 0;
         };
+        if mutants.asserts_hot_path() {
+            let holds = |it: &&Progress| it.voter && !it.stateless && it.verified >= commit.0;
+            let copies = 1 + others.iter().filter(holds).count();
+            assert!(copies > voters / 2, "a majority of the voters has a committed entry");
+            assert!(commit.0 <= promised, "the leader is part of that majority");
+            assert!(!leading.over, "a leadership that has ended commits nothing");
+        }
         // While entries are in flight, a later commit follows within a round trip.
         if now.at < leading.subscribed_until && commit.0 == self.log.tail().position {
             leading.commit_due = Some(now.at);
@@ -616,6 +627,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     }
                 }
                 Some(proof) => {
+                    assert!(proof > rejoin.needed, "the entry follows the node's return");
                     let whole = progress.durable >= rejoin.needed && self.commit.0 >= proof;
                     if whole && !core::mem::replace(&mut rejoin.reported, true) {
                         let Rejoin { incarnation, needed, .. } = *rejoin;
@@ -666,6 +678,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             let to = self.settings.peers[peer].node;
             self.notify_control(CoreToControl::HandOver { to, behind: None });
+        }
+    }
+
+    /// Checks a leader at the end of a duty cycle that began with the commit position `before`.
+    pub(super) fn assert_leader(&self, leading: &Leading, before: Commit) {
+        assert_eq!(leading.leadership, self.fence, "the core leads where it is fenced");
+        assert!(!self.as_follower.is_truncating(), "a leader never truncates its log");
+        assert!(!(leading.over && leading.quorum), "a lost quorum stays lost");
+        assert_eq!(leading.voters, self.settings.voters(), "the newest member list is in force");
+        assert!(!leading.others[self.settings.own_index()].voter, "the leader counts only once");
+        if self.commit > before {
+            assert!(self.commit.0 >= leading.term_opened, "nothing commits before the term start");
+        }
+        if leading.opened {
+            assert!(self.applied.0 >= leading.term_opened, "an open term's start is applied");
+        }
+        for peer in leading.others(self.settings.peers.len()) {
+            assert!(peer.promised.max(peer.durable) <= peer.verified, "a peer holds what it acks");
+            assert!(peer.verified <= self.log.tail().position, "no peer is ahead of its leader");
         }
     }
 }

@@ -49,7 +49,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         ingress.packs = true;
         ingress.answered.get_or_insert(ClientSequence(first - 1));
         let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
-        let mut start = (ingress.appended.0.max(applied) + 1).clamp(first, last);
+        let known = ingress.appended.0.max(applied);
+        let mut start = (known + 1).clamp(first, last);
         if start > first {
             self.clients.settle(lane, &self.state);
         }
@@ -70,6 +71,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Ok(count) => count,
             Err(why) => return self.drop_request(now, lane, &next, why),
         };
+        if self.settings.mutants.asserts_hot_path() {
+            assert_eq!(start, known + 1, "commands are appended in order, once each");
+            assert!(count > 0 && start + count <= last + 1, "they are all from this request");
+            assert!(!self.clients.ingress[lane.0 as usize].closing, "none follows the close");
+        }
         if start + count > last {
             self.clients.lanes.consume(now.at, lane);
         } else {

@@ -240,9 +240,14 @@ impl<D: Disk> Retainer<D> {
         if self.verified != kept {
             return self.verify(&kept, pace);
         }
+        if mutants.asserts() {
+            let covers = |snapshot: &Position| *snapshot >= base.plus(segment_bytes);
+            assert!(kept.len() >= 2 && kept.iter().all(covers), "two snapshots cover the segment");
+        }
         // Older releases know neither spares nor end markers. Expired entries must not linger.
         let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        let purged = self.purge(base, level >= RECYCLING_LEVEL && !retention.is_expired(&segment), pace)?;
+        let purged =
+            self.purge(base, level >= RECYCLING_LEVEL && !retention.is_expired(&segment), pace)?;
         if purged {
             self.released = released;
         }

@@ -215,6 +215,10 @@ impl<S: Service> State<S> {
                 },
             );
             if let Break(replied) = flow {
+                if self.mutants.asserts_hot_path() && replied.is_some() {
+                    let last = self.sessions.info(session).map(|info| info.last);
+                    assert_eq!(last, Some(client_sequence), "each command advances its session");
+                }
                 return replied;
             }
         }
