@@ -82,17 +82,16 @@
 //!
 //! # Names in the code
 //!
+//! Released fields and variants cannot be renamed, so some have older words.
+//!
 //! | Name | Standard term |
 //! |---|---|
 //! | `promised` | acknowledged position; in `control`, the durable current term |
-//! | `Answerable`, `Meeting` | possibly committed part of the log; comparison of two logs |
-//! | `Rung` | durability level |
 //! | `cut` | truncation |
-//! | `lane` | a client's channel; in `LaneFact` and `from_lane`, the TCP catch-up transport |
-//! | `TakeOver`, `Puller` | log transfer: a follower's catch-up, or a log sync before a campaign |
+//! | `Lane`, `from_lane` | the TCP catch-up transport; in `FLAG_LANE`, a client's channel |
+//! | `TakeOver` | log transfer: a follower's catch-up, or a log sync before a campaign |
 //! | `HandOver` | leadership transfer |
 //! | `controls` | replicated cluster settings |
-//! | `fact` | a notification to the control thread |
 //!
 //! # Folders
 //!

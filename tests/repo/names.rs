@@ -1,15 +1,24 @@
-//! The core uses the field's standard terms. Released public names must stay, but no private item gets a retired word.
+//! The code uses the field's standard terms. Released names stay as hidden re-exports, which our own code does not use.
 
-use super::source::{Source, line_of, sources};
+use std::collections::BTreeSet;
 
-const FOLDERS: &[&str] =
-    &["src/link", "src/replica", "src/control", "src/journal", "src/stream", "src/edge", "src/sim"];
+use super::layers::flatten;
+use super::runtime_layers::{imports_in, module_of};
+use super::source::{Source, sources};
+
+const FOLDERS: &[&str] = &[
+    "src/link", "src/replica", "src/control", "src/journal", "src/stream", "src/edge", "src/sim", "src/runtime", "src/io", "src/client", "src/session",
+];
+
+/// The modules whose `compat.rs` only has second paths to public modules.
+const SORTED: &[&str] = &["journal", "io", "stream", "service"];
 
 /// Each retired word, and the term to use instead.
 const RETIRED: &[(&str, &str)] = &[
     ("crew", "supervisor"),
-    ("door", "validator"),
+    ("door", "validator or listener"),
     ("fact", "notification"),
+    ("fate", "status"),
     ("glance", "core status"),
     ("hail", "client hello"),
     ("inlet", "event receiver"),
@@ -21,6 +30,7 @@ const RETIRED: &[(&str, &str)] = &[
     ("pact", "designated primary"),
     ("reign", "leader state"),
     ("rung", "durability level"),
+    ("stint", "time slice"),
     ("told", "reported"),
     ("trouble", "error"),
     ("wish", "change request"),
@@ -37,33 +47,71 @@ fn private_names_have_no_retired_word() {
 #[test]
 fn retired_words_are_found_in_private_items_only() {
     let found = |code| retired_words(&Source::of("src/x.rs", code));
-    assert_eq!(found("pub(crate) struct OldDoor;"), ["src/x.rs:1: OldDoor: say \"validator\""]);
+    assert_eq!(found("pub(crate) struct OldDoor;"), ["src/x.rs:1: OldDoor: say \"validator or listener\""]);
     assert_eq!(found("fn on_fact() {}\nconst RUNG_MAX: u8 = 1;").len(), 2);
     assert!(found("pub struct Door;\npub const fn rung() {}\nfn compact_factor() {}").is_empty());
+    let fields = "pub struct A {\n    pub rung: u8,\n    pub(super) door: u8,\n    told: u8,\n}";
+    assert_eq!(found(fields).len(), 2);
+    assert!(found("fn f() -> A {\n    A {\n        rung: 1,\n    }\n}").is_empty());
+}
+
+#[test]
+fn old_paths_are_not_imported() {
+    let sources = sources(&["src", "tools", "tests", "benches", "fuzz/fuzz_targets"]);
+    let old: BTreeSet<_> = sources.iter().flat_map(old_paths).collect();
+    assert!(old.contains("journal::keeper") && old.contains("link::Rung"), "{old:?}");
+    let own = sources.iter().filter(|source| !source.path.starts_with("tests/compat/"));
+    let found: Vec<_> = own.flat_map(|source| old_imports(source, &old)).collect();
+    assert!(found.is_empty(), "old paths:\n{}", found.join("\n"));
+}
+
+#[test]
+fn old_modules_and_types_are_found() {
+    let compat = Source::of("src/io/compat.rs", "pub use super::net::udp;");
+    let alias = Source::of("src/link.rs", "#[doc(hidden)]\npub use self::{Level as Rung};");
+    let old = [compat, alias].iter().flat_map(old_paths).collect();
+    let found = |code| old_imports(&Source::of("src/io/x.rs", code), &old).len();
+    assert_eq!(found("use super::udp::Udp;\nuse quorate::link::{Level, Rung};"), 2);
+    assert_eq!(found("use crate::io::net::udp;\nuse crate::link::Rungs;"), 0);
+}
+
+/// The released paths that a file keeps for modules and types that have new ones.
+fn old_paths(source: &Source) -> Vec<String> {
+    let (module, start) = match module_of(source)[..] {
+        [module, "compat"] if SORTED.contains(&module) => (module.to_owned(), "pub use super::"),
+        ref module => (module.join("::"), "#[doc(hidden)]\npub use self::"),
+    };
+    let trees = source.code.split(start).skip(1).filter_map(|rest| rest.split(';').next());
+    let renames = |path: &String| path.contains(" as ") || start.ends_with("super::");
+    let paths = trees.flat_map(|tree| flatten("", tree)).filter(renames);
+    paths.map(|path| format!("{module}::{}", path.rsplit([' ', ':']).next().unwrap())).collect()
+}
+
+fn old_imports(source: &Source, old: &BTreeSet<String>) -> Vec<String> {
+    let is_old = |path: &String| {
+        old.contains(path) || path.match_indices("::").any(|(end, _)| old.contains(&path[..end]))
+    };
+    let imports = imports_in(source, &source.code).into_iter().filter(is_old);
+    imports.map(|path| format!("{} imports {path}", source.path)).collect()
 }
 
 fn retired_words(source: &Source) -> Vec<String> {
-    let (code, mut found, mut at) = (source.code_without_tests(), Vec::new(), 0);
-    for line in code.split_inclusive('\n') {
-        let declaration = line.trim_start();
-        let words: Vec<_> = declaration.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let (mut found, mut in_struct) = (Vec::new(), false);
+    for (index, line) in source.code_without_tests().lines().enumerate() {
+        let line = line.trim();
+        let words: Vec<_> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
         let declares = |pair: &&[&str]| {
             ["fn", "struct", "enum", "trait", "mod", "const", "type"].contains(&pair[0])
         };
-        for pair in words.windows(2).filter(declares).filter(|_| !declaration.starts_with("pub ")) {
-            let parts = parts(pair[1]);
-            for (_, term) in
-                RETIRED.iter().filter(|(word, _)| parts.iter().any(|part| part == word))
-            {
-                found.push(format!(
-                    "{}:{}: {}: say {term:?}",
-                    source.path,
-                    line_of(&code, at),
-                    pair[1]
-                ));
-            }
+        let items = words.windows(2).filter(declares).map(|pair| pair[1]);
+        let field = line.split_once(": ").and_then(|(start, _)| start.rsplit(' ').next());
+        for name in items.chain(field.filter(|_| in_struct)).filter(|_| !line.starts_with("pub ")) {
+            let parts = parts(name);
+            let retired = RETIRED.iter().filter(|(word, _)| parts.iter().any(|part| part == word));
+            let place = format!("{}:{}", source.path, index + 1);
+            found.extend(retired.map(|(_, term)| format!("{place}: {name}: say {term:?}")));
         }
-        at += line.len();
+        in_struct = (in_struct && line != "}") || (words.contains(&"struct") && line.ends_with('{'));
     }
     found
 }

@@ -40,17 +40,21 @@ const HANDLERS: &[&str] = &[
 ];
 
 /// The module path of a file below `src`.
-fn module_of(source: &Source) -> Vec<&str> {
+pub(crate) fn module_of(source: &Source) -> Vec<&str> {
     let parts = source.path.trim_end_matches(".rs").split('/').skip(1);
     parts.filter(|part| *part != "mod").collect()
 }
 
 /// Every `crate::` and `super::` path that the file names outside its tests, as an absolute path.
 fn imports(source: &Source) -> Vec<String> {
-    let code = source.code_without_tests();
+    imports_in(source, &source.code_without_tests())
+}
+
+/// The same for `code`, which is all or part of the file's code. It may also name `quorate::`.
+pub(crate) fn imports_in(source: &Source, code: &str) -> Vec<String> {
     let word = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     let mut found = Vec::new();
-    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+    for (at, _) in ["crate::", "quorate::", "super::"].into_iter().flat_map(|it| code.match_indices(it)) {
         if code[..at].ends_with(word) || code[..at].ends_with("(in ") {
             continue;
         }
@@ -61,7 +65,7 @@ fn imports(source: &Source) -> Vec<String> {
             let mut absolute = module_of(source);
             for part in path.split(" as ").next().unwrap().split("::") {
                 match part {
-                    "crate" => absolute.clear(),
+                    "crate" | "quorate" => absolute.clear(),
                     "super" => drop(absolute.pop()),
                     "self" => {}
                     _ => absolute.push(part),
