@@ -161,7 +161,7 @@ fn controller_settings<M, V, S: Service>(
     }
     let mut skips = Skips::new(settings.node, state.skipped_mut().clone(), settings.mutants);
     if let Some((StoredPause { entry, since }, unapplied)) = replayed.pause {
-        skips.pause_before((entry, unapplied), since, recovered.tail.position);
+        skips.pause_before(entry, unapplied, since, recovered.tail.position);
     }
     ControllerSettings {
         election,

@@ -92,14 +92,14 @@ pub(crate) fn replay<D: Disk + Clone, M, V, S: Service>(
     let (commit, tail) = (recovered.known_commit.position(), recovered.tail.position);
     // Only the snapshot at first: which entries are applied depends on the log after it.
     let restored = log.replay(Commit::default(), tail, state).map_err(ReplayFailure::Log)?;
-    let replay = StartupReplay::prepare(log, files, (restored.at, commit, tail), state)?;
+    let replay = StartupReplay::prepare(log, files, restored.at, commit, tail, state)?;
     let (from, goal) = (restored.at.before.position, replay.goal());
     progress(Progress::Restored { from, goal });
     let output = output.map(|OutputSetup { settings, wakers, fresh }| {
         let limit = goal.max(from);
         let mut output = OutputStart::open(log, settings, wakers, limit, state.output().lineage())?;
         let skipped = state.skipped_mut().clone();
-        output.reach(log, (&*state, restored.at), &skipped, fresh).map(|()| output)
+        output.reach(log, &*state, restored.at, &skipped, fresh).map(|()| output)
     });
     let mut output = output.transpose().map_err(ReplayFailure::Output)?;
     let at = replay.run(state, |state, end| {

@@ -3,10 +3,11 @@
 use core::net::SocketAddr;
 
 use crate::control::admission::{Constant, GroupConstants};
-use crate::control::cluster::feature_level::{FeatureLevels, SERVICE_LEVEL};
+use crate::control::cluster::feature_level::FeatureLevels;
 use crate::control::disk::DiskSettings;
 use crate::control::election::{ElectionSettings, Member};
 use crate::control::message::Standing;
+use crate::frame::levels::SERVICE_LEVEL;
 use crate::frame::members::MemberList;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
@@ -197,7 +198,7 @@ impl NodeSettings {
     ) -> FeatureLevels {
         let has_marker = |level| markers.used.contains(&level);
         let mut levels =
-            FeatureLevels::new((self.node, self.feature_level), has_marker, self.mutants);
+            FeatureLevels::new(self.node, self.feature_level, has_marker, self.mutants);
         if markers.is_finalizing {
             levels.finalizing_marker_stored();
         }

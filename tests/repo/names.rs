@@ -7,7 +7,17 @@ use super::runtime_layers::{imports_in, module_of};
 use super::source::{Source, sources};
 
 const FOLDERS: &[&str] = &[
-    "src/link", "src/replica", "src/control", "src/journal", "src/stream", "src/edge", "src/sim", "src/runtime", "src/io", "src/client", "src/session",
+    "src/link",
+    "src/replica",
+    "src/control",
+    "src/journal",
+    "src/stream",
+    "src/edge",
+    "src/sim",
+    "src/runtime",
+    "src/io",
+    "src/client",
+    "src/session",
 ];
 
 /// The modules whose `compat.rs` only has second paths to public modules.
@@ -47,7 +57,10 @@ fn private_names_have_no_retired_word() {
 #[test]
 fn retired_words_are_found_in_private_items_only() {
     let found = |code| retired_words(&Source::of("src/x.rs", code));
-    assert_eq!(found("pub(crate) struct OldDoor;"), ["src/x.rs:1: OldDoor: say \"validator or listener\""]);
+    assert_eq!(
+        found("pub(crate) struct OldDoor;"),
+        ["src/x.rs:1: OldDoor: say \"validator or listener\""]
+    );
     assert_eq!(found("fn on_fact() {}\nconst RUNG_MAX: u8 = 1;").len(), 2);
     assert!(found("pub struct Door;\npub const fn rung() {}\nfn compact_factor() {}").is_empty());
     let fields = "pub struct A {\n    pub rung: u8,\n    pub(super) door: u8,\n    told: u8,\n}";
@@ -111,7 +124,8 @@ fn retired_words(source: &Source) -> Vec<String> {
             let place = format!("{}:{}", source.path, index + 1);
             found.extend(retired.map(|(_, term)| format!("{place}: {name}: say {term:?}")));
         }
-        in_struct = (in_struct && line != "}") || (words.contains(&"struct") && line.ends_with('{'));
+        in_struct =
+            (in_struct && line != "}") || (words.contains(&"struct") && line.ends_with('{'));
     }
     found
 }

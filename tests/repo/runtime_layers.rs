@@ -54,7 +54,9 @@ fn imports(source: &Source) -> Vec<String> {
 pub(crate) fn imports_in(source: &Source, code: &str) -> Vec<String> {
     let word = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     let mut found = Vec::new();
-    for (at, _) in ["crate::", "quorate::", "super::"].into_iter().flat_map(|it| code.match_indices(it)) {
+    for (at, _) in
+        ["crate::", "quorate::", "super::"].into_iter().flat_map(|it| code.match_indices(it))
+    {
         if code[..at].ends_with(word) || code[..at].ends_with("(in ") {
             continue;
         }

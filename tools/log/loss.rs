@@ -75,7 +75,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
             } else {
                 promised_in_cut(&reports, &name, &loss)
             };
-            print(out, args.source.json, path, (loss, is_complete), promised)?;
+            print(out, args.source.json, path, loss, is_complete, promised)?;
         }
         Ok(code)
     })
@@ -132,7 +132,8 @@ fn print(
     out: &mut dyn Write,
     json: bool,
     path: &Path,
-    (loss, is_complete): (Loss, bool),
+    loss: Loss,
+    is_complete: bool,
     promised: Option<u64>,
 ) -> io::Result<()> {
     let (file, path) = (path.display(), escape::path(path));

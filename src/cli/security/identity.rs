@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate::error::EXIT_DONE;
-use quorate::frame::output::OUTPUT_LEVEL;
+use quorate::frame::levels::IDENTITIES_LEVEL;
 use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
@@ -174,7 +174,7 @@ fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Fa
     loop {
         let status = node.reply(&Request::Status, Route::Direct)?.unwrap_or_default();
         let level = status["words"]["feature_level"].as_u64();
-        if level.is_none_or(|level| level >= OUTPUT_LEVEL) || deadline.has_passed() {
+        if level.is_none_or(|level| level >= IDENTITIES_LEVEL) || deadline.has_passed() {
             return Ok(());
         }
         sleep(10 * POLL_INTERVAL);

@@ -101,7 +101,8 @@ pub(crate) struct FeatureLevels {
 impl FeatureLevels {
     /// `has_marker` says whether the data directory has the marker of a level.
     pub(crate) fn new(
-        (own, supported): (NodeId, u64),
+        own: NodeId,
+        supported: u64,
         has_marker: impl Fn(u64) -> bool,
         mutants: Mutants,
     ) -> Self {
@@ -336,7 +337,7 @@ mod tests {
     use crate::types::{Incarnation, Position};
 
     fn levels() -> FeatureLevels {
-        FeatureLevels::new((NodeId(0), NEWEST_LEVEL), |_| false, Mutants::NONE)
+        FeatureLevels::new(NodeId(0), NEWEST_LEVEL, |_| false, Mutants::NONE)
     }
 
     #[test]

@@ -67,7 +67,8 @@ impl Skips {
     /// starts at `tail`.
     pub(crate) fn pause_before(
         &mut self,
-        (entry, unapplied): (EntryId, bool),
+        entry: EntryId,
+        unapplied: bool,
         confirmed: Option<Position>,
         tail: Position,
     ) {

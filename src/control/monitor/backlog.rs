@@ -118,7 +118,7 @@ pub(crate) struct ReplayProgress {
 
 impl ReplayProgress {
     /// A step of the snapshotter, between `began` and `now`, has moved its position from `from` to `to`.
-    pub(crate) fn stepped(&mut self, (began, now): (Nanos, Nanos), from: Position, to: Position) {
+    pub(crate) fn stepped(&mut self, began: Nanos, now: Nanos, from: Position, to: Position) {
         self.replayed = to;
         if to > from {
             self.speed.replayed(to.since(from), began, now);

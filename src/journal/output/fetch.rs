@@ -107,7 +107,8 @@ impl HistoryFetch {
     pub(crate) fn poll<D: Disk>(
         &mut self,
         now: Nanos,
-        (log, settled): (&LogFiles<'_, D>, Position),
+        log: &LogFiles<'_, D>,
+        settled: Position,
         peers: impl Iterator<Item = NodeId>,
     ) -> Option<(NodeId, u64, Vec<u8>)> {
         if self.round.is_none() {

@@ -74,7 +74,8 @@ impl<D: Disk + Clone> OutputStart<D> {
     pub(crate) fn reach<S: Service>(
         &mut self,
         log: &ReplayLog<'_, D>,
-        (state, at): (&State<S>, Place),
+        state: &State<S>,
+        at: Place,
         skipped: &Skipped,
         fresh: &dyn Fn() -> State<S>,
     ) -> io::Result<()> {

@@ -38,7 +38,9 @@ impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
     pub(crate) fn prepare<S: Service>(
         log: &'a ReplayLog<'a, D>,
         files: &'a SkipFiles<F>,
-        (from, commit, tail): (Place, Position, Position),
+        from: Place,
+        commit: Position,
+        tail: Position,
         state: &mut State<S>,
     ) -> Result<Self, ReplayFailure> {
         use ReplayFailure::{File, Log};

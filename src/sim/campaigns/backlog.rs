@@ -50,7 +50,7 @@ impl SlowReplay {
         let bytes = local.since(self.paid_at) * REPLAY_BYTES_PER_SECOND / Nanos::SECOND;
         let to = self.goal.min(from.plus(bytes));
         let took_ns = to.0.saturating_sub(from.0) * Nanos::SECOND / REPLAY_BYTES_PER_SECOND;
-        self.progress.stepped((self.paid_at, self.paid_at.plus(took_ns)), from, to);
+        self.progress.stepped(self.paid_at, self.paid_at.plus(took_ns), from, to);
         self.paid_at = local;
         to == self.goal
     }

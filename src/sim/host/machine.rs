@@ -27,7 +27,7 @@ use crate::frame::Predecessor;
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
 use crate::frame::identities::Change;
-use crate::frame::levels::{LEVEL_5_MARKER, SERVICE_LEVEL};
+use crate::frame::levels::LEVEL_5_MARKER;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::output::OUTPUT_FOLDER;
@@ -42,9 +42,8 @@ use crate::journal::state::node_state::{BootId, NodeStateStore};
 use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::sync::{Syncer, SyncerSettings};
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
-use crate::link::NoWake;
 use crate::link::{
-    ControlLink, CoreWakers, Inlet, Promise, Rung, Shared, SharedWords, Wake, outlet,
+    ControlLink, CoreWakers, Inlet, NoWake, Promise, Rung, Shared, SharedWords, Wake, outlet,
 };
 use crate::node::parts::{Connections, Parts, RecoveredLog, ReplayedState};
 use crate::node::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
@@ -641,8 +640,7 @@ impl Process {
     /// The group commit delay of the sync thread, ns. It is 0 if acknowledgements wait for the disk.
     pub(crate) fn sync_delay(&self) -> u64 {
         const GATHER_NS: u64 = 5 * Nanos::MILLISECOND;
-        const LEADER: u64 = 2;
-        let leads = self.shared.words().role.load(Ordering::Relaxed) == LEADER;
+        let leads = self.shared.words().leads();
         let durability = self.core.observe().durability;
         let rung = if leads { durability.leader } else { durability.follower };
         if rung == Rung::Disk { 0 } else { GATHER_NS }

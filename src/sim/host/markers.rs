@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
-use crate::control::message::FEATURE_LEVEL;
+use crate::frame::levels::NEWEST_LEVEL;
 use crate::node::settings::LevelMarkers;
 use crate::replica::maintenance::skip_files::TextFiles;
 
@@ -34,7 +34,7 @@ impl Markers {
     }
 
     pub(crate) fn levels(&self) -> LevelMarkers {
-        let used = (1..=FEATURE_LEVEL).filter(|level| self.has_level(*level)).collect();
+        let used = (1..=NEWEST_LEVEL).filter(|level| self.has_level(*level)).collect();
         LevelMarkers { used, is_finalizing: self.is_finalizing() }
     }
 

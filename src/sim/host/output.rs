@@ -121,7 +121,7 @@ impl World {
         let peers =
             (0..self.plan.nodes as u16).map(NodeId).filter(|peer| usize::from(peer.0) != node);
         let log = LogFiles::new(&disk, segment_bytes);
-        let (to, number, request) = output.fetch.poll(local, (&log, settled), peers)?;
+        let (to, number, request) = output.fetch.poll(local, &log, settled, peers)?;
         let peer = &mut self.machines[usize::from(to.0)];
         let (peer_disk, peer_bytes) = (peer.disk.clone(), peer.segment_bytes);
         let answer = peer.running_output().map(|(output, settled)| {

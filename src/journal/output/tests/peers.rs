@@ -56,7 +56,7 @@ impl Node {
         let (mut fetch, log) = (HistoryFetch::new(history), LogFiles::new(&disk, SEGMENT));
         let ids = (0..peers.len() as u16).map(NodeId);
         while let Some((to, number, request)) =
-            fetch.poll(Nanos(1), (&log, self.settled), ids.clone())
+            fetch.poll(Nanos(1), &log, self.settled, ids.clone())
         {
             let Some(peer) = peers[usize::from(to.0)] else {
                 fetch.unavailable(&disk, to);

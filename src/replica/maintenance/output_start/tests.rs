@@ -112,7 +112,7 @@ impl Log {
         let at = log.replay(Commit::default(), tail, &mut state).unwrap().at;
         let mut start =
             OutputStart::open(&log, settings, wakers(), tail, state.output().lineage()).unwrap();
-        start.reach(&log, (&state, at), &Skipped::default(), &fresh).unwrap();
+        start.reach(&log, &state, at, &Skipped::default(), &fresh).unwrap();
         let at =
             log.apply_with(at, tail, u64::MAX, &mut state, |state, end| start.entry(state, end));
         start.finish(&state, at.unwrap()).unwrap()

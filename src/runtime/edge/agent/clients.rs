@@ -196,7 +196,7 @@ impl EdgeAgent<'_> {
         let charge = self.charge(now);
         let (id, linked) = (ask.id, self.outpost.is_linked());
         let refused = match (Reception::of(charge.is_some(), linked, ask.pass_on), charge) {
-            (Reception::Here, Some(charge)) => self.have_done(now, (link, charge), ask).err(),
+            (Reception::Here, Some(charge)) => self.have_done(now, link, charge, ask).err(),
             (Reception::PassOn | Reception::Here, _) => match call_of(self.records.known(), &ask) {
                 Some(call) => {
                     let refused = self.calls.ask(now, CalledBy::Client(link, id), call);
@@ -239,7 +239,7 @@ impl EdgeAgent<'_> {
     pub(super) fn take_judgement(&mut self, answer: &Response<Told>) -> bool {
         let Some(Told { end, .. }) = &answer.result else { return false };
         let taken = matches!(end, TaskEnd::Done(_));
-        let change = match self.records.judged(&self.options.data_dir, (answer.id, taken)) {
+        let change = match self.records.judged(&self.options.data_dir, answer.id, taken) {
             Ok(None) => return false,
             Ok(Some(change)) => change,
             Err(error) => {
@@ -271,7 +271,8 @@ impl EdgeAgent<'_> {
     fn have_done(
         &mut self,
         now: Nanos,
-        (link, charge): (LinkId, Charge),
+        link: LinkId,
+        charge: Charge,
         ask: Ask,
     ) -> Result<(), &'static str> {
         let (Some(clients), Some(crew)) = (&mut self.clients, &self.crew) else {

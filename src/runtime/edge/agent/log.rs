@@ -75,7 +75,8 @@ impl LogFetcher {
     pub(super) fn open(
         folder: &Path,
         keeping: LogKeeping,
-        (owner, ended): (&Arc<dyn Wake>, &Arc<AtomicBool>),
+        owner: &Arc<dyn Wake>,
+        ended: &Arc<AtomicBool>,
     ) -> io::Result<Option<(JoinHandle<()>, Self)>> {
         if keeping.bytes == 0 {
             return Ok(None);

@@ -176,7 +176,7 @@ pub fn run_edge_with_nodes(
     let (keeper, crew) = crew(options, &waker, &ended).map_err(host)?.unzip();
     let (door, clients) = Clients::open(options, &secret, &waker, &ended)?.unzip();
     let (writer, log) =
-        LogFetcher::open(&options.data_dir, options.log, (&waker, &ended)).map_err(host)?.unzip();
+        LogFetcher::open(&options.data_dir, options.log, &waker, &ended).map_err(host)?.unzip();
     let mut process = EdgeAgent {
         options,
         nodes: MemberAddresses::new(nodes, Family::Any),
@@ -287,7 +287,7 @@ impl EdgeAgent<'_> {
         let Some(crew) = &self.crew else { return self.outpost.drives(token) };
         let (number, driven) = &mut self.driven;
         (*number, *driven) = (*number + 1, token);
-        let mut want = want((0, *number), self.options.location, token, self.records.known());
+        let mut want = want(0, *number, self.options.location, token, self.records.known());
         want.hurry = hurry;
         crew.order(SupervisorCommand::Want(want));
         if token.is_some() {

@@ -58,7 +58,7 @@ pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<
         order: change.order,
         by: Who::new(change.by.as_str().as_bytes()),
     };
-    *record = location_fields::record((kind, change.target), ordered, Some(record), &fields)?;
+    *record = location_fields::record(kind, change.target, ordered, Some(record), &fields)?;
     Ok(())
 }
 
@@ -160,7 +160,8 @@ impl EdgeRecords {
     pub(crate) fn judged(
         &mut self,
         folder: &Path,
-        (order, taken): (u64, bool),
+        order: u64,
+        taken: bool,
     ) -> io::Result<Option<Change>> {
         let Some(change) = self.changes.judged(|change| change.order == order) else {
             return Ok(None);
@@ -304,11 +305,11 @@ mod tests {
         assert_eq!((index(&again), again.known()), (3, records.known()));
         let sent = again.send().expect("the oldest");
         assert_eq!((sent.order, sent.base, again.send()), (7, 5, None));
-        assert!(again.judged(folder.path(), (8, true)).expect("it may write").is_none());
-        assert!(again.judged(folder.path(), (7, true)).expect("it may write").is_some());
+        assert!(again.judged(folder.path(), 8, true).expect("it may write").is_none());
+        assert!(again.judged(folder.path(), 7, true).expect("it may write").is_some());
         let sent = again.send().expect("the next one");
         assert_eq!((sent.order, sent.base, index(&again)), (8, 7, 3));
-        assert!(again.judged(folder.path(), (8, false)).expect("it may write").is_some());
+        assert!(again.judged(folder.path(), 8, false).expect("it may write").is_some());
         assert_eq!((index(&again), index(&read_all(&folder).0)), (2, 2), "the group's holds");
         fs::write(folder.path().join(CHANGES_NAME), "torn").expect("it is ours");
         let (last, told) = read_all(&folder);

@@ -258,7 +258,7 @@ impl LocationClient {
             Side::Edge => {
                 let at = self.file.places.edge;
                 let tls = ClientConnection::new(Arc::clone(&self.edge), at.ip().into());
-                let begin = |tls| Attempt::begin(&self.poll, (EDGE, at), tls).ok();
+                let begin = |tls| Attempt::begin(&self.poll, EDGE, at, tls).ok();
                 tls.ok().and_then(begin).into_iter().collect()
             }
         };

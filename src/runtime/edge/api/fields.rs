@@ -87,7 +87,8 @@ impl FieldError {
 /// # Errors
 /// What is wrong with which field.
 pub(crate) fn record(
-    (kind, id): (RecordKind, RecordId),
+    kind: RecordKind,
+    id: RecordId,
     ordered: Ordered,
     now: Option<&Record>,
     set: &Map<String, Value>,

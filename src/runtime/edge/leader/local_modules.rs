@@ -79,7 +79,7 @@ impl LocationHandler {
             _ => return self.masters.drives(now, place, None),
         };
         *number += 1;
-        let mut want = want((place, *number), id, token, &records_of(&self.known, &id));
+        let mut want = want(place, *number, id, token, &records_of(&self.known, &id));
         want.pause_ms = self.led_at.plus(FORMER_NS).since(now) / Nanos::MILLISECOND;
         want.hurry = token.is_none() && !self.masters.leads();
         crew.order(SupervisorCommand::Want(want.clone()));
@@ -105,7 +105,7 @@ impl LocationHandler {
     /// That the modules of a place do not run though the group is in charge of it, if that is so.
     fn lacks_drivers(&self, place: usize) -> Option<String> {
         let id = self.location_at(place)?;
-        let modules = want((place, 0), id, None, &records_of(&self.known, &id)).modules.len();
+        let modules = want(place, 0, id, None, &records_of(&self.known, &id)).modules.len();
         let problem = if id.is_empty() {
             format!("this leader cannot run the {modules} modules that have no location")
         } else {
@@ -171,7 +171,7 @@ impl LocationHandler {
             };
             let id = RecordId::new(&before.location).unwrap_or_default();
             let records = records_of(&self.known, &id);
-            let now_wanted = want((before.place, before.number), id, Some(token), &records);
+            let now_wanted = want(before.place, before.number, id, Some(token), &records);
             let what = |want: DesiredState| (want.guards, want.commit, want.modules);
             if what(now_wanted) != what(before.clone()) {
                 self.drive(now, before.place, Some(token));

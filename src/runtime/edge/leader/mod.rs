@@ -225,7 +225,7 @@ impl LocationHandler {
             Record::removal(kind, order.id, ordered)?
         } else {
             let now = found.map(|kept| &kept.record);
-            location_fields::record((kind, order.id), ordered, now, &order.set)?
+            location_fields::record(kind, order.id, ordered, now, &order.set)?
         };
         self.known.judge(&record).map_err(of)?;
         let warnings = warnings(&record);

@@ -21,7 +21,8 @@ impl LocationHandler {
     pub(crate) fn change_module(
         &mut self,
         now: Nanos,
-        (link, location): (LinkId, Option<RecordId>),
+        link: LinkId,
+        location: Option<RecordId>,
         change: Change,
     ) {
         let is_edge = location.is_none();

@@ -134,7 +134,7 @@ impl LocationHandler {
                 ListenerEvent::Served(link, place) => self.serves_clients(link, &place),
                 ListenerEvent::Ask(link, asked) => self.ask_from_client(now, link, *asked),
                 ListenerEvent::Change(link, of, change) => {
-                    self.change_module(now, (link, of), *change);
+                    self.change_module(now, link, of, *change);
                 }
                 ListenerEvent::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
                 ListenerEvent::Ledger(link, told) => {
@@ -213,7 +213,8 @@ impl LocationHandler {
     /// edges and for earlier leaders count from `waits_start`.
     pub(crate) fn lead_locations(
         &mut self,
-        (now, waits_start): (Nanos, Nanos),
+        now: Nanos,
+        waits_start: Nanos,
         leadership: Leadership,
         link: &ControlLink,
         events: &mut EventSink,

@@ -174,7 +174,7 @@ impl LocationHandler {
     }
 
     /// The location that is the target, or that has the target module.
-    fn location_of_target(&self, (id, is_location): (RecordId, bool)) -> Option<RecordId> {
+    fn location_of_target(&self, id: RecordId, is_location: bool) -> Option<RecordId> {
         if !is_location {
             return self.location_of(&id);
         }
@@ -183,7 +183,8 @@ impl LocationHandler {
 
     /// The location of a command's target.
     pub(crate) fn location_of_order(&self, order: &Value) -> Option<RecordId> {
-        self.location_of_target(target_of(order)?)
+        let (id, is_location) = target_of(order)?;
+        self.location_of_target(id, is_location)
     }
 
     fn begin_task(&mut self, now: Nanos, word: &str, order: &Value) -> Result<(), String> {
@@ -236,7 +237,7 @@ impl LocationHandler {
         let none = || format!("found no {kind} {:?}", task.target);
         // A module whose system has no location runs here, under the empty location ID.
         let module = self.known.find(RecordKind::Module, &task.target).filter(|_| !is_location);
-        let location = self.location_of_target((task.target, is_location));
+        let location = self.location_of_target(task.target, is_location);
         let location = location.or(module.map(|_| RecordId::default())).ok_or_else(none)?;
         if self.tasks.asked.len() >= TASKS_MAX {
             return Err("too many open or recently finished tasks; retry later".into());

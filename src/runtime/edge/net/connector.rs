@@ -42,7 +42,8 @@ impl Attempt {
     /// Fails if the host cannot even try, for example without a route.
     pub(crate) fn begin(
         poll: &Poll,
-        (node, to): (NodeId, SocketAddr),
+        node: NodeId,
+        to: SocketAddr,
         tls: ClientConnection,
     ) -> io::Result<Self> {
         let line = EdgeConnection::new(TlsStream::new(dial(to, None)?, tls.into(), None));
@@ -60,7 +61,7 @@ impl Attempt {
     ) -> io::Result<Self> {
         let config = Arc::clone(&trust.client);
         let tls = ClientConnection::new_with_alpn(config, trust.name(at.0), protocols());
-        Self::begin(poll, at, tls.map_err(io::Error::other)?)
+        Self::begin(poll, at.0, at.1, tls.map_err(io::Error::other)?)
     }
 
     /// One at each of these nodes.

@@ -43,7 +43,7 @@ impl Supervisor {
                 Ok(_) if self.calls.open.len() >= CALLS_MAX => {
                     (Some(Answer::untaken("too many calls in progress; retry later")), 0)
                 }
-                Ok(call) => self.call(now, (number, caller.place), call),
+                Ok(call) => self.call(now, number, caller.place, call),
             };
             let until = now.plus(within * Nanos::MILLISECOND + grace_ns);
             self.calls.open.insert(number, (caller, until));
@@ -59,7 +59,8 @@ impl Supervisor {
     fn call(
         &mut self,
         now: Nanos,
-        (number, from): (u64, usize),
+        number: u64,
+        from: usize,
         call: &ModuleCall,
     ) -> (Option<Answer>, u64) {
         let mut places = self.places.values_mut();

@@ -271,7 +271,8 @@ pub(crate) fn response(id: CallId, end: End<Told>) -> Response<Told> {
 
 /// What is to run at a location, as its records say.
 pub(crate) fn want(
-    (place, number): (usize, u64),
+    place: usize,
+    number: u64,
     id: RecordId,
     token: Option<Token>,
     records: &[Record],

@@ -165,7 +165,7 @@ impl Supervisor {
                 place.take(now, want);
                 if rested && place.schedule.token.is_some() && !commit.is_empty() {
                     place.wait_for_code(now);
-                    self.go_forward((number, false), &commit);
+                    self.go_forward(number, false, &commit);
                 }
             }
             SupervisorCommand::Want(_) => {}
@@ -217,26 +217,26 @@ impl Supervisor {
                     }
                 }
                 Requester::Call(number) => self.end_call(number, answer),
-                Requester::Code(place, fetched) => self.take_code((place, fetched), answer),
+                Requester::Code(place, fetched) => self.take_code(place, fetched, answer),
             }
         }
     }
 
     /// Updates the repository to the location's commit, which the other side may have changed.
-    fn go_forward(&mut self, (place, fetches): (usize, bool), commit: &str) {
-        if let Err(why) = self.repository.go_forward((place, fetches), commit, &self.common) {
+    fn go_forward(&mut self, place: usize, fetches: bool, commit: &str) {
+        if let Err(why) = self.repository.go_forward(place, fetches, commit, &self.common) {
             // Most hosts have no repository.
-            self.take_code((place, true), Answer::Untaken(why.to_string()));
+            self.take_code(place, true, Answer::Untaken(why.to_string()));
         }
     }
 
-    fn take_code(&mut self, (number, fetched): (usize, bool), answer: Answer) {
+    fn take_code(&mut self, number: usize, fetched: bool, answer: Answer) {
         let Some(place) = self.places.get_mut(&number) else { return };
         let (location, commit) =
             (place.schedule.want.location.clone(), place.schedule.want.commit.clone());
         let is_at = match answer {
             // The repository does not have that commit, so fetch it.
-            Answer::Failed(_) if !fetched => return self.go_forward((number, true), &commit),
+            Answer::Failed(_) if !fetched => return self.go_forward(number, true, &commit),
             Answer::Done(at) if at == commit => None,
             Answer::Done(at) => Some(format!("is at {at}")),
             Answer::Failed(why) => Some(format!("cannot be updated: {why}")),

@@ -108,7 +108,8 @@ impl Repository {
     /// Modules are to start with this commit, or a newer one. An error: nothing was done.
     pub(super) fn go_forward(
         &mut self,
-        (place, fetches): (usize, bool),
+        place: usize,
+        fetches: bool,
         commit: &str,
         common: &SharedState,
     ) -> Result<(), GitError> {

@@ -26,7 +26,7 @@ pub(crate) fn open_supervisor(
         }
         (Some(modules), _) => {
             let (crew, link) =
-                EmbeddedSupervisor::open(modules, options.guard_key.as_deref(), (owner, ended))?;
+                EmbeddedSupervisor::open(modules, options.guard_key.as_deref(), owner, ended)?;
             Ok(Some((Box::new(|| crew.run()), link)))
         }
         (None, Some(program)) if options.drivers.is_some() || options.guard_key.is_some() => {

@@ -288,7 +288,7 @@ impl ControlThread {
             if let CoreToControl::Opened(leadership) = notification {
                 let (link, start) =
                     (&self.core.channels, self.controller.election().edge_waits_start(now));
-                self.locations.lead_locations((now, start), leadership, link, &mut self.events);
+                self.locations.lead_locations(now, start, leadership, link, &mut self.events);
             }
             self.controller.handle(now, Input::Core(notification));
         }

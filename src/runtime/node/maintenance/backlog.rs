@@ -71,7 +71,7 @@ pub(super) fn backlog(
 impl BacklogMeter {
     /// A step of the snapshotter, which started at `began`, has moved its position `from` one place `to` another.
     pub(super) fn stepped(&self, began: Nanos, from: Position, to: Position) {
-        self.gauge.progress().stepped((began, HostClock.now()), from, to);
+        self.gauge.progress().stepped(began, HostClock.now(), from, to);
     }
 
     pub(super) fn purged(&self, began: Nanos, bytes: u64) {

@@ -2,10 +2,10 @@
 
 use crate::control::constants::Constant;
 use crate::control::election::Mutants;
-use crate::control::message::FEATURE_LEVEL;
 use crate::control::repair::Repairs;
 use crate::frame::controls::GroupControl;
 use crate::io::clock::{HostClock, wall_time};
+use crate::frame::levels::NEWEST_LEVEL;
 use crate::io::random::random_u64;
 use crate::journal::Disk;
 use crate::journal::output::OutputSettings;
@@ -79,7 +79,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         node: settings.node.id,
         members: settings.members.iter().map(member).collect(),
         list: configured(settings),
-        feature_level: FEATURE_LEVEL,
+        feature_level: NEWEST_LEVEL,
         segment_bytes: group.segment_bytes,
         window_bytes: group.window_bytes,
         command_bytes_max: group.command_bytes_max,

@@ -196,7 +196,8 @@ impl EmbeddedSupervisor {
     pub(crate) fn open(
         modules: OwnModules,
         guard_key: Option<&Path>,
-        (owner, ended): (Arc<dyn Wake>, Arc<AtomicBool>),
+        owner: Arc<dyn Wake>,
+        ended: Arc<AtomicBool>,
     ) -> io::Result<(Self, SupervisorHandle)> {
         let key = guard_key.map(GuardKey::read).transpose().map_err(io::Error::other)?;
         let poll = Poll::new()?;

@@ -50,7 +50,7 @@ impl<D: Disk> CatchUpTransport<D> {
             let log = LogFiles::new(&self.disk, self.settings.segment_bytes);
             let members = self.settings.addresses.iter().map(|(node, _)| *node);
             let peers = members.filter(|node| *node != self.settings.own);
-            let request = output.fetch.poll(now, (&log, settled(self.shared.words())), peers);
+            let request = output.fetch.poll(now, &log, settled(self.shared.words()), peers);
             drop(log);
             let Some((to, number, body)) = request else { return };
             let nodes = self.nodes();

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
-use crate::control::cluster::feature_level::SERVICE_LEVEL;
 use crate::control::controller::{Controller, Input};
-use crate::control::message::FEATURE_LEVEL;
+use crate::frame::levels::{NEWEST_LEVEL, SERVICE_LEVEL};
 use crate::node::settings::LevelMarkers;
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::EventSink;
@@ -15,7 +14,7 @@ use crate::service::built_in::feature_gate::FeatureGate;
 use crate::session::State;
 use crate::types::Nanos;
 
-const _: () = assert!(LEVEL_MARKERS.len() as u64 == FEATURE_LEVEL);
+const _: () = assert!(LEVEL_MARKERS.len() as u64 == NEWEST_LEVEL);
 
 #[derive(Debug)]
 pub(crate) struct LevelHandler {
@@ -55,7 +54,7 @@ impl LevelHandler {
     pub(crate) fn store_finalizing_marker(&self, events: &mut EventSink) -> bool {
         let is_durable = self.store(FINALIZING_MARKER, events);
         if is_durable {
-            events.upgrade_finalizing(FEATURE_LEVEL);
+            events.upgrade_finalizing(NEWEST_LEVEL);
         }
         is_durable
     }
@@ -71,7 +70,7 @@ impl LevelHandler {
 /// Reads the marker files of the data directory.
 pub(crate) fn level_markers(settings: &Settings) -> LevelMarkers {
     let exists = |name: &str| settings.node.data_dir.join(name).exists();
-    let used = (1..=FEATURE_LEVEL).filter(|level| exists(marker(*level))).collect();
+    let used = (1..=NEWEST_LEVEL).filter(|level| exists(marker(*level))).collect();
     LevelMarkers { used, is_finalizing: exists(FINALIZING_MARKER) }
 }
 

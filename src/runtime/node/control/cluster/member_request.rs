@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use super::sites::check_level;
 use crate::control::changes::Wish;
-use crate::control::cluster::feature_level::NAMES_LEVEL;
 use crate::control::controller::Controller;
 use crate::control::sites::edit::SiteEdit;
+use crate::frame::levels::NAMES_LEVEL;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::limits::NODES_MAX;
 use crate::runtime::admin::members::ChangeAccepted;

@@ -6,7 +6,7 @@ use crate::control::changes::Wish;
 use crate::control::controller::Controller;
 use crate::control::monitor::histories::Apart;
 use crate::control::sites::edit::SiteEdit;
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::SITES_LEVEL;
 use crate::frame::members::MemberList;
 use crate::frame::members::sites::{SiteName, Sites};
 use crate::runtime::admin::members::ChangeAccepted;
@@ -111,7 +111,7 @@ pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) ->
 /// Fails unless the log can hold sites.
 pub(super) fn check_level(controller: &Controller) -> Result<(), Refusal> {
     let why = "sites need feature level 4; upgrade and start every member first";
-    if controller.levels().in_use() < LEVEL_4 { Err(Refusal::declined(why)) } else { Ok(()) }
+    if controller.levels().in_use() < SITES_LEVEL { Err(Refusal::declined(why)) } else { Ok(()) }
 }
 
 #[cfg(test)]

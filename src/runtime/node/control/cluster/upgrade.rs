@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::control::cluster::feature_level::Obstacle;
 use crate::control::controller::Controller;
-use crate::control::message::FEATURE_LEVEL;
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
-use crate::frame::output::OUTPUT_LEVEL;
+use crate::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL};
 use crate::link::{OldClientWords, SharedWords};
 use crate::runtime::admin::members::Member;
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
@@ -51,7 +49,7 @@ impl View<'_> {
         let applied_level = self.words.feature_level.load(Ordering::Relaxed);
         let levels = self.controller.levels();
         let feature_level = applied_level.max(levels.in_use());
-        let state = if feature_level >= FEATURE_LEVEL {
+        let state = if feature_level >= NEWEST_LEVEL {
             UpgradeState::Finalized
         } else if levels.is_finalizing() {
             UpgradeState::Finalizing
@@ -60,7 +58,7 @@ impl View<'_> {
         } else {
             UpgradeState::Unknown
         };
-        Upgrade { state, feature_level, newest_level: FEATURE_LEVEL }
+        Upgrade { state, feature_level, newest_level: NEWEST_LEVEL }
     }
 
     /// The admin command `upgrade`.
@@ -162,7 +160,7 @@ impl View<'_> {
             let levels = self.controller.levels();
             let is_late = |member: &MemberRelease| {
                 member.reachable
-                    && member.feature_level >= Some(FEATURE_LEVEL)
+                    && member.feature_level >= Some(NEWEST_LEVEL)
                     && !levels.has_finalizing_marker(NodeId(member.node))
             };
             blockers.extend(self.members().into_iter().filter(is_late).map(|late| {
@@ -192,7 +190,7 @@ pub(crate) fn finalize(controller: &mut Controller, is_needed: bool) -> Answer {
     if is_needed && !controller.finalize_upgrade() {
         return Err(Refusal::NotLeader);
     }
-    Ok(Response::Finalizing { feature_level: FEATURE_LEVEL })
+    Ok(Response::Finalizing { feature_level: NEWEST_LEVEL })
 }
 
 fn old_client(row: &OldClientWords) -> Option<OldClient> {

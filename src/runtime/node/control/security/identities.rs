@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::frame::controls::Who;
 use crate::frame::identities::{Action, Change};
-use crate::frame::output::{IdentityName, OUTPUT_LEVEL};
+use crate::frame::levels::IDENTITIES_LEVEL;
+use crate::frame::output::IdentityName;
 use crate::io::random::random_u64;
 use crate::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use crate::link::ControlToCore;
@@ -160,9 +161,9 @@ impl IdentityHandler {
         feature_level: u64,
         core: &CoreLink,
     ) -> Answer {
-        if feature_level < OUTPUT_LEVEL {
+        if feature_level < IDENTITIES_LEVEL {
             return Err(Refusal::Declined(format!(
-                "identities need feature level {OUTPUT_LEVEL}; upgrade and start every member"
+                "identities need feature level {IDENTITIES_LEVEL}; upgrade and start every member"
             )));
         }
         let (change, changed) = {
