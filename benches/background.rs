@@ -39,11 +39,11 @@ use std::time::{Duration, Instant};
 use distribution::{Distribution, PERCENTILES, Percentile, Unit, ratio};
 use group::{Group, err};
 use quorate::client::{Outcome, Refusal, Request};
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::process::die_with_parent;
-use quorate::runtime::config::Layers;
-use quorate::runtime::{ConnectOptions, Engine, HostClient, ask};
+use quorate::runtime::config::ConfigBuilder;
+use quorate::runtime::{ConnectOptions, Engine, UdpClient, ask};
 use quorate::service::{Context, Rejection, Reply, Service};
 use quorate::types::{ClientSequence, Nanos};
 use serde_json::Value;
@@ -184,7 +184,7 @@ impl Drop for Measuring<'_> {
 
 /// Sends until the watch is over; from the intended time on each answer is late.
 fn send(options: ConnectOptions, rate: u64, watch: &Watch) {
-    let mut client = HostClient::new(options).unwrap();
+    let mut client = UdpClient::new(options).unwrap();
     client.set_shared_memory(false);
     client.connect(PATIENCE.as_nanos() as u64).unwrap();
     let (start, mut sent) = (client.now(), 0);
@@ -210,7 +210,7 @@ fn send(options: ConnectOptions, rate: u64, watch: &Watch) {
             assert_eq!(answer.outcome, Outcome::Applied);
             let (first, intended) = waiting.pop_front().unwrap();
             assert_eq!(first, number, "answers come in order");
-            watch.record(HostClock.now().since(intended));
+            watch.record(SystemClock.now().since(intended));
         });
     }
     client.close(Nanos::SECOND);
@@ -280,7 +280,7 @@ impl Nodes {
     /// Makes the log longer by so much.
     fn load(&self, megabytes: u64) {
         let options = ConnectOptions::of(&self.group.nodes[0].settings, "load");
-        let mut client = HostClient::new(options).unwrap();
+        let mut client = UdpClient::new(options).unwrap();
         client.set_shared_memory(false);
         client.connect(PATIENCE.as_nanos() as u64).unwrap();
         let (all, until) = (megabytes * (1 << 20) / BULK_BYTES as u64, Instant::now() + PATIENCE);
@@ -663,7 +663,7 @@ fn report_spread(windows: &[Vec<u64>]) {
 /// The process of a node. It ends with the one that started it.
 fn run_node(file: &Path, state_megabytes: u64, parent: u64) {
     die_with_parent(parent as u32).unwrap();
-    let engine = Engine::node_of(Layers::new().file(file));
+    let engine = Engine::node_of(ConfigBuilder::new().file(file));
     let engine = engine.open(Words::new(state_megabytes as usize)).unwrap();
     while !engine.is_ended() {
         thread::sleep(LOOK);

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use quorate::io::memory::hot_tier::{HostHotTier, HotTierSettings, MEMORY_DIRECTORY};
+use quorate::io::memory::hot_tier::{HotTierSettings, MEMORY_DIRECTORY, MappedHotTier};
 use quorate::io::memory::mapping::{MappedMemory, MappedView};
 use quorate::journal::{HotTier, SegmentMemory, SegmentView, segment_name};
 use quorate::types::Position;
@@ -117,7 +117,13 @@ fn report(outcomes: &[(Case, Outcome); 3]) {
 }
 
 /// One turn of one case, added to its figures.
-fn run(case: Case, tier: &mut HostHotTier, scratch: &Path, time: Duration, outcome: &mut Outcome) {
+fn run(
+    case: Case,
+    tier: &mut MappedHotTier,
+    scratch: &Path,
+    time: Duration,
+    outcome: &mut Outcome,
+) {
     let base = Position(0);
     tier.create(base).expect("space for a segment");
     tier.populate(base, 0, 4096 + SEGMENT_BYTES).expect("space for a segment");
@@ -221,7 +227,7 @@ fn prepared(path: &Path) -> File {
     file
 }
 
-fn tier(data: &Path, hot: &Path) -> HostHotTier {
+fn tier(data: &Path, hot: &Path) -> MappedHotTier {
     std::fs::create_dir_all(data).expect("a directory to write to");
     let settings = HotTierSettings {
         data_directory: data.to_owned(),
@@ -229,7 +235,7 @@ fn tier(data: &Path, hot: &Path) -> HostHotTier {
         segment_bytes: SEGMENT_BYTES,
         segments_min: 1,
     };
-    let (tier, warning) = HostHotTier::open(&settings).expect("a place for segments");
+    let (tier, warning) = MappedHotTier::open(&settings).expect("a place for segments");
     if let Some(warning) = warning {
         println!("note: {warning}");
     }

@@ -10,12 +10,17 @@ pub mod admin {
 
 /// A node's configuration.
 ///
-/// [`Layers`](config::Layers) merges files, environment variables and single keys, and validates
+/// [`ConfigBuilder`](config::Layers) merges files, environment variables and single keys, and validates
 /// them into [`Settings`](config::Settings). `quorate config reference` describes every key.
 pub mod config {
     pub use crate::runtime::config::{
-        ConfigError, ConfigErrors, Founding, FoundingMember, Layers, Settings, TransportKind,
-        Values,
+        Bootstrap, BootstrapMember, ConfigBuilder, ConfigError, ConfigErrors, Settings,
+        TransportKind, Values,
+    };
+
+    #[doc(hidden)]
+    pub use self::{
+        Bootstrap as Founding, BootstrapMember as FoundingMember, ConfigBuilder as Layers,
     };
 }
 
@@ -29,33 +34,45 @@ pub mod config {
 /// [`EngineBuilder::environment`]: crate::EngineBuilder::environment
 /// [`conformance`]: crate::conformance
 pub mod environment {
-    pub use crate::io::HostHotTier;
-    pub use crate::io::disk::files::{HostDisk, HostFile};
+    pub use crate::io::MappedHotTier;
+    pub use crate::io::disk::files::{DiskFile, FileDisk};
     pub use crate::io::memory::bus_error::exit_on_mapping_fault;
     pub use crate::io::wake::WAITS_MAX;
     pub use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
     pub use crate::runtime::environment::{
-        ControlNetwork, Environment, Host, InMemory, InProcess, LaneNet, LaneStream, LiveNetwork,
-        SharedMemoryCounters, Storage, Transport,
+        CatchUpNet, CatchUpStream, ControlNetwork, Environment, Host, InMemory, InProcess,
+        LiveNetwork, SharedMemoryCounters, Storage, Transport,
     };
     pub use crate::stream::transport::network::{Destination, Network};
+
+    #[doc(hidden)]
+    pub use self::{
+        CatchUpNet as LaneNet, CatchUpStream as LaneStream, DiskFile as HostFile,
+        FileDisk as HostDisk, MappedHotTier as HostHotTier,
+    };
 }
 
 /// Events that a node reports, and events that a service emits.
 pub mod events {
-    pub use crate::link::{Inlet, ServiceEvent};
+    pub use crate::link::{EventReceiver, ServiceEvent};
     pub use crate::runtime::events::{EventCode, EventInfo, NodeEvent, Severity};
+
+    #[doc(hidden)]
+    pub use self::EventReceiver as Inlet;
 }
 
 /// Edge handoff: modules that control a remote location, and clients that call them.
 pub mod locations {
-    pub use crate::edge::{Charge, GuardAnswer, GuardQuestion, Token};
+    pub use crate::edge::{GuardAnswer, GuardQuestion, Ownership, Token};
     pub use crate::frame::locations::RecordId;
     pub use crate::runtime::{
         AskError, ClientEnd, EdgeOptions, GuardKey, LocationCaller, LocationClient, LocationError,
-        LocationModule, LocationRequest, LogKeeping, ModuleCharge, OwnModules, RequestEnd,
+        LocationModule, LocationRequest, LogKeeping, ModuleContext, OwnModules, RequestEnd,
         ask_guard, run_edge,
     };
+
+    #[doc(hidden)]
+    pub use self::{ModuleContext as ModuleCharge, Ownership as Charge};
 }
 
 /// Reading a node's log from another process, while the node runs or after it has stopped.
@@ -64,7 +81,10 @@ pub mod log {
     pub use crate::io::log_reader::{
         Ignored, IgnoredCommands, LogReader, OpenError, ReadOptions, Repeats, Target, Tiers,
     };
-    pub use crate::journal::segment::reader::{Found, Trouble};
+    pub use crate::journal::segment::reader::{Found, ReadFailure};
+
+    #[doc(hidden)]
+    pub use self::ReadFailure as Trouble;
 }
 
 /// Reading output streams and the committed log over the network. Start with [`Subscriber`](subscribe::Subscriber).

@@ -144,7 +144,7 @@ pub use cli::{custom::Program, main};
 pub use client::Outcome;
 #[cfg(feature = "io")]
 #[doc(hidden)]
-pub use client::raw::{ConnectOptions, HostClient};
+pub use client::raw::{ConnectOptions, UdpClient};
 #[cfg(feature = "io")]
 pub use runtime::{
     Client, Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed,
@@ -156,3 +156,7 @@ pub use service::{
 };
 #[doc(no_inline)]
 pub use types::{Nanos, Sequence, SessionId, Timestamp};
+
+#[cfg(feature = "io")]
+#[doc(hidden)]
+pub use self::UdpClient as HostClient;

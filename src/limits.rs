@@ -128,22 +128,22 @@ pub const SESSION_REPLY_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
 /// Longest order of a person that one node passes on to another, in bytes, with the name of who gave it.
 pub const LANE_ORDER_BYTES_MAX: usize = 8192;
 
-/// Bytes of the header of a lane message, both ways.
+/// Bytes of the header of a channel message, both ways.
 pub const LANE_MESSAGE_HEADER_BYTES: usize = 24;
-/// Lane messages start at multiples of this many bytes of their lane.
+/// Channel messages start at multiples of this many bytes of their channel.
 pub const LANE_MESSAGE_ALIGNMENT: usize = 8;
-/// Largest lane message: header and largest command or reply, rounded up to the alignment.
+/// Largest channel message: header and largest command or reply, rounded up to the alignment.
 pub const LANE_MESSAGE_BYTES_MAX: usize =
     (LANE_MESSAGE_HEADER_BYTES + COMMAND_BYTES_MAX).next_multiple_of(LANE_MESSAGE_ALIGNMENT);
-/// Default window of a lane, each way, in bytes.
+/// Default window of a channel, each way, in bytes.
 pub const LANE_WINDOW_BYTES_DEFAULT: u64 = 64 * 1024;
-/// Separate gaps kept track of per lane.
+/// Separate gaps kept track of per channel.
 pub const LANE_GAPS_MAX: usize = 12;
-/// Repairs kept waiting per lane.
+/// Repairs kept waiting per channel.
 pub const LANE_REPAIRS_MAX: usize = 12;
-/// Default bytes of one piece of the memory that all lanes of a node share.
+/// Default bytes of one piece of the memory that all channels of a node share.
 pub const LANE_CHUNK_BYTES_DEFAULT: usize = 2048;
-/// Default memory that all lanes of a node share, in bytes.
+/// Default memory that all channels of a node share, in bytes.
 pub const LANE_POOL_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
 
 /// Longest question that a node answers by itself, in bytes: it travels in one datagram.

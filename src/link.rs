@@ -30,14 +30,14 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-pub use self::durability::{Durability, Rung};
-pub use self::members::{ListInForce, ListOrder, Weighed};
-pub use self::outlet::{Inlet, Outlet, ServiceEvent, outlet};
+pub use self::durability::{Durability, DurabilityLevel};
+pub use self::members::{ListInForce, ListRequest, MemberProgress};
+pub use self::outlet::{EventReceiver, EventSender, ServiceEvent, outlet};
 pub use counters::{
     Cell, Column, EventWords, FollowerWords, Layout, OldClientWords, Shared, SharedPage,
     SharedWords, StageWords, Table, ThreadOf, ThreadWords,
 };
-pub use repair::{RepairOrder, RepairReport};
+pub use repair::{RepairCommand, RepairReport};
 pub use role::CoreRole;
 pub use stages::{EntryStages, STAGES_TABLE, Stage};
 pub use wake::{CoreWakers, NoWake, Wake};
@@ -51,6 +51,14 @@ use crate::limits::{LANE_MAILBOX_DEPTH, MAILBOX_DEPTH};
 use crate::types::{
     Chain, Commit, CutEpoch, Durable, Generation, Incarnation, Leadership, NodeId, Position,
     Sequence, Tail, Term,
+};
+
+#[doc(hidden)]
+pub use self::{
+    AllocatorLink as KeeperLink, DurabilityLevel as Rung, EventReceiver as Inlet,
+    EventSender as Outlet, HardState as Promise, ListRequest as ListOrder,
+    MemberProgress as Weighed, RepairCommand as RepairOrder, TransferNotice as LaneFact,
+    TransferRefusal as LaneRefusal,
 };
 
 /// How up to date a log is (Raft §5.4.1): ordered by the leadership of its last entry, then by length.
@@ -153,7 +161,7 @@ pub enum ControlToCore {
     Identities,
     /// Step down at once, so that another node can be elected. Clients are refused meanwhile.
     GiveUp,
-    /// Start a log transfer from another node. Its first step is [`LaneFact::Asks`].
+    /// Start a log transfer from another node. Its first step is [`TransferNotice::Asks`].
     TakeOver {
         /// Identifies the transfer. Messages with another number are ignored.
         number: u64,
@@ -161,7 +169,7 @@ pub enum ControlToCore {
         last: Leadership,
         purpose: Purpose,
     },
-    /// The source's reply to [`LaneFact::Asks`].
+    /// The source's reply to [`TransferNotice::Asks`].
     MatchReply {
         /// The transfer's number.
         number: u64,
@@ -174,7 +182,7 @@ pub enum ControlToCore {
         /// The transfer's number.
         number: u64,
     },
-    /// A question from a node that wants to copy this node's log. Answered by [`LaneFact::Answers`].
+    /// A question from a node that wants to copy this node's log. Answered by [`TransferNotice::Answers`].
     MatchQuestion {
         /// The node that receives the log.
         asker: NodeId,
@@ -277,7 +285,7 @@ pub enum SnapshotTaken {
 }
 
 /// Log bytes of a transfer, from control to the core. Control keeps a reference until the core has
-/// answered with [`LaneFact::Stands`], so that the core never frees the memory.
+/// answered with [`TransferNotice::Stands`], so that the core never frees the memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogChunk {
     /// The transfer's number.
@@ -291,7 +299,7 @@ pub struct LogChunk {
 
 /// The core's notifications about log transfers (catch-up and log sync).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LaneFact {
+pub enum TransferNotice {
     /// This follower needs a catch-up: the hot log no longer has what it lacks. Repeated until a transfer
     /// starts.
     Behind {
@@ -318,7 +326,7 @@ pub enum LaneFact {
     Refuses {
         /// The transfer's number.
         number: u64,
-        why: LaneRefusal,
+        why: TransferRefusal,
     },
     /// The answer to [`ControlToCore::MatchQuestion`].
     Answers {
@@ -334,7 +342,7 @@ pub enum LaneFact {
 
 /// Why the core refuses a log transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LaneRefusal {
+pub enum TransferRefusal {
     /// The request is out of date: the fence or the role has changed.
     Void,
     /// The logs conflict, the divergence search failed, or a frame broke the checksum chain.
@@ -344,7 +352,7 @@ pub enum LaneRefusal {
 /// An update of the hard state (Raft's persistent term and vote), which is synced before it is acted on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
-pub struct Promise {
+pub struct HardState {
     /// The current leadership. The node accepts nothing older.
     pub leadership: Leadership,
     /// The node that has this node's vote in that leadership.
@@ -426,7 +434,7 @@ pub enum CoreToControl {
         now: InForce,
     },
     /// The answer to [`ControlToCore::Weigh`], from a leader whose term is open.
-    Weighed(Weighed),
+    Weighed(MemberProgress),
     /// The cluster is stopping. A leader sends this once every member has synced and committed the stop
     /// entry, and a follower once it has applied that entry.
     GroupStops {
@@ -458,7 +466,7 @@ pub enum CoreToControl {
     /// A paused core has found a committed resolution.
     Resolved(Resolution),
     /// A notification about a log transfer.
-    Lane(LaneFact),
+    Lane(TransferNotice),
     /// An event for the operator.
     Event(CoreEvent),
     /// The answer to `ControlToCore::Stop`: the core has stopped acknowledging.
@@ -621,7 +629,7 @@ pub struct CoreLink<M> {
     /// Bytes of a log transfer, from control.
     pub from_lane: Receiver<LogChunk>,
     /// Member lists that control asks to append.
-    pub from_lists: Receiver<ListOrder>,
+    pub from_lists: Receiver<ListRequest>,
     /// Location records that control asks to append.
     pub from_locations: Receiver<Record>,
     pub to_control: Sender<CoreToControl>,
@@ -647,7 +655,7 @@ pub struct ControlLink {
     pub from_locations: Receiver<(usize, Kept)>,
     pub to_core: Sender<ControlToCore>,
     /// Member lists for the core to append.
-    pub to_lists: Sender<ListOrder>,
+    pub to_lists: Sender<ListRequest>,
     /// Location records for the core to append.
     pub to_locations: Sender<Record>,
     /// Bytes of a log transfer.
@@ -672,7 +680,7 @@ pub struct SyncLink<V> {
 
 /// The segment allocator's ends of its channels.
 #[derive(Debug)]
-pub struct KeeperLink<M, V> {
+pub struct AllocatorLink<M, V> {
     pub from_core: Receiver<SegmentRetired<M>>,
     pub to_core: Sender<SegmentReady<M>>,
     pub to_sync: Sender<SegmentOpened<V>>,
@@ -692,7 +700,7 @@ pub(crate) fn mail<T>(mailbox: &Receiver<T>) -> Option<T> {
 
 /// Creates all channels of a node, and returns each thread's ends.
 #[must_use]
-pub fn link<M, V>() -> (CoreLink<M>, ControlLink, SyncLink<V>, KeeperLink<M, V>) {
+pub fn link<M, V>() -> (CoreLink<M>, ControlLink, SyncLink<V>, AllocatorLink<M, V>) {
     let (control_to_core, from_control) = bounded(MAILBOX_DEPTH);
     let (to_lane, from_lane) = bounded(LANE_MAILBOX_DEPTH);
     let (to_control, core_to_control) = bounded(MAILBOX_DEPTH);
@@ -729,7 +737,11 @@ pub fn link<M, V>() -> (CoreLink<M>, ControlLink, SyncLink<V>, KeeperLink<M, V>)
             to_lane,
         },
         SyncLink { from_core: core_to_sync, to_core: sync_to_core, from_keeper: sync_from_keeper },
-        KeeperLink { from_core: core_to_keeper, to_core: keeper_to_core, to_sync: keeper_to_sync },
+        AllocatorLink {
+            from_core: core_to_keeper,
+            to_core: keeper_to_core,
+            to_sync: keeper_to_sync,
+        },
     )
 }
 

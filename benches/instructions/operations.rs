@@ -7,11 +7,11 @@ use quorate::frame::{FrameHeader, Kind, Predecessor};
 use quorate::journal::hot::HotLog;
 use quorate::journal::segment::reader::{SliceBytes, Walker};
 use quorate::limits::{DATAGRAM_HEADER_BYTES, FRAME_HEADER_BYTES, SEGMENT_BYTES_DEFAULT};
-use quorate::link::Rung;
+use quorate::link::DurabilityLevel;
 use quorate::replica::quorum::{LeaderSide, Progress, commit_position};
 use quorate::service::{Sequencer, Service};
 use quorate::session::{Outcome, State, StateLimits};
-use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::authenticator::Authenticator;
 use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Commit, GroupId, Leadership, NodeId, Position, SessionId, Term, Timestamp};
@@ -141,7 +141,7 @@ fn commit(times: u64) {
             let leader = LeaderSide {
                 promised: Position(black_box(192 + n)),
                 term_opened: Position(32),
-                followers: Rung::Memory,
+                followers: DurabilityLevel::Memory,
             };
             black_box(commit_position(leader, black_box(&others), 5, Commit(Position(64))));
         }
@@ -221,16 +221,16 @@ fn apply(service: impl Service, times: u64) {
 }
 
 /// Both ends of a way with a key.
-fn guard() -> Guard {
+fn guard() -> Authenticator {
     let mut keys = Keyring::default();
     assert!(keys.add(Key::new(KeyKind::Group, 1, [7; SECRET_BYTES])).is_ok(), "it is the first");
-    Guard::new(GROUP, Some(keys), 0, None)
+    Authenticator::new(GROUP, Some(keys), 0, None)
 }
 
 /// Bytes of a datagram that is tagged, header included.
 const TAGGED_BYTES: usize = 256;
 
-fn datagram(sender: &mut Guard, body: &[u8], datagram: &mut Vec<u8>) {
+fn datagram(sender: &mut Authenticator, body: &[u8], datagram: &mut Vec<u8>) {
     let kind = DatagramKind::Data;
     let mut header = DatagramHeader::new(kind, GROUP, Some(NodeId(0)), Leadership::default());
     sender.number(&mut header);

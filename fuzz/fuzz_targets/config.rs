@@ -5,15 +5,15 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use quorate::runtime::config::{KEYS, Layers, read_members, settings_toml};
+use quorate::runtime::config::{ConfigBuilder, KEYS, read_members, settings_toml};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = core::str::from_utf8(bytes) else { return };
     let path = Path::new("/fuzz/node.toml");
-    match Layers::new().text(path, text).check() {
+    match ConfigBuilder::new().text(path, text).check() {
         // What is shown is a configuration with the same effect.
         Ok(settings) => {
-            let again = Layers::new().text(path, &settings_toml(&settings)).check();
+            let again = ConfigBuilder::new().text(path, &settings_toml(&settings)).check();
             assert_eq!(again.as_deref(), Ok(&*settings));
         }
         Err(errors) => {
@@ -29,6 +29,6 @@ fuzz_target!(|bytes: &[u8]| {
     // The first byte chooses the key, the rest is its value.
     if let Some((index, value)) = text.char_indices().nth(1).map(|(at, _)| text.split_at(at)) {
         let key = &KEYS[index.bytes().map(usize::from).sum::<usize>() % KEYS.len()];
-        let _ = Layers::new().set(&key.name.replace('*', "0"), value).check();
+        let _ = ConfigBuilder::new().set(&key.name.replace('*', "0"), value).check();
     }
 });

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::runtime::config::{ConfigErrors, Layers, Settings, default_file};
+use quorate::runtime::config::{ConfigBuilder, ConfigErrors, Settings, default_file};
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args)]
@@ -35,20 +35,20 @@ impl ConfigFlags {
         self.config.is_some() || !self.set.set.is_empty()
     }
     /// The configuration before validation.
-    pub(crate) fn layers(&self) -> Result<Layers, ConfigErrors> {
+    pub(crate) fn layers(&self) -> Result<ConfigBuilder, ConfigErrors> {
         self.read(None)
     }
-    fn read(&self, file: Option<&Path>) -> Result<Layers, ConfigErrors> {
+    fn read(&self, file: Option<&Path>) -> Result<ConfigBuilder, ConfigErrors> {
         let file = match file.or(self.config.as_deref()) {
             Some(file) => file.to_owned(),
             None => default_file(|name| std::env::var_os(name))?,
         };
-        Ok(self.set.apply(Layers::new().file(&file).environment(std::env::vars_os())))
+        Ok(self.set.apply(ConfigBuilder::new().file(&file).environment(std::env::vars_os())))
     }
 }
 
 impl SetFlags {
-    pub(crate) fn apply(&self, layers: Layers) -> Layers {
+    pub(crate) fn apply(&self, layers: ConfigBuilder) -> ConfigBuilder {
         self.set.iter().fold(layers, |layers, (key, text)| layers.flag("--set", key, text))
     }
     pub(crate) fn pairs(&self) -> &[(String, String)] {

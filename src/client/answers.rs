@@ -11,7 +11,7 @@ pub(super) enum Verdict {
     Final(Request, Outcome),
     /// It holds several replies: see [`RunAnswers`].
     Run,
-    /// It was not logged: everything unanswered is sent again on a new lane.
+    /// It was not logged: everything unanswered is sent again on a new channel.
     TryAgain {
         why: AnswerKind,
     },

@@ -28,13 +28,13 @@ const WAIT_THROUGH_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The search.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Search {
-    /// Names the lane that the welcome begins: the same as long as the same way is tried, so that a welcome to any of its
+    /// Names the channel that the welcome begins: the same as long as the same way is tried, so that a welcome to any of its
     /// hellos will do. To the leader each way is an address of its own: the last one to be tried must win.
     pub(crate) epoch: u64,
     /// Who is asked to pass on, in this round.
     through: Option<SocketAddr>,
     /// Who may be asked next, because it named a leader.
-    door: Option<SocketAddr>,
+    forwarder: Option<SocketAddr>,
     /// Who was asked last.
     tried: Option<SocketAddr>,
     /// How long after the first redirect one is asked, ns; `u64::MAX`: never.
@@ -72,11 +72,11 @@ impl Search {
         preferred: Option<SocketAddr>,
         forward_after_ns: u64,
     ) -> Self {
-        let (through, door, tried, forward_at) = (None, None, None, None);
+        let (through, forwarder, tried, forward_at) = (None, None, None, None);
         Self {
             epoch,
             through,
-            door,
+            forwarder,
             tried,
             forward_after_ns,
             forward_at,
@@ -122,7 +122,7 @@ impl Search {
     fn choose_route(&mut self, now: Nanos) {
         let before = self.through.take();
         if self.forward_at.is_some_and(|at| now >= at) {
-            self.through = self.door.take();
+            self.through = self.forwarder.take();
         }
         if self.through != before {
             self.epoch += 1;
@@ -153,10 +153,10 @@ impl Search {
         if now >= self.held_until {
             self.choose_route(now);
         }
-        if let Some(door) = self.through {
-            self.tried = Some(door);
+        if let Some(forwarder) = self.through {
+            self.tried = Some(forwarder);
             self.next = self.next.max(now.plus(WAIT_THROUGH_NS));
-            return Some(Ask::Through(door));
+            return Some(Ask::Through(forwarder));
         }
         Some(match self.preferred.take() {
             Some(address) if first => Ask::One(address),
@@ -167,7 +167,9 @@ impl Search {
     /// the way.
     pub(crate) fn on_invitation(&mut self, now: Nanos, from: SocketAddr) -> Option<Ask> {
         self.on_answer_of_leader(now);
-        if self.invitations >= REDIRECTS_MAX || self.through.is_some_and(|door| door != from) {
+        if self.invitations >= REDIRECTS_MAX
+            || self.through.is_some_and(|forwarder| forwarder != from)
+        {
             return None;
         }
         self.invitations += 1;
@@ -181,11 +183,11 @@ impl Search {
         leader: SocketAddr,
     ) -> Option<Ask> {
         if self.through.is_some() {
-            return None; // asked now, the leader would know this lane at two addresses
+            return None; // asked now, the leader would know this channel at two addresses
         }
         // Another one than last time, if there is one.
-        if self.door.is_none_or(|door| Some(door) == self.tried) {
-            self.door = Some(from);
+        if self.forwarder.is_none_or(|forwarder| Some(forwarder) == self.tried) {
+            self.forwarder = Some(from);
         }
         if self.forward_at.is_none() {
             self.forward_at = Some(Nanos(now.0.saturating_add(self.forward_after_ns)));

@@ -39,7 +39,7 @@ pub mod raw;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) use history::SeenHistory;
 pub use obstacle::Obstacle;
-pub use reader::{Demand, Lag, ReadOutcome};
+pub use reader::{Lag, ReadConsistency, ReadOutcome};
 pub use settings::{CLIENT_NAME_BYTES_MAX, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};
 pub use takeover::{StoredReply, Takeover};
 pub use ticket::{BadTicket, SessionTicket};
@@ -61,6 +61,9 @@ pub use crate::runtime::{
     Untyped, idle::IdleKind,
 };
 use crate::types::{ClientSequence, Sequence};
+
+#[doc(hidden)]
+pub use self::ReadConsistency as Demand;
 
 /// Identifies a request within a session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -23,7 +23,7 @@ pub(crate) struct OutboxFull;
 /// One message in the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Record {
-    /// Where it starts on the current lane.
+    /// Where it starts on the current channel.
     start: Position,
     /// Where it starts in the ring.
     offset: usize,
@@ -53,7 +53,7 @@ pub(crate) struct Outbox {
     records_max: usize,
     /// Requests without an answer.
     unanswered: usize,
-    /// Where the next lane byte is: the end of the last record, also when there is none.
+    /// Where the next channel byte is: the end of the last record, also when there is none.
     tail: Position,
     run: OpenRun,
 }
@@ -189,7 +189,7 @@ impl Outbox {
     pub(crate) fn payload_mut(&mut self, place: Place) -> &mut [u8] {
         self.memory.part(place.start..place.end)
     }
-    /// The message at `place` is complete but for its header, and is the next one of the lane.
+    /// The message at `place` is complete but for its header, and is the next one of the channel.
     #[inline(always)]
     pub(crate) fn push(&mut self, place: Place, header: RequestHeader, request: Option<Request>) {
         let offset = place.start - HEADER_BYTES;
@@ -206,7 +206,7 @@ impl Outbox {
         self.unanswered += waiting;
         self.tail = self.tail.plus(span as u64);
     }
-    /// End of the lane.
+    /// End of the channel.
     pub(crate) fn tail(&self) -> Position {
         self.tail
     }

@@ -2,9 +2,9 @@
 //!
 //! | | With a UDP socket and a clock | A state machine for your own network and clock |
 //! |---|---|---|
-//! | One session | [`HostClient`] | [`Client`] |
-//! | Many sessions on one channel | [`HostGateway`] | [`Gateway`] |
-//! | Queries to one node, without a session | [`HostReader`] | [`Reader`] |
+//! | One session | [`UdpClient`] | [`Client`] |
+//! | Many sessions on one channel | [`UdpGateway`] | [`Gateway`] |
+//! | Queries to one node, without a session | [`UdpReader`] | [`Reader`] |
 //!
 //! These clients work only while you poll them, so a session expires if you stop. Each request ends
 //! in one [`Answer`](super::Answer). Commands that are queued between two polls travel in one message,
@@ -15,4 +15,8 @@ pub use super::gateway::{Gateway, SessionEvent, SessionKey, SessionOptions};
 pub use super::reader::{READS_MAX, ReadRefusal, Reader, Reading};
 pub use super::settings::{ClientSettings, ClientSettingsError};
 #[cfg(feature = "io")]
-pub use crate::runtime::{ConnectOptions, HostClient, HostGateway, HostReader, Read, ReadError};
+pub use crate::runtime::{ConnectOptions, Read, ReadError, UdpClient, UdpGateway, UdpReader};
+
+#[cfg(feature = "io")]
+#[doc(hidden)]
+pub use self::{UdpClient as HostClient, UdpGateway as HostGateway, UdpReader as HostReader};

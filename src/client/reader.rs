@@ -27,7 +27,7 @@ pub const READS_MAX: usize = 8;
 const AGAIN_MIN_NS: u64 = 20 * Nanos::MILLISECOND;
 /// Longest time between two of them, ns.
 const AGAIN_MAX_NS: u64 = 200 * Nanos::MILLISECOND;
-/// A silent node is given up this long after [`Demand::wait_ns`] has passed, or after two round trips
+/// A silent node is given up this long after [`ReadConsistency::wait_ns`] has passed, or after two round trips
 /// if that is longer.
 const SILENCE_NS: u64 = 500 * Nanos::MILLISECOND;
 /// The same for a node that has not answered yet, and so may be far away.
@@ -37,7 +37,7 @@ const PARTS_MAX: usize = 64;
 
 /// The consistency that a query to a single node requires.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Demand {
+pub struct ReadConsistency {
     /// The maximum staleness in nanoseconds: the answer reflects every command that was
     /// acknowledged at least this long before the query reached the node. 0 gives a linearizable
     /// read. The default, `u64::MAX`, accepts any state.
@@ -49,7 +49,7 @@ pub struct Demand {
     pub wait_ns: u64,
 }
 
-impl Default for Demand {
+impl Default for ReadConsistency {
     fn default() -> Self {
         Self { within_ns: ANY_AGE_NS, at_least: Sequence(0), wait_ns: 0 }
     }
@@ -90,10 +90,10 @@ pub enum ReadOutcome {
         /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,
     },
-    /// The node cannot confirm [`Demand::within_ns`], because it has no contact with a leader that
+    /// The node cannot confirm [`ReadConsistency::within_ns`], because it has no contact with a leader that
     /// has a quorum.
     TooStale,
-    /// The node has not applied [`Demand::at_least`].
+    /// The node has not applied [`ReadConsistency::at_least`].
     Behind,
     /// The node is stopping or has halted.
     Stopping,
@@ -184,7 +184,7 @@ pub struct Reader<N> {
 struct Asked {
     number: u64,
     node: SocketAddr,
-    demand: Demand,
+    demand: ReadConsistency,
     /// End of what the node may wait.
     until: Nanos,
     sent_at: Nanos,
@@ -231,7 +231,7 @@ impl<N: Network> Reader<N> {
         now: Nanos,
         node: SocketAddr,
         question: &[u8],
-        demand: Demand,
+        demand: ReadConsistency,
     ) -> Result<u64, ReadRefusal> {
         let room = self.network.body_bytes(size_of::<LocalQueryBody>());
         let (bytes, bytes_max) = (question.len(), room.min(LOCAL_QUESTION_BYTES_MAX));
@@ -585,7 +585,8 @@ mod tests {
     #[test]
     fn an_answer_says_where_the_node_is_and_how_old_it_may_be() {
         let mut reader = reader();
-        let number = reader.ask(Nanos(1), at(1), b"what", Demand::default()).expect("room");
+        let number =
+            reader.ask(Nanos(1), at(1), b"what", ReadConsistency::default()).expect("room");
         reader.network.inbox.push_back(part(number, STAMP, b"that", 0..4));
         let ends = take(&mut reader, 2);
         let lag = ends[0].2.expect("it says");
@@ -600,7 +601,8 @@ mod tests {
     #[test]
     fn what_others_say_is_not_heard() {
         let mut reader = reader();
-        let number = reader.ask(Nanos(1), at(1), b"what", Demand::default()).expect("room");
+        let number =
+            reader.ask(Nanos(1), at(1), b"what", ReadConsistency::default()).expect("room");
         let good = part(number, STAMP, b"that", 0..4);
         let changed = |change: &dyn Fn(&mut Vec<u8>)| {
             let mut bytes = good.clone();
@@ -630,7 +632,7 @@ mod tests {
     #[test]
     fn a_question_is_sent_again_with_what_is_left_of_its_time_and_then_given_up() {
         let mut reader = reader();
-        let demand = Demand { wait_ns: Nanos::SECOND, ..Demand::default() };
+        let demand = ReadConsistency { wait_ns: Nanos::SECOND, ..ReadConsistency::default() };
         let number = reader.ask(Nanos(0), at(1), b"what", demand).expect("room");
         let mut ends = Vec::new();
         let mut now = Nanos(0);
@@ -657,18 +659,18 @@ mod tests {
     fn so_many_questions_at_once_and_none_that_is_too_long() {
         let mut reader = reader();
         let long = vec![0; LOCAL_QUESTION_BYTES_MAX + 1];
-        let refused = reader.ask(Nanos(0), at(1), &long, Demand::default());
+        let refused = reader.ask(Nanos(0), at(1), &long, ReadConsistency::default());
         let (bytes, bytes_max) = (long.len(), LOCAL_QUESTION_BYTES_MAX);
         assert_eq!(refused, Err(ReadRefusal::TooLong { bytes, bytes_max }));
         for number in 1..=READS_MAX as u64 {
-            let asked = reader.ask(Nanos(0), at(1), &long[1..], Demand::default());
+            let asked = reader.ask(Nanos(0), at(1), &long[1..], ReadConsistency::default());
             assert_eq!(asked, Ok(number));
         }
-        let refused = reader.ask(Nanos(0), at(1), b"", Demand::default());
+        let refused = reader.ask(Nanos(0), at(1), b"", ReadConsistency::default());
         assert_eq!(refused, Err(ReadRefusal::BackPressured));
         reader.network.inbox.push_back(part(3, STAMP, b"", 0..0));
         assert_eq!(take(&mut reader, 1).len(), 1);
-        assert!(reader.ask(Nanos(1), at(1), b"", Demand::default()).is_ok());
+        assert!(reader.ask(Nanos(1), at(1), b"", ReadConsistency::default()).is_ok());
     }
 
     proptest! {
@@ -680,7 +682,7 @@ mod tests {
             order in prop::collection::vec((any::<u16>(), any::<bool>()), 1..400),
         ) {
             let mut reader = reader();
-            let number = reader.ask(Nanos(1), at(1), b"", Demand::default()).expect("room");
+            let number = reader.ask(Nanos(1), at(1), b"", ReadConsistency::default()).expect("room");
             let (old, new) = (vec![1; length], vec![2; length]);
             let starts: Vec<usize> = (0..length).step_by(size).collect();
             let mut order: Vec<_> = order.iter().map(|(at, late)| {

@@ -11,9 +11,9 @@ use core::net::SocketAddr;
 use zerocopy::IntoBytes;
 
 use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
-use crate::stream::LaneEnd;
+use crate::stream::ChannelEnd;
 use crate::stream::channel::redirect::parse_redirect;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Leadership, Nanos};
 
@@ -63,14 +63,14 @@ impl Scout {
     }
 
     /// Measures the round trip by a status that `end` has just taken.
-    pub(super) fn on_status(&mut self, now: Nanos, end: &LaneEnd) {
+    pub(super) fn on_status(&mut self, now: Nanos, end: &ChannelEnd) {
         if let Some(sent) = end.sender().last_echo(0) {
             self.shortest_ns = self.shortest_ns.min(Some(now.since(sent)));
         }
     }
 
     /// The round trip to the node of the current or last channel.
-    pub(super) fn round_trip_ns(&self, end: &LaneEnd) -> Option<u64> {
+    pub(super) fn round_trip_ns(&self, end: &ChannelEnd) -> Option<u64> {
         Some(self.shortest_ns?.max(end.sender().round_trip(0).smoothed_ns()))
     }
 
@@ -94,7 +94,7 @@ impl Scout {
     }
 
     /// When to ask next, if a reply has been awaited since `waits_since`.
-    pub(super) fn due(&self, end: &LaneEnd, waits_since: Nanos) -> Nanos {
+    pub(super) fn due(&self, end: &ChannelEnd, waits_since: Nanos) -> Nanos {
         let since = end.heard().max(waits_since);
         match self.asked_at.filter(|at| *at > since) {
             Some(at) => at.plus((at.since(since) / REPEAT_PARTS).max(Nanos::MILLISECOND)),
@@ -106,18 +106,18 @@ impl Scout {
     pub(super) fn ask(
         &mut self,
         now: Nanos,
-        end: &LaneEnd,
+        end: &ChannelEnd,
         template: &DatagramHeader,
         members: &[SocketAddr],
         network: &mut impl Network,
     ) {
         self.asked_at = Some(now);
-        let lane = LaneHeader { session: end.session().0.into(), epoch: end.epoch().into() };
+        let channel = ChannelHeader { session: end.session().0.into(), epoch: end.epoch().into() };
         let mut header = *template;
         header.kind = DatagramKind::Heartbeat as u8;
         header.flags |= FLAG_LANE;
         for member in members.iter().filter(|member| **member != end.peer()) {
-            network.send(Destination::Address(*member), &header, lane.as_bytes(), &[]);
+            network.send(Destination::Address(*member), &header, channel.as_bytes(), &[]);
         }
     }
 
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn waits_shrink_with_the_leader_timeout_and_never_grow() {
-        let end = LaneEnd::new(&EndSettings::default(), 0, 1);
+        let end = ChannelEnd::new(&EndSettings::default(), 0, 1);
         let waits = |timeout_ms| {
             let scout = Scout::welcomed(&header(1, timeout_ms * MS), 0);
             (scout.due(&end, Nanos(0)).0 / MS, scout.retry_ns() / MS)

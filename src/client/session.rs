@@ -20,7 +20,7 @@ use super::takeover::Hold;
 use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Refusal, Request};
 use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
-use crate::stream::LaneEnd;
+use crate::stream::ChannelEnd;
 use crate::stream::channel::lazy_buffer::Room;
 use crate::stream::channel::message::{RequestHeader, RequestKind, message_length};
 use crate::stream::channel::pool::Pool;
@@ -28,7 +28,7 @@ use crate::stream::channel::redirect::parse_redirect;
 use crate::stream::channel::reply_time::ReplyTime;
 use crate::stream::prng::Prng;
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, LaneHeader, RefuseBody,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, RefuseBody,
     RefuseReason, WelcomeBody, parse,
 };
 use crate::stream::transport::network::{Destination, Network};
@@ -75,7 +75,7 @@ pub(super) struct Session {
     pub(super) protocol: Protocol,
     pub(super) random: Prng,
     template: DatagramHeader,
-    pub(super) end: LaneEnd,
+    pub(super) end: ChannelEnd,
     pub(super) outbox: Outbox,
     pool: Pool,
     /// A buffer for joining a reply that spans several chunks.
@@ -118,7 +118,7 @@ impl Session {
             protocol,
             random,
             template,
-            end: LaneEnd::new(&settings.end, 0, nonce),
+            end: ChannelEnd::new(&settings.end, 0, nonce),
             outbox: Outbox::new(settings.buffer_bytes, records_max),
             pool: Pool::new(POOL_BYTES, POOL_CHUNK_BYTES),
             reply: Room::new(REPLY_BYTES_MAX),
@@ -258,8 +258,9 @@ impl Session {
         kind: DatagramKind,
         body: &[u8],
     ) -> Option<Reaction> {
-        let (lane, body) = LaneHeader::ref_from_prefix(body).ok()?;
-        let ours = lane.session.get() == self.protocol.id.0 && lane.epoch.get() == self.end.epoch();
+        let (channel, body) = ChannelHeader::ref_from_prefix(body).ok()?;
+        let ours =
+            channel.session.get() == self.protocol.id.0 && channel.epoch.get() == self.end.epoch();
         if !ours || !self.is_open() {
             return None;
         }
@@ -627,7 +628,7 @@ impl Session {
         if !self.is_waiting() {
             return silent;
         }
-        // Counted from the first probe, so that a program that polls rarely keeps its lane.
+        // Counted from the first probe, so that a program that polls rarely keeps its channel.
         let probed = self.unanswered_probes().map(|probes| probes.first.plus(reconnect_ns));
         probed.unwrap_or(silent).min(silent).min(self.waits_since.plus(self.answer_timeout_ns()))
     }

@@ -3,7 +3,7 @@
 use super::{Answer, Outcome, Request, SessionTicket};
 use crate::service::Rejection;
 use crate::service::hash::mix;
-use crate::stream::channel::claimant::{Claimant, ID_BIT, SESSION_FENCED_ONLY, Standing};
+use crate::stream::channel::claimant::{ClaimKind, Claimant, ID_BIT, SESSION_FENCED_ONLY};
 use crate::stream::channel::message::{REQUEST_RECALL, RequestHeader, RequestKind};
 use crate::stream::transport::datagram::FLAG_FENCED;
 use crate::types::{ClientSequence, Sequence, SessionId};
@@ -38,7 +38,7 @@ pub struct StoredReply {
 #[derive(Debug)]
 pub(super) struct Hold {
     id: u64,
-    standing: Standing,
+    standing: ClaimKind,
     /// Only for a client that takes over. It is complete once `recalls` is false.
     takeover: Option<Takeover>,
     /// The client has yet to receive the stored replies.
@@ -52,7 +52,7 @@ impl Hold {
     pub(super) fn new(random: u64, ticket: Option<SessionTicket>) -> Self {
         Self {
             id: mix(random, ticket.map_or(0, |ticket| ticket.epoch)) | ID_BIT,
-            standing: if ticket.is_some() { Standing::Claims } else { Standing::Unrecorded },
+            standing: if ticket.is_some() { ClaimKind::Claims } else { ClaimKind::Unrecorded },
             takeover: None,
             recalls: false,
             replaced: false,
@@ -71,13 +71,13 @@ impl Hold {
 
     /// Whether the client has a ticket, and has not been welcomed yet.
     pub(super) fn claims(&self) -> bool {
-        self.standing == Standing::Claims
+        self.standing == ClaimKind::Claims
     }
 
     /// Whether a leader has said that the log names this client.
     #[cfg(any(test, feature = "io"))]
     pub(super) fn is_fenced(&self) -> bool {
-        self.standing == Standing::Holds
+        self.standing == ClaimKind::Holds
     }
 
     #[inline(always)]
@@ -97,7 +97,7 @@ impl Hold {
     /// Takes a welcome with these datagram flags. `last` is the session's last applied command.
     pub(super) fn on_welcome(&mut self, flags: u8, last: ClientSequence) {
         self.standing =
-            if flags & FLAG_FENCED == 0 { Standing::Unrecorded } else { Standing::Holds };
+            if flags & FLAG_FENCED == 0 { ClaimKind::Unrecorded } else { ClaimKind::Holds };
         if self.recalls {
             self.takeover = Some(Takeover { last_applied: last, replies: Vec::new() });
             self.recalls = last.0 > 0;

@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 
 use super::{disk, hot_tier};
-use crate::io::disk::files::{DiskError, HostDisk};
+use crate::io::disk::files::{DiskError, FileDisk};
 use crate::journal::Disk;
 use crate::runtime::NodeError;
 use crate::runtime::config::{
-    ConfigErrors, Founding, FoundingMember, Layers, Settings, TransportKind,
+    Bootstrap, BootstrapMember, ConfigBuilder, ConfigErrors, Settings, TransportKind,
 };
 use crate::runtime::environment::Storage;
 use crate::types::GroupId;
@@ -67,7 +67,7 @@ pub fn check<S: Storage>(
     folder: &Path,
     mut restart: impl FnMut(),
 ) -> Result<Passed, Failure> {
-    let open_folder = |name: &str| HostDisk::open(&folder.join(name)).map_err(Failure::Folder);
+    let open_folder = |name: &str| FileDisk::open(&folder.join(name)).map_err(Failure::Folder);
     let (own, other) = (open_folder("node-0")?, open_folder("other")?);
     let settings = settings(folder)?;
     let opened = storage.disk(&own).map_err(Failure::Open)?;
@@ -90,11 +90,11 @@ pub fn check<S: Storage>(
 /// Settings of a node in the folder.
 fn settings(folder: &Path) -> Result<Settings, Failure> {
     let address = |port| ([127, 0, 0, 1], port).into();
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(0xC0F0_12AC),
         transport: TransportKind::Unicast,
         multicast_port: 0,
-        members: vec![FoundingMember { data: address(1), control: address(2) }],
+        members: vec![BootstrapMember { data: address(1), control: address(2) }],
         settings: vec![
             ("group.segment_bytes".into(), format!("{SEGMENT_BYTES}")),
             ("group.command_bytes_max".into(), "64 KiB".into()),
@@ -103,12 +103,12 @@ fn settings(folder: &Path) -> Result<Settings, Failure> {
     };
     let text = founding.file(folder, 0).map_err(Failure::Settings)?;
     let hot = folder.join("hot").to_string_lossy().into_owned();
-    let layers = Layers::new().text(&folder.join("conformance.toml"), &text);
+    let layers = ConfigBuilder::new().text(&folder.join("conformance.toml"), &text);
     layers.set("node.hot_dir", &hot).check().map_err(Failure::Settings)
 }
 
 /// While somebody has the disk of a node, that of another node is another one, or is refused.
-fn one_owner<S: Storage>(storage: &S, disk: &S::Disk, other: &HostDisk) -> Result<(), Failure> {
+fn one_owner<S: Storage>(storage: &S, disk: &S::Disk, other: &FileDisk) -> Result<(), Failure> {
     let step = "creating a mark";
     let refused =
         |error: io::Error| Failure::Disk(disk::Failure::Refused { step, error: error.to_string() });

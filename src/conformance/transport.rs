@@ -8,7 +8,7 @@ use super::control;
 use super::network::{self, Group};
 use crate::io::wake::{Parker, Woke, parking};
 use crate::link::Wake;
-use crate::runtime::config::{ConfigErrors, Founding, FoundingMember, Settings, TransportKind};
+use crate::runtime::config::{Bootstrap, BootstrapMember, ConfigErrors, Settings, TransportKind};
 use crate::runtime::environment::{ControlNetwork, LiveNetwork, Transport};
 use crate::runtime::{ConnectError, ConnectOptions, NodeError};
 use crate::stream::transport::datagram::{DatagramHeader, DatagramKind};
@@ -84,7 +84,7 @@ pub fn check<T: Transport>(transport: &T) -> Result<Passed, Failure> {
     for _ in 0..DRAWS_MAX {
         let drawn = transport.addresses(None).map_err(|_| Failure::Addresses)?;
         let known = |address| {
-            let has = |member: &FoundingMember| [member.data, member.control].contains(&address);
+            let has = |member: &BootstrapMember| [member.data, member.control].contains(&address);
             members.iter().any(has)
         };
         if drawn.data != drawn.control && !known(drawn.data) && !known(drawn.control) {
@@ -97,7 +97,7 @@ pub fn check<T: Transport>(transport: &T) -> Result<Passed, Failure> {
     if members.len() < NODES {
         return Err(Failure::Addresses);
     }
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(0xC0F0_12AC),
         transport: TransportKind::Unicast,
         multicast_port: 0,

@@ -1,6 +1,6 @@
 //! The settings that all members must share, and the validation of peers against them.
 //!
-//! Every election message carries the sender's constants. The peer validator ([`Door`]) checks them before
+//! Every election message carries the sender's constants. The peer validator ([`PeerValidator`]) checks them before
 //! any state machine sees the message, so a differently configured node cannot vote, lead or compare state hashes.
 
 use core::fmt;
@@ -10,6 +10,9 @@ use crate::control::message::Envelope;
 use crate::frame::crc::crc32c;
 use crate::limits::NODES_MAX;
 use crate::types::NodeId;
+
+#[doc(hidden)]
+pub use self::PeerValidator as Door;
 
 macro_rules! constants {
     ($($(#[$doc:meta])* $variant:ident = $key:literal, $form:ident;)*) => {
@@ -116,10 +119,12 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { constant, theirs, ours } = self;
         let key = constant.key();
-        let rung = |value: u64| if value == 0 { "memory" } else { "disk" };
+        let level = |value: u64| if value == 0 { "memory" } else { "disk" };
         match constant.form() {
             Form::Number => write!(f, "{key} = {theirs}, but this node has {ours}"),
-            Form::Rung => write!(f, "{key} = {}, but this node has {}", rung(*theirs), rung(*ours)),
+            Form::Rung => {
+                write!(f, "{key} = {}, but this node has {}", level(*theirs), level(*ours))
+            }
             Form::Digest => write!(f, "a different {key} than this node"),
         }
     }
@@ -186,7 +191,7 @@ impl GroupConstants {
 
 /// The peer validator. It accepts peers that have this node's constants and send from their listed address.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Door {
+pub struct PeerValidator {
     constants: GroupConstants,
     /// Each peer's last rejection, so that it is reported once. All out-of-range ids share the last slot.
     reported: [Option<IntruderReason>; NODES_MAX + 1],
@@ -199,7 +204,7 @@ pub struct Refused {
     pub event: Option<Event>,
 }
 
-impl Door {
+impl PeerValidator {
     /// Creates the validator of a node with these constants.
     #[must_use]
     pub const fn new(constants: GroupConstants) -> Self {
@@ -265,8 +270,8 @@ mod tests {
             let found = ours().difference(&theirs).unwrap();
             let value = constant as u64 + 100;
             assert_eq!(found, Difference { constant, theirs: value + 1, ours: value });
-            let mut door = Door::new(ours());
-            let text = door.admit(&envelope(2), &theirs, true).unwrap_err().event.unwrap();
+            let mut validator = PeerValidator::new(ours());
+            let text = validator.admit(&envelope(2), &theirs, true).unwrap_err().event.unwrap();
             let text = text.to_string();
             assert!(
                 text.starts_with("Q-1008 node 2 has ") && text.contains(constant.key()),
@@ -290,13 +295,13 @@ mod tests {
 
     #[test]
     fn rejection_is_reported_once_until_the_peer_is_accepted() {
-        let mut door = Door::new(ours());
+        let mut validator = PeerValidator::new(ours());
         let other = GroupConstants::from_fn(|_| 7);
-        let mut reported = |node, theirs, listed| match door.admit(&envelope(node), &theirs, listed)
-        {
-            Ok(()) => None,
-            Err(refused) => Some(refused.event.is_some()),
-        };
+        let mut reported =
+            |node, theirs, listed| match validator.admit(&envelope(node), &theirs, listed) {
+                Ok(()) => None,
+                Err(refused) => Some(refused.event.is_some()),
+            };
         assert_eq!(reported(1, other, true), Some(true));
         assert_eq!(reported(1, other, true), Some(false));
         assert_eq!(reported(2, other, true), Some(true), "of each node by itself");

@@ -12,6 +12,9 @@ use crate::types::{
     Generation, GroupId, Incarnation, Leadership, NodeId, Position, Sequence, Tail, Term,
 };
 
+#[doc(hidden)]
+pub use self::{PreVoteReply as Opinion, VoterStatus as Standing};
+
 /// First two bytes of every control datagram: "Qc".
 pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 /// Version of the control protocol.
@@ -50,7 +53,7 @@ pub enum Message {
         round: u64,
     },
     /// A pre-vote response. The header has the sender's current term.
-    Opinion(Opinion),
+    Opinion(PreVoteReply),
     /// Raft's `RequestVote`, for the leadership in the header.
     VoteRequest {
         /// The candidate's last log position after its fence.
@@ -71,7 +74,7 @@ pub enum Message {
         /// The candidate's process instance, from the request.
         instance: u64,
         /// The sender's voter status.
-        standing: Standing,
+        standing: VoterStatus,
         /// The sender's incarnation.
         incarnation: Incarnation,
         /// The log that the vote was granted to. It does not count for an older one: a restarted candidate may have lost entries.
@@ -133,7 +136,7 @@ impl Message {
 
 /// Voter status: whether a node still has everything that it acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub enum Standing {
+pub enum VoterStatus {
     /// The node has lost nothing. Its vote counts towards a majority.
     #[default]
     Clean,
@@ -143,7 +146,7 @@ pub enum Standing {
     Stateless,
 }
 
-impl Standing {
+impl VoterStatus {
     const fn flags(self) -> u16 {
         match self {
             Self::Clean => 0,
@@ -162,7 +165,7 @@ impl Standing {
 
 /// A pre-vote response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Opinion {
+pub struct PreVoteReply {
     /// The round of the request.
     pub round: u64,
     /// The sender leads, or has heard its leader within the leader timeout and has no confirmed crash hint.
@@ -170,7 +173,7 @@ pub struct Opinion {
     /// The sender has led or followed since its process started.
     pub seen_leader: bool,
     /// The sender's voter status.
-    pub standing: Standing,
+    pub standing: VoterStatus,
     /// The sender's last log position.
     pub recency: Recency,
     /// The state of the sender's disk.
@@ -193,7 +196,7 @@ const FLAG_COVERS: u16 = 256;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Announce {
     /// The sender's voter status.
-    pub standing: Standing,
+    pub standing: VoterStatus,
     /// The sender's process instance: a random number drawn at start, never 0.
     pub instance: u64,
     /// The end of the sender's synced log. Peers retain the entries after it. The caller that sends the message sets it.
@@ -311,13 +314,13 @@ impl Envelope {
                 wire.round = U64::new(round);
                 5
             }
-            Message::Opinion(opinion) => {
-                flags = opinion.standing.flags();
-                flags |= if opinion.hears { FLAG_HEARS } else { 0 };
-                flags |= if opinion.seen_leader { FLAG_SEEN_LEADER } else { 0 };
-                flags |= (opinion.disk as u16) << DISK_SHIFT;
-                wire.put_recency(opinion.recency);
-                wire.round = U64::new(opinion.round);
+            Message::Opinion(pre_vote) => {
+                flags = pre_vote.standing.flags();
+                flags |= if pre_vote.hears { FLAG_HEARS } else { 0 };
+                flags |= if pre_vote.seen_leader { FLAG_SEEN_LEADER } else { 0 };
+                flags |= (pre_vote.disk as u16) << DISK_SHIFT;
+                wire.put_recency(pre_vote.recency);
+                wire.round = U64::new(pre_vote.round);
                 6
             }
             Message::VoteRequest { recency, instance, transfer, asked } => {
@@ -486,7 +489,7 @@ impl ControlDatagram {
 
     fn message(&self) -> Option<Message> {
         let flags = self.flags.get();
-        let standing = Standing::from_flags(flags);
+        let standing = VoterStatus::from_flags(flags);
         let disk = DiskState::ALL[usize::from(flags >> DISK_SHIFT & 3)];
         let incarnation = incarnation_from_wire(self.second);
         Some(match self.kind {
@@ -502,7 +505,7 @@ impl ControlDatagram {
                 Message::StateHash { sequence: Sequence(self.first.get()), hash: self.second.get() }
             }
             5 => Message::Canvass { round: self.round.get() },
-            6 => Message::Opinion(Opinion {
+            6 => Message::Opinion(PreVoteReply {
                 round: self.round.get(),
                 hears: flags & FLAG_HEARS != 0,
                 seen_leader: flags & FLAG_SEEN_LEADER != 0,
@@ -557,18 +560,18 @@ mod tests {
         let leadership =
             Leadership { generation: Generation { counter: 1, random: 7 }, term: Term(3) };
         let announce = Announce {
-            standing: Standing::Stateless,
+            standing: VoterStatus::Stateless,
             instance: 11,
             holds: Position(96),
             disk: DiskState::Stalled,
         };
         let constants = GroupConstants::from_fn(|constant| constant as u64 + 1);
         let recency = Recency { last: leadership, tail: Tail(Position(4096)) };
-        let opinion = Opinion {
+        let pre_vote = PreVoteReply {
             round: 13,
             hears: true,
             seen_leader: true,
-            standing: Standing::Provisional,
+            standing: VoterStatus::Provisional,
             recency,
             disk: DiskState::Low,
         };
@@ -579,13 +582,17 @@ mod tests {
             Message::Following { instance: 8 },
             Message::StateHash { sequence: Sequence(9), hash: 10 },
             Message::Canvass { round: 3 },
-            Message::Opinion(opinion),
-            Message::Opinion(Opinion { hears: false, standing: Standing::Clean, ..opinion }),
+            Message::Opinion(pre_vote),
+            Message::Opinion(PreVoteReply {
+                hears: false,
+                standing: VoterStatus::Clean,
+                ..pre_vote
+            }),
             Message::VoteRequest { recency, instance: 7, transfer: true, asked: 9 },
             Message::Vote {
                 granted: true,
                 instance: 7,
-                standing: Standing::Stateless,
+                standing: VoterStatus::Stateless,
                 incarnation: Incarnation(0),
                 least: recency,
             },

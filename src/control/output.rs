@@ -3,14 +3,14 @@
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
-use crate::control::catch_up::{LaneRequest, MatchAnswer};
+use crate::control::catch_up::{CatchUpRequest, MatchAnswer};
 use crate::control::datagram::Datagram;
 use crate::control::event::Event;
 use crate::control::monitor::histories::Superseded;
 use crate::frame::entry_id::EntryId;
 use crate::frame::members::sites::SiteName;
 use crate::frame::skip::Resolution;
-use crate::link::{ControlToCore, ListOrder, LogChunk, Promise};
+use crate::link::{ControlToCore, HardState, ListRequest, LogChunk};
 use crate::types::{Generation, NodeId, Position, Sequence};
 
 /// An action that the driver must carry out before it polls for the next one.
@@ -19,12 +19,12 @@ use crate::types::{Generation, NodeId, Position, Sequence};
 pub(crate) enum Output {
     ToCore(ControlToCore),
     /// Ask the core to append a member list. The request may be dropped, and is then repeated.
-    AppendMembers(ListOrder),
+    AppendMembers(ListRequest),
     /// Pass fetched log bytes to the core. No more are in flight than its channel holds.
     Chunk(LogChunk),
     Send(SocketAddr, Datagram),
     /// Send a catch-up request. It may be lost.
-    Ask(NodeId, LaneRequest),
+    Ask(NodeId, CatchUpRequest),
     /// Answer a peer's divergence query, after completing the answer from the log files.
     Answer(NodeId, MatchAnswer),
     /// Look up how much of a snapshot has been fetched, for the request with this number.
@@ -42,7 +42,7 @@ pub(crate) enum Output {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Record {
     /// The term and the vote. The node halts if they cannot be stored.
-    HardState(Promise),
+    HardState(HardState),
     /// The log uses this feature level, so older releases must refuse the data directory.
     FeatureLevel(u64),
     /// An operator has finalized the upgrade, so older releases must refuse the data directory

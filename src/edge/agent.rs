@@ -1,5 +1,5 @@
 //! The edge agent of one location: a [`Site`] with its connection monitor and lease timer.
-//! [`Outpost::poll`] returns the actions to perform.
+//! [`Agent::poll`] returns the actions to perform.
 //!
 //! # Invariants
 //!
@@ -8,8 +8,8 @@
 
 use std::collections::VecDeque;
 
-use super::calls::Life;
-use super::message::Word;
+use super::calls::Instance;
+use super::message::HandoffMessage;
 use super::negotiation::{Hello, Situation, Verdict};
 use super::site::{Site, SiteInput, SiteOutput, SiteRecord};
 use super::token::Token;
@@ -18,17 +18,17 @@ use crate::types::Nanos;
 
 /// An action that the edge agent asks its host to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OutpostOutput {
+pub enum AgentOutput {
     /// Try to connect to the leader for at most [`SILENCE_NS`](super::SILENCE_NS). Then call
-    /// [`Outpost::connected`] or [`Outpost::closed`].
+    /// [`Agent::connected`] or [`Agent::closed`].
     Dial,
     /// Send this message.
-    Say(Word),
+    Say(HandoffMessage),
     /// Close the connection. No call back is needed.
     Close,
-    /// Persist this record, then call [`Outpost::written`].
+    /// Persist this record, then call [`Agent::written`].
     Write(SiteRecord),
-    /// Run the modules with this token, or stop them. Then call [`Outpost::drives`].
+    /// Run the modules with this token, or stop them. Then call [`Agent::drives`].
     Drive(Option<Token>),
     /// Report the owner that the edge computed from both sides' facts. The cluster computes the same.
     Decided(Verdict),
@@ -40,7 +40,7 @@ pub enum OutpostOutput {
 
 /// The edge agent.
 #[derive(Clone, Debug)]
-pub struct Outpost {
+pub struct Agent {
     site: Site,
     watch: SiteWatch,
     linked: bool,
@@ -48,18 +48,18 @@ pub struct Outpost {
     /// The last hello sent on a connection.
     greeted: Option<Hello>,
     decided: Option<Verdict>,
-    out: VecDeque<OutpostOutput>,
+    out: VecDeque<AgentOutput>,
 }
 
 /// The instance number for a new start of an edge. It rises with each start. It follows the wall
 /// clock, so it also rises if `last` was lost, but it never follows a clock that went backwards.
 #[must_use]
-pub fn next_life(last: Life, clock_s: u64, random: u64) -> Life {
+pub fn next_life(last: Instance, clock_s: u64, random: u64) -> Instance {
     let start = (last >> 32).saturating_add(1).max(clock_s).min(u64::from(u32::MAX));
     start << 32 | random >> 32
 }
 
-impl Outpost {
+impl Agent {
     /// Starts an edge with its persisted `record`, if any. `incarnation` must exceed that of every earlier start.
     #[must_use]
     pub fn new(now: Nanos, incarnation: u64, record: Option<SiteRecord>) -> Self {
@@ -110,30 +110,30 @@ impl Outpost {
     }
 
     /// Handles a message from the leader.
-    pub fn hear(&mut self, now: Nanos, word: Word) {
+    pub fn hear(&mut self, now: Nanos, word: HandoffMessage) {
         if !self.linked {
             return;
         }
         self.watch.heard(now);
         match word {
-            Word::Offer(next) => {
+            HandoffMessage::Offer(next) => {
                 if self.decided.take().is_some_and(|verdict| verdict.owner != next.owner) {
-                    self.out.push_back(OutpostOutput::Differs);
+                    self.out.push_back(AgentOutput::Differs);
                 }
                 self.take(SiteInput::Offered(next));
             }
-            Word::Facts(group) => {
+            HandoffMessage::Facts(group) => {
                 let situation = self.greeted.map(|edge| Situation { edge, group });
                 self.decided = situation.map(|situation| situation.decide());
-                self.out.extend(self.decided.map(OutpostOutput::Decided));
+                self.out.extend(self.decided.map(AgentOutput::Decided));
             }
-            Word::Beat(said) => self.watch.confirm(now, Nanos(said)),
-            Word::Replaced => {
+            HandoffMessage::Beat(said) => self.watch.confirm(now, Nanos(said)),
+            HandoffMessage::Replaced => {
                 self.replaced = true;
-                self.out.extend([OutpostOutput::Drive(None), OutpostOutput::End]);
+                self.out.extend([AgentOutput::Drive(None), AgentOutput::End]);
             }
             // Only an edge sends these.
-            Word::Greet(_) | Word::Agree(_) => {}
+            HandoffMessage::Greet(_) | HandoffMessage::Agree(_) => {}
         }
     }
 
@@ -183,15 +183,17 @@ impl Outpost {
             && let Some(output) = self.watch.poll(now)
         {
             match output {
-                WatchOutput::Beat => self.out.push_back(OutpostOutput::Say(Word::Beat(now.0))),
+                WatchOutput::Beat => {
+                    self.out.push_back(AgentOutput::Say(HandoffMessage::Beat(now.0)))
+                }
                 WatchOutput::Close => self.close(),
-                WatchOutput::Dial => self.out.push_back(OutpostOutput::Dial),
+                WatchOutput::Dial => self.out.push_back(AgentOutput::Dial),
                 WatchOutput::Silent => self.take(SiteInput::Silent),
             }
         }
     }
 
-    /// When [`Outpost::tick`] has something to do.
+    /// When [`Agent::tick`] has something to do.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         let watch = if self.replaced { Nanos(u64::MAX) } else { self.watch.deadline() };
@@ -199,14 +201,14 @@ impl Outpost {
     }
 
     /// The next action for the host, if any.
-    pub fn poll(&mut self) -> Option<OutpostOutput> {
+    pub fn poll(&mut self) -> Option<AgentOutput> {
         self.out.pop_front()
     }
 
     /// Closes a connection that has failed in either direction.
     fn close(&mut self) {
         self.linked = false;
-        self.out.push_back(OutpostOutput::Close);
+        self.out.push_back(AgentOutput::Close);
         self.take(SiteInput::Broken);
     }
 
@@ -223,11 +225,11 @@ impl Outpost {
             self.out.push_back(match output {
                 SiteOutput::Greet(hello) => {
                     (self.greeted, self.decided) = (Some(hello), None);
-                    OutpostOutput::Say(Word::Greet(hello))
+                    AgentOutput::Say(HandoffMessage::Greet(hello))
                 }
-                SiteOutput::Agree(epoch) => OutpostOutput::Say(Word::Agree(epoch)),
-                SiteOutput::Write(record) => OutpostOutput::Write(record),
-                SiteOutput::Drive(token) => OutpostOutput::Drive(token),
+                SiteOutput::Agree(epoch) => AgentOutput::Say(HandoffMessage::Agree(epoch)),
+                SiteOutput::Write(record) => AgentOutput::Write(record),
+                SiteOutput::Drive(token) => AgentOutput::Drive(token),
             });
         }
     }

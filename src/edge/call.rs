@@ -5,7 +5,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::calls::Request;
 use super::task::text_of;
-use super::wire::{EdgeFrameError, WordFrame};
+use super::wire::{EdgeFrameError, HandoffFrame};
 use crate::frame::locations::{RecordId, Text, is_id};
 
 /// The allowed timeout of a call, in milliseconds.
@@ -51,7 +51,7 @@ impl ModuleCall {
 #[repr(C)]
 pub struct CallFrame {
     /// The common header. `number` is the call's id.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// All calls with lower numbers have ended.
     pub ended_below: U64,
     /// The leadership to which the call was first sent. Another leader cannot know whether it ran.
@@ -73,7 +73,7 @@ pub struct CallFrame {
 const _: () = assert!(size_of::<CallFrame>() == 136);
 
 /// Appends a call frame that starts with `head`.
-pub(super) fn append_call(head: WordFrame, of: &Request<ModuleCall>, to: &mut Vec<u8>) {
+pub(super) fn append_call(head: HandoffFrame, of: &Request<ModuleCall>, to: &mut Vec<u8>) {
     let ModuleCall { system, name, index, method, text, within_ms } = &of.body;
     let [ended_below, sent_to] = [of.ended_below, of.sent_to].map(U64::new);
     let (system, name, method) = (*system, *name, *method);

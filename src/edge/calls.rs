@@ -22,7 +22,7 @@ const KEPT_MAX: usize = 2 * CALLS_MAX;
 /// The number of a request, starting at 1.
 pub type CallId = u64;
 /// Identifies one instance of a side: a start of the edge, or a leadership of the cluster.
-pub type Life = u64;
+pub type Instance = u64;
 
 /// A request as it is sent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -32,7 +32,7 @@ pub struct Request<T> {
     /// Every request below has ended.
     pub ended_below: CallId,
     /// The callee instance to which the request was first sent.
-    pub sent_to: Life,
+    pub sent_to: Instance,
     /// The operation to execute.
     pub body: T,
 }
@@ -61,7 +61,7 @@ pub enum End<R> {
 struct Open<T> {
     body: T,
     until: Nanos,
-    sent_to: Option<Life>,
+    sent_to: Option<Instance>,
 }
 
 /// The caller's state.
@@ -70,7 +70,7 @@ pub struct Calls<T> {
     next: CallId,
     open: BTreeMap<CallId, Open<T>>,
     /// The callee's instance, while the connection is up.
-    up: Option<Life>,
+    up: Option<Instance>,
     /// Requests still to be sent on the current connection.
     due: VecDeque<CallId>,
 }
@@ -97,7 +97,7 @@ impl<T: Clone> Calls<T> {
     }
 
     /// Records a connection to callee instance `life`, and queues all open requests, oldest first.
-    pub fn connected(&mut self, life: Life) {
+    pub fn connected(&mut self, life: Instance) {
         self.up = Some(life);
         self.due = self.open.keys().copied().collect();
     }
@@ -172,7 +172,7 @@ pub enum Verdict<R> {
 /// The callee's state for one instance of the caller.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Served<R> {
-    life: Life,
+    life: Instance,
     /// The cached result of each request, or `None` while it is executing.
     kept: BTreeMap<CallId, Option<R>>,
     ended_below: CallId,
@@ -183,7 +183,7 @@ pub struct Served<R> {
 impl<R: Clone> Served<R> {
     /// An empty cache for callee instance `life`.
     #[must_use]
-    pub const fn new(life: Life) -> Self {
+    pub const fn new(life: Instance) -> Self {
         Self { life, kept: BTreeMap::new(), ended_below: 1, forgotten: 0 }
     }
 
@@ -254,7 +254,7 @@ mod tests {
         random: Random,
         calls: Calls<u64>,
         served: Served<u64>,
-        life: Life,
+        life: Instance,
         up: bool,
         there: VecDeque<Request<u64>>,
         back: VecDeque<Response<u64>>,

@@ -6,12 +6,12 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::call::CALL_MS;
 use super::calls::CallId;
 use super::task::text_of;
-use super::wire::{EdgeFrameError, WordFrame};
+use super::wire::{EdgeFrameError, HandoffFrame};
 use crate::frame::locations::{RecordId, is_id};
 
 /// The client hello, which authenticates a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Hail {
+pub struct ClientHello {
     /// The location whose modules the client calls.
     pub location: RecordId,
     /// The client's name.
@@ -33,9 +33,9 @@ pub struct Hail {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct HailFrame {
+pub struct ClientHelloFrame {
     /// The common header. `number` is the credential's expiry, in seconds since the Unix epoch.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// Id of the location.
     pub location: RecordId,
     /// The client's name.
@@ -88,7 +88,7 @@ pub struct Change {
 #[repr(C)]
 pub struct ChangeFrame {
     /// The common header. `number` is the id of the change.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// Id of the module.
     pub target: RecordId,
     /// The client that requested the change.
@@ -104,7 +104,7 @@ pub struct ChangeFrame {
 #[repr(C)]
 pub struct AskFrame {
     /// The common header. `number` is the client's request id.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// Id of the module.
     pub target: RecordId,
     /// The method to run.
@@ -145,12 +145,12 @@ pub struct Pointer {
 #[repr(C)]
 pub struct PointerFrame {
     /// The common header. `number` is the request id.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// For `Offline`, the milliseconds since the other side was last heard. Otherwise 0.
     pub silent: U64,
 }
 
-const _: () = assert!(size_of::<HailFrame>() == 240);
+const _: () = assert!(size_of::<ClientHelloFrame>() == 240);
 const _: () = assert!(size_of::<ChangeFrame>() == 88);
 const _: () = assert!(size_of::<AskFrame>() == 88 && size_of::<PointerFrame>() == 24);
 
@@ -163,7 +163,7 @@ fn id_of(id: RecordId, field: &'static str) -> Result<RecordId, EdgeFrameError> 
     if good { Ok(id) } else { Err(EdgeFrameError(field)) }
 }
 
-impl Hail {
+impl ClientHello {
     /// The bytes that `voucher` signs.
     #[must_use]
     pub fn vouched(&self) -> Vec<u8> {
@@ -172,15 +172,15 @@ impl Hail {
         [location.as_bytes(), name.as_bytes(), until, changes, key].concat()
     }
 
-    pub(super) fn append(&self, head: WordFrame, to: &mut Vec<u8>) {
+    pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         let Self { location, name, key, voucher, proof, .. } = *self;
-        let frame = HailFrame { head, location, name, key, voucher, proof };
+        let frame = ClientHelloFrame { head, location, name, key, voucher, proof };
         to.extend_from_slice(frame.as_bytes());
     }
 
     pub(super) fn read(bytes: &[u8]) -> Result<Self, EdgeFrameError> {
-        let HailFrame { head, location, name, key, voucher, proof } =
-            HailFrame::read_from_bytes(bytes).map_err(short)?;
+        let ClientHelloFrame { head, location, name, key, voucher, proof } =
+            ClientHelloFrame::read_from_bytes(bytes).map_err(short)?;
         let (location, name) = (id_of(location, "location")?, id_of(name, "name")?);
         if head.facts > 1 {
             return Err(EdgeFrameError("facts"));
@@ -191,7 +191,7 @@ impl Hail {
 }
 
 impl Ask {
-    pub(super) fn append(&self, head: WordFrame, to: &mut Vec<u8>) {
+    pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         let (target, method, within) = (self.target, self.method, self.within_ms.into());
         let frame = AskFrame { head, target, method, within, reserved: [0; 4] };
         to.extend_from_slice(frame.as_bytes());
@@ -212,7 +212,7 @@ impl Ask {
 }
 
 impl Change {
-    pub(super) fn append(&self, head: WordFrame, to: &mut Vec<u8>) {
+    pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         let (target, by, base) = (self.target, self.by, self.base.into());
         to.extend_from_slice(ChangeFrame { head, target, by, base }.as_bytes());
         to.extend_from_slice(self.fields.as_bytes());
@@ -239,7 +239,7 @@ impl Pointer {
         }
     }
 
-    pub(super) fn append(&self, head: WordFrame, to: &mut Vec<u8>) {
+    pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         let silent = if let Pointed::Offline(silent) = self.why { silent } else { 0 };
         to.extend_from_slice(PointerFrame { head, silent: silent.into() }.as_bytes());
         to.extend_from_slice(self.place.as_bytes());

@@ -1,5 +1,5 @@
-//! The leader's view of all locations: a [`Master`] for each, with its edge connection, timers and
-//! guard requests. [`Masters::poll`] returns the actions to perform.
+//! The leader's view of all locations: a [`ClusterSide`] for each, with its edge connection, timers and
+//! guard requests. [`ClusterLocations::poll`] returns the actions to perform.
 //!
 //! # Invariants
 //!
@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::cluster_side::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
-use super::message::{LinkId, Word};
+use super::cluster_side::{ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide};
+use super::message::{HandoffMessage, LinkId};
 use super::negotiation::Verdict;
 use super::profile::Profile;
 use super::token::{Epoch, Side, Token};
@@ -32,17 +32,17 @@ const BOOT_NS: u64 = 2 * RETRY_NS;
 
 /// An action for the host. A *place* is a location's index in the replicated table.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum MastersOutput {
-    /// Append this record to the log. It is repeated until [`Masters::see`] reports the result.
+pub enum LocationsOutput {
+    /// Append this record to the log. It is repeated until [`ClusterLocations::see`] reports the result.
     Log(Box<Record>),
     /// Send this message to the edge on that connection.
-    Say(LinkId, Word),
+    Say(LinkId, HandoffMessage),
     /// Close that connection.
     Close(LinkId),
-    /// Run the modules of that place with this token, or stop them. Then call [`Masters::drives`].
+    /// Run the modules of that place with this token, or stop them. Then call [`ClusterLocations::drives`].
     Drive(usize, Option<Token>),
     /// Ask every guard of that place to fence an edge that has been silent for this many nanoseconds.
-    /// Call [`Masters::spoke`] for each guard that agrees.
+    /// Call [`ClusterLocations::spoke`] for each guard that agrees.
     AskGuards(usize, Epoch, u64),
     /// Report which side gets that place now that its edge has connected, and why.
     Decided(usize, Verdict),
@@ -50,7 +50,7 @@ pub enum MastersOutput {
 
 /// An operator's request for a location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum LocationRequest {
     /// Give the location to that side.
     Give(Side),
     /// Give it to the cluster at once although its edge is disconnected, and void the edge's token.
@@ -61,7 +61,7 @@ pub enum Wish {
 
 /// The live status of a location on the leader, which is not in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sight {
+pub struct LiveStatus {
     /// The token with which the cluster runs the modules.
     pub token: Option<Token>,
     /// Its edge is connected.
@@ -76,7 +76,7 @@ pub struct Sight {
 
 /// The ownership state machines of all locations.
 #[derive(Debug, Default)]
-pub struct Masters {
+pub struct ClusterLocations {
     /// The current leadership. `None` if this node is not the leader or has not yet loaded the table.
     incarnation: Option<u64>,
     places: BTreeMap<usize, Place>,
@@ -86,7 +86,7 @@ pub struct Masters {
     /// Places with a record for the log, which takes one at a time.
     waiting: VecDeque<usize>,
     logging: Option<Logging>,
-    out: VecDeque<MastersOutput>,
+    out: VecDeque<LocationsOutput>,
 }
 
 #[derive(Debug)]
@@ -101,11 +101,11 @@ struct Place {
     id: RecordId,
     /// The log entry of the current assignment record.
     assigned: Sequence,
-    master: Master,
+    cluster_side: ClusterSide,
     timeout_ns: u64,
     guards: usize,
     /// The record that is waiting for the log.
-    wanted: Option<MasterRecord>,
+    wanted: Option<ClusterRecord>,
     by: Who,
     link: Option<LinkId>,
     /// The instance of the edge that was accepted last.
@@ -132,7 +132,7 @@ struct Asks {
     at: Nanos,
 }
 
-impl From<&AssignmentRecord> for MasterRecord {
+impl From<&AssignmentRecord> for ClusterRecord {
     fn from(record: &AssignmentRecord) -> Self {
         let owner = match record.owner {
             1 => Some(Side::Edge),
@@ -146,8 +146,8 @@ impl From<&AssignmentRecord> for MasterRecord {
     }
 }
 
-impl From<MasterRecord> for AssignmentRecord {
-    fn from(record: MasterRecord) -> Self {
+impl From<ClusterRecord> for AssignmentRecord {
+    fn from(record: ClusterRecord) -> Self {
         let owner = match record.owner {
             None => 0,
             Some(Side::Edge) => 1,
@@ -161,13 +161,13 @@ impl From<MasterRecord> for AssignmentRecord {
 
 impl Place {
     fn new(now: Nanos, location: &LocationRecord, kept: &Kept, term: u64, boots: bool) -> Self {
-        let record = MasterRecord::from(&kept.assigned.record);
+        let record = ClusterRecord::from(&kept.assigned.record);
         // Do not wait for the edge of a location that has never been assigned.
         let loads = boots && kept.assigned.order != 0;
         let mut place = Self {
             id: kept.record.head().id,
             assigned: kept.assigned.sequence,
-            master: Master::new(rules(location), term, record, loads),
+            cluster_side: ClusterSide::new(rules(location), term, record, loads),
             timeout_ns: 0,
             guards: 0,
             wanted: None,
@@ -183,7 +183,7 @@ impl Place {
             asks: None,
         };
         if kept.assigned.sequence == kept.sequence {
-            place.master.handle(MasterInput::Cleared); // a new location has no former owner
+            place.cluster_side.handle(ClusterInput::Cleared); // a new location has no former owner
         }
         place.edited(location);
         place
@@ -192,22 +192,22 @@ impl Place {
     fn edited(&mut self, location: &LocationRecord) {
         self.timeout_ns = u64::from(location.timeout.get()) * Nanos::MILLISECOND;
         self.guards = location.guards().count();
-        self.master.handle(MasterInput::Ruled(rules(location)));
-        self.master.handle(MasterInput::Pinned(location.held == 1));
+        self.cluster_side.handle(ClusterInput::Ruled(rules(location)));
+        self.cluster_side.handle(ClusterInput::Pinned(location.held == 1));
     }
 
     /// How long the edge must be silent before the cluster takes over.
     fn silence_ns(&self) -> u64 {
-        self.timeout_ns.max(self.master.record().profile.silence_ns())
+        self.timeout_ns.max(self.cluster_side.record().profile.silence_ns())
     }
 
     /// When former leaders will have stopped their modules, if this leader still waits for that.
     fn clear_at(&self) -> Nanos {
-        if self.master.waits_for_former() { self.clear_at } else { Nanos(u64::MAX) }
+        if self.cluster_side.waits_for_former() { self.clear_at } else { Nanos(u64::MAX) }
     }
 
     fn loaded_at(&self) -> Nanos {
-        if self.master.loads() { self.loaded_at } else { Nanos(u64::MAX) }
+        if self.cluster_side.loads() { self.loaded_at } else { Nanos(u64::MAX) }
     }
 
     /// When the next timer expires.
@@ -222,14 +222,14 @@ impl Place {
     }
 }
 
-fn rules(location: &LocationRecord) -> MasterRules {
+fn rules(location: &LocationRecord) -> ClusterRules {
     let neither = if location.neither == 1 { Side::Master } else { Side::Edge };
     let profile = Profile::of(location.profile, location.timeout.get());
-    MasterRules { failover: location.failover == 1, neither, profile }
+    ClusterRules { failover: location.failover == 1, neither, profile }
 }
 
-impl Masters {
-    /// Starts a leadership, once the earlier log has been applied. Call [`Masters::see_all`] next.
+impl ClusterLocations {
+    /// Starts a leadership, once the earlier log has been applied. Call [`ClusterLocations::see_all`] next.
     pub fn lead(&mut self, leadership: Leadership) {
         self.resign();
         let Leadership { generation, term } = leadership;
@@ -289,19 +289,19 @@ impl Masters {
             Some(place) if place.id == id && place.assigned == assigned.sequence => {}
             Some(place) if place.id == id && is_own => {
                 place.assigned = assigned.sequence;
-                let record = MasterRecord::from(&assigned.record);
-                let before = place.master.record();
+                let record = ClusterRecord::from(&assigned.record);
+                let before = place.cluster_side.record();
                 if (before.owner, before.alone) != (record.owner, record.alone) {
                     place.by = Who::default(); // the operator's request is complete
                 }
-                place.master.handle(MasterInput::Logged(record));
+                place.cluster_side.handle(ClusterInput::Logged(record));
                 self.logging = None;
             }
             // The location is new, or this leader did not request its assignment.
             _ => {
                 self.leave(number);
                 let mut place = Place::new(now, location, kept, term, boots);
-                place.master.handle(MasterInput::Drives(self.running.get(&number).copied()));
+                place.cluster_side.handle(ClusterInput::Drives(self.running.get(&number).copied()));
                 self.places.insert(number, place);
             }
         }
@@ -329,40 +329,42 @@ impl Masters {
             if old_life < life {
                 self.replace(old);
             } else {
-                self.out.push_back(MastersOutput::Close(old));
+                self.out.push_back(LocationsOutput::Close(old));
             }
         }
-        self.handle_input(now, number, MasterInput::Broken);
+        self.handle_input(now, number, ClusterInput::Broken);
         true
     }
 
     /// Tells an edge that a newer instance has replaced it, and closes its connection.
     fn replace(&mut self, link: LinkId) {
-        self.out.push_back(MastersOutput::Say(link, Word::Replaced));
-        self.out.push_back(MastersOutput::Close(link));
+        self.out.push_back(LocationsOutput::Say(link, HandoffMessage::Replaced));
+        self.out.push_back(LocationsOutput::Close(link));
     }
 
     /// Handles a message from an edge.
-    pub fn hear(&mut self, now: Nanos, link: LinkId, word: Word) {
+    pub fn hear(&mut self, now: Nanos, link: LinkId, word: HandoffMessage) {
         let Some(number) = self.links.get(&link).copied() else { return };
         if let Some(place) = self.places.get_mut(&number) {
             place.last_received = now;
         }
         match word {
-            Word::Beat(heartbeat_sent_at) => {
+            HandoffMessage::Beat(heartbeat_sent_at) => {
                 if let Some(place) = self.places.get_mut(&number) {
                     place.heartbeat_sent_at = heartbeat_sent_at;
                 }
             }
-            Word::Greet(hello) => {
+            HandoffMessage::Greet(hello) => {
                 if let Some(place) = self.places.get_mut(&number) {
                     (place.silent, place.asks) = (false, None);
                 }
-                self.handle_input(now, number, MasterInput::Greeted(hello));
+                self.handle_input(now, number, ClusterInput::Greeted(hello));
             }
-            Word::Agree(epoch) => self.handle_input(now, number, MasterInput::Agreed(epoch)),
-            Word::Facts(_) | Word::Offer(_) | Word::Replaced => {
-                self.out.push_back(MastersOutput::Close(link));
+            HandoffMessage::Agree(epoch) => {
+                self.handle_input(now, number, ClusterInput::Agreed(epoch))
+            }
+            HandoffMessage::Facts(_) | HandoffMessage::Offer(_) | HandoffMessage::Replaced => {
+                self.out.push_back(LocationsOutput::Close(link));
                 self.broken(now, link);
             }
         }
@@ -374,7 +376,7 @@ impl Masters {
             if let Some(place) = self.places.get_mut(&number) {
                 place.link = None;
             }
-            self.handle_input(now, number, MasterInput::Broken);
+            self.handle_input(now, number, ClusterInput::Broken);
         }
     }
 
@@ -384,12 +386,12 @@ impl Masters {
             Some(token) => self.running.insert(number, token),
             None => self.running.remove(&number),
         };
-        self.handle_input(now, number, MasterInput::Drives(token));
+        self.handle_input(now, number, ClusterInput::Drives(token));
     }
 
     /// Reports that a guard rejected the cluster's `token` because it has seen a higher one.
     pub fn refused(&mut self, now: Nanos, number: usize, token: Token, seen: Token) {
-        self.handle_input(now, number, MasterInput::Refused(token, seen.epoch));
+        self.handle_input(now, number, ClusterInput::Refused(token, seen.epoch));
     }
 
     /// Reports that the guard with index `guard` now rejects tokens below `epoch`.
@@ -402,13 +404,13 @@ impl Masters {
         }
         if asks.spoke.count_ones() as usize == all {
             place.asks = None;
-            self.handle_input(now, number, MasterInput::Spoken(epoch));
+            self.handle_input(now, number, ClusterInput::Spoken(epoch));
         }
     }
 
     /// Reports that the restore window of a place opened or closed.
     pub fn window(&mut self, now: Nanos, number: usize, open: bool) {
-        self.handle_input(now, number, MasterInput::Window(open));
+        self.handle_input(now, number, ClusterInput::Window(open));
     }
 
     /// Handles an operator's request for a location.
@@ -419,7 +421,7 @@ impl Masters {
         &mut self,
         now: Nanos,
         id: &RecordId,
-        wish: Wish,
+        request: LocationRequest,
         by: Who,
     ) -> Result<(), &'static str> {
         if !self.leads() {
@@ -428,14 +430,14 @@ impl Masters {
         let found = self.places.iter_mut().find(|(_, place)| place.id == *id);
         let (number, place) = found.ok_or("no such location")?;
         let number = *number;
-        let input = match (wish, place.link) {
-            (Wish::Give(Side::Edge), None) => return Err("its edge is not connected"),
-            (Wish::Void, Some(_)) => {
+        let input = match (request, place.link) {
+            (LocationRequest::Give(Side::Edge), None) => return Err("its edge is not connected"),
+            (LocationRequest::Void, Some(_)) => {
                 return Err("its edge is connected; use `take-over` without --void");
             }
-            (Wish::Give(side), _) => MasterInput::Wanted(side),
-            (Wish::Void, None) => MasterInput::Forced,
-            (Wish::Seen, _) => MasterInput::Seen,
+            (LocationRequest::Give(side), _) => ClusterInput::Wanted(side),
+            (LocationRequest::Void, None) => ClusterInput::Forced,
+            (LocationRequest::Seen, _) => ClusterInput::Seen,
         };
         place.by = by;
         self.handle_input(now, number, input);
@@ -444,13 +446,13 @@ impl Masters {
 
     /// The live status of a location.
     #[must_use]
-    pub fn sight(&self, now: Nanos, id: &RecordId) -> Option<Sight> {
+    pub fn sight(&self, now: Nanos, id: &RecordId) -> Option<LiveStatus> {
         let place = self.places.values().find(|place| place.id == *id)?;
-        Some(Sight {
-            token: place.master.drives(),
+        Some(LiveStatus {
+            token: place.cluster_side.drives(),
             linked: place.link.is_some(),
-            loads: place.master.loads(),
-            settled: place.master.settled(),
+            loads: place.cluster_side.loads(),
+            settled: place.cluster_side.settled(),
             silent_ns: now.since(place.last_received),
         })
     }
@@ -471,7 +473,7 @@ impl Masters {
         self.running.iter().filter_map(|(place, token)| Some((self.places.get(place)?.id, *token)))
     }
 
-    /// When [`Masters::tick`] has something to do.
+    /// When [`ClusterLocations::tick`] has something to do.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         let logging = self.logging.as_ref().map_or(Nanos(u64::MAX), |logging| logging.again);
@@ -485,7 +487,7 @@ impl Masters {
         }
         if let Some(logging) = self.logging.as_mut().filter(|logging| now >= logging.again) {
             logging.again = now.plus(LOG_AGAIN_NS);
-            self.out.push_back(MastersOutput::Log(logging.record.clone()));
+            self.out.push_back(LocationsOutput::Log(logging.record.clone()));
         }
         let due = self.places.iter().filter(|(_, place)| place.deadline() <= now);
         let due: Vec<usize> = due.map(|(number, _)| *number).collect();
@@ -496,43 +498,46 @@ impl Masters {
 
     fn look(&mut self, now: Nanos, number: usize) {
         if self.places.get(&number).is_some_and(|place| now >= place.clear_at()) {
-            self.handle_input(now, number, MasterInput::Cleared);
+            self.handle_input(now, number, ClusterInput::Cleared);
         }
         if self.places.get(&number).is_some_and(|place| now >= place.loaded_at()) {
-            self.handle_input(now, number, MasterInput::Loaded);
+            self.handle_input(now, number, ClusterInput::Loaded);
         }
         let Some(place) = self.places.get_mut(&number) else { return };
         if let Some(asks) = place.asks.as_mut().filter(|asks| now >= asks.at) {
             asks.at = now.plus(RETRY_NS);
-            let ask = MastersOutput::AskGuards(number, asks.epoch, place.timeout_ns);
+            let ask = LocationsOutput::AskGuards(number, asks.epoch, place.timeout_ns);
             self.out.push_back(ask);
         }
         let quiet = now.since(place.last_received);
         match place.link {
             Some(link) if quiet >= SILENCE_NS => {
-                self.out.push_back(MastersOutput::Close(link));
+                self.out.push_back(LocationsOutput::Close(link));
                 self.broken(now, link);
             }
             Some(link) if now >= place.beat_at => {
                 place.beat_at = now.plus(BEAT_NS);
-                self.out.push_back(MastersOutput::Say(link, Word::Beat(place.heartbeat_sent_at)));
+                self.out.push_back(LocationsOutput::Say(
+                    link,
+                    HandoffMessage::Beat(place.heartbeat_sent_at),
+                ));
             }
             None if !place.silent && quiet >= place.silence_ns() => {
                 place.silent = true;
-                self.handle_input(now, number, MasterInput::Silent);
+                self.handle_input(now, number, ClusterInput::Silent);
             }
             _ => {}
         }
     }
 
     /// The next action for the host, if any.
-    pub fn poll(&mut self) -> Option<MastersOutput> {
+    pub fn poll(&mut self) -> Option<LocationsOutput> {
         self.out.pop_front()
     }
 
-    fn handle_input(&mut self, now: Nanos, number: usize, input: MasterInput) {
+    fn handle_input(&mut self, now: Nanos, number: usize, input: ClusterInput) {
         if let Some(place) = self.places.get_mut(&number) {
-            place.master.handle(input);
+            place.cluster_side.handle(input);
             self.go_on(now, number);
         }
     }
@@ -540,25 +545,29 @@ impl Masters {
     /// Drains the outputs of a place's state machine.
     fn go_on(&mut self, now: Nanos, number: usize) {
         let Some(place) = self.places.get_mut(&number) else { return };
-        while let Some(output) = place.master.poll() {
+        while let Some(output) = place.cluster_side.poll() {
             match output {
-                MasterOutput::Log(record) => {
+                ClusterOutput::Log(record) => {
                     place.wanted = Some(record);
                     self.waiting.push_back(number);
                 }
-                MasterOutput::Decided(facts, verdict) => {
-                    let say = place.link.map(|link| MastersOutput::Say(link, Word::Facts(facts)));
+                ClusterOutput::Decided(facts, verdict) => {
+                    let say = place
+                        .link
+                        .map(|link| LocationsOutput::Say(link, HandoffMessage::Facts(facts)));
                     self.out.extend(say);
-                    self.out.push_back(MastersOutput::Decided(number, verdict));
+                    self.out.push_back(LocationsOutput::Decided(number, verdict));
                 }
-                MasterOutput::Offer(next) => {
-                    let say = place.link.map(|link| MastersOutput::Say(link, Word::Offer(next)));
+                ClusterOutput::Offer(next) => {
+                    let say = place
+                        .link
+                        .map(|link| LocationsOutput::Say(link, HandoffMessage::Offer(next)));
                     self.out.extend(say);
                 }
-                MasterOutput::Drive(token) => {
-                    self.out.push_back(MastersOutput::Drive(number, token));
+                ClusterOutput::Drive(token) => {
+                    self.out.push_back(LocationsOutput::Drive(number, token));
                 }
-                MasterOutput::AskGuards(epoch) => {
+                ClusterOutput::AskGuards(epoch) => {
                     place.asks = (place.guards > 0).then_some(Asks { epoch, spoke: 0, at: now });
                 }
             }
@@ -578,7 +587,7 @@ impl Masters {
             let record = Record::new(place.id, ordered, &Body::Assignment(&body));
             let record = record.expect("a master never offers less than what is in force");
             let record = Box::new(record);
-            self.out.push_back(MastersOutput::Log(record.clone()));
+            self.out.push_back(LocationsOutput::Log(record.clone()));
             self.logging = Some(Logging { place: number, record, again: now.plus(LOG_AGAIN_NS) });
         }
     }
@@ -588,11 +597,11 @@ impl Masters {
         let Some(place) = self.places.remove(&number) else { return };
         if let Some(link) = place.link {
             self.links.remove(&link);
-            self.out.push_back(MastersOutput::Close(link));
+            self.out.push_back(LocationsOutput::Close(link));
         }
         // Also cancel any queued order to start its modules.
-        self.out.retain(|output| !matches!(output, MastersOutput::Drive(of, _) if *of == number));
-        self.out.push_back(MastersOutput::Drive(number, None));
+        self.out.retain(|output| !matches!(output, LocationsOutput::Drive(of, _) if *of == number));
+        self.out.push_back(LocationsOutput::Drive(number, None));
         self.logging.take_if(|logging| logging.place == number);
     }
 }

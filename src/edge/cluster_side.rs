@@ -12,13 +12,13 @@
 //! * An offered assignment takes effect in the log only after the edge has persisted it.
 //! * At most one record is waiting for the log at a time.
 
-use super::negotiation::{Facts, Hello, Situation, Verdict};
+use super::negotiation::{Hello, LeaderReport, Situation, Verdict};
 use super::profile::{Assignment, Profile};
 use super::token::{Claim, Epoch, Side, Token};
 
 /// The replicated ownership state of a location.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct MasterRecord {
+pub struct ClusterRecord {
     /// The epoch of the assignment in force.
     pub epoch: Epoch,
     /// The owner. `None` before the first assignment, and after the cluster has released the location.
@@ -34,7 +34,7 @@ pub struct MasterRecord {
     pub profile: Profile,
 }
 
-impl MasterRecord {
+impl ClusterRecord {
     /// Whether the cluster owns the location, by agreement or by failover.
     const fn cluster_owns(&self) -> bool {
         self.alone || matches!(self.owner, Some(Side::Master))
@@ -43,7 +43,7 @@ impl MasterRecord {
 
 /// The ownership settings of a location.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct MasterRules {
+pub struct ClusterRules {
     /// Whether the cluster takes over when the edge has been silent for the timeout.
     pub failover: bool,
     /// The side that gets a location without an owner.
@@ -54,13 +54,13 @@ pub struct MasterRules {
 
 /// An event for the cluster's state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum MasterInput {
+pub enum ClusterInput {
     /// After a cold start, the wait for the edge has ended.
     Loaded,
     /// Former leaders have had time to stop their modules.
     Cleared,
     /// The location was edited.
-    Ruled(MasterRules),
+    Ruled(ClusterRules),
     /// The edge connected and sent this hello.
     Greeted(Hello),
     /// The edge has persisted the assignment with this epoch.
@@ -70,7 +70,7 @@ pub enum MasterInput {
     /// The edge has been silent for the location's timeout.
     Silent,
     /// This record is now in the log.
-    Logged(MasterRecord),
+    Logged(ClusterRecord),
     /// The restore window, in which the edge gets its location back, opened or closed.
     Window(bool),
     /// An operator pinned the location to its owner, or unpinned it.
@@ -91,16 +91,16 @@ pub enum MasterInput {
 
 /// An action that the cluster's state machine asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum MasterOutput {
-    /// Append this record to the log, then send [`MasterInput::Logged`].
-    Log(MasterRecord),
+pub enum ClusterOutput {
+    /// Append this record to the log, then send [`ClusterInput::Logged`].
+    Log(ClusterRecord),
     /// The owner was decided after a hello. Send the facts to the edge, and report the verdict.
-    Decided(Facts, Verdict),
+    Decided(LeaderReport, Verdict),
     /// Offer the edge this assignment.
     Offer(Assignment),
-    /// Ask the guards to fence the edge ([`MasterInput::Spoken`]), until they do or the edge reconnects.
+    /// Ask the guards to fence the edge ([`ClusterInput::Spoken`]), until they do or the edge reconnects.
     AskGuards(Epoch),
-    /// Run the modules with this token, or stop them. Then send [`MasterInput::Drives`].
+    /// Run the modules with this token, or stop them. Then send [`ClusterInput::Drives`].
     Drive(Option<Token>),
 }
 
@@ -137,12 +137,12 @@ impl Stage {
 /// The cluster's ownership state machine for one location.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
-pub struct Master {
-    rules: MasterRules,
+pub struct ClusterSide {
+    rules: ClusterRules,
     /// The current leadership, as the incarnation of this side's tokens.
     incarnation: u64,
-    record: MasterRecord,
-    logging: Option<MasterRecord>,
+    record: ClusterRecord,
+    logging: Option<ClusterRecord>,
     edge: Option<(Hello, Stage)>,
     loading: bool,
     /// A former leader may still be running the modules.
@@ -166,10 +166,15 @@ pub struct Master {
     drives: Option<Token>,
 }
 
-impl Master {
+impl ClusterSide {
     /// The state machine of a new leader. `loading` means that the whole cluster has just started.
     #[must_use]
-    pub fn new(rules: MasterRules, incarnation: u64, record: MasterRecord, loading: bool) -> Self {
+    pub fn new(
+        rules: ClusterRules,
+        incarnation: u64,
+        record: ClusterRecord,
+        loading: bool,
+    ) -> Self {
         Self {
             rules,
             incarnation,
@@ -206,7 +211,7 @@ impl Master {
         self.loading
     }
 
-    /// Whether a former leader may still be running the modules ([`MasterInput::Cleared`]).
+    /// Whether a former leader may still be running the modules ([`ClusterInput::Cleared`]).
     #[must_use]
     pub const fn waits_for_former(&self) -> bool {
         self.former
@@ -214,7 +219,7 @@ impl Master {
 
     /// The record that is in the log.
     #[must_use]
-    pub const fn record(&self) -> MasterRecord {
+    pub const fn record(&self) -> ClusterRecord {
         self.record
     }
 
@@ -228,17 +233,17 @@ impl Master {
     }
 
     /// Applies an event. Call `poll` afterwards.
-    pub fn handle(&mut self, input: MasterInput) {
+    pub fn handle(&mut self, input: ClusterInput) {
         match input {
-            MasterInput::Loaded => self.loading = false,
-            MasterInput::Cleared => self.former = false,
-            MasterInput::Ruled(rules) => self.rules = rules,
-            MasterInput::Seen => self.seen = self.record.incidents > 0,
-            MasterInput::Greeted(hello) => {
+            ClusterInput::Loaded => self.loading = false,
+            ClusterInput::Cleared => self.former = false,
+            ClusterInput::Ruled(rules) => self.rules = rules,
+            ClusterInput::Seen => self.seen = self.record.incidents > 0,
+            ClusterInput::Greeted(hello) => {
                 (self.edge, self.silent) = (Some((hello, Stage::Greeted)), false);
                 (self.refused, self.asking, self.spoken) = (false, None, None);
             }
-            MasterInput::Agreed(epoch) => {
+            ClusterInput::Agreed(epoch) => {
                 if let Some((hello, stage)) = &mut self.edge
                     && let Stage::Offered(next) = *stage
                     && next.epoch == epoch
@@ -248,43 +253,43 @@ impl Master {
                     *hello = Hello { epoch, owner, alone: false, forgot: false, ..*hello };
                 }
             }
-            MasterInput::Broken => self.edge = None,
-            MasterInput::Silent => (self.edge, self.silent) = (None, true),
-            MasterInput::Logged(record) => {
+            ClusterInput::Broken => self.edge = None,
+            ClusterInput::Silent => (self.edge, self.silent) = (None, true),
+            ClusterInput::Logged(record) => {
                 (self.record, self.logging) = (record, None);
                 self.wanted = self.wanted.filter(|side| !self.has(*side));
             }
-            MasterInput::Window(open) => self.window_open = open,
-            MasterInput::Pinned(pinned) => self.pinned = pinned,
-            MasterInput::Wanted(side) => self.wanted = Some(side).filter(|side| !self.has(*side)),
-            MasterInput::Refused(token, seen) => {
+            ClusterInput::Window(open) => self.window_open = open,
+            ClusterInput::Pinned(pinned) => self.pinned = pinned,
+            ClusterInput::Wanted(side) => self.wanted = Some(side).filter(|side| !self.has(*side)),
+            ClusterInput::Refused(token, seen) => {
                 self.refused |= self.edge.is_none() && self.announced == Some(token);
                 self.seen_epoch = self.seen_epoch.max(seen);
             }
-            MasterInput::Spoken(epoch) => {
+            ClusterInput::Spoken(epoch) => {
                 let asked = self.asking.take_if(|asked| *asked == (epoch, true));
                 self.spoken = asked.map(|(epoch, _)| epoch);
             }
-            MasterInput::Forced if self.edge.is_none() => {
+            ClusterInput::Forced if self.edge.is_none() => {
                 (self.spoken, self.loading) = (Some(self.next_epoch()), false);
             }
-            MasterInput::Forced => {}
-            MasterInput::Drives(token) => self.drives = token,
+            ClusterInput::Forced => {}
+            ClusterInput::Drives(token) => self.drives = token,
         }
     }
 
     /// The next action, or `None` until another event arrives.
-    pub fn poll(&mut self) -> Option<MasterOutput> {
+    pub fn poll(&mut self) -> Option<ClusterOutput> {
         let token = self.wanted_token();
         if token != self.announced {
             self.announced = token;
-            return Some(MasterOutput::Drive(token));
+            return Some(ClusterOutput::Drive(token));
         }
         if self.logging.is_some() {
             return None;
         }
         if core::mem::take(&mut self.seen) {
-            return Some(self.log(MasterRecord { incidents: 0, ..self.record }));
+            return Some(self.log(ClusterRecord { incidents: 0, ..self.record }));
         }
         let Some((hello, stage)) = self.edge else { return self.without_edge() };
         let record = self.record;
@@ -294,12 +299,12 @@ impl Master {
                 self.double = situation.is_double(record.offered);
                 self.loading = false; // the awaited edge has connected
                 let verdict = situation.decide();
-                let announced = MasterOutput::Decided(situation.group, verdict);
+                let announced = ClusterOutput::Decided(situation.group, verdict);
                 (Stage::Decided(verdict.owner), Some(announced))
             }
             Stage::Decided(owner @ Side::Edge) if self.keeps(hello) => {
                 let same = Assignment { epoch: record.epoch, owner, profile: record.profile };
-                (Stage::Settled(owner), Some(MasterOutput::Offer(same)))
+                (Stage::Settled(owner), Some(ClusterOutput::Offer(same)))
             }
             // This leader and any former one must stop their modules before the release.
             Stage::Decided(Side::Edge) if self.drives.is_some() || self.former => return None,
@@ -307,11 +312,12 @@ impl Master {
                 let (next, log) = self.reserve(hello, owner);
                 (Stage::Reserving(next), Some(log))
             }
-            Stage::Reserving(next) => (Stage::Offered(next), Some(MasterOutput::Offer(next))),
+            Stage::Reserving(next) => (Stage::Offered(next), Some(ClusterOutput::Offer(next))),
             Stage::Offered(_) => return None,
             Stage::Agreed(Assignment { epoch, owner, profile }) => {
                 let owned = Some(owner);
-                let granted = MasterRecord { epoch, owner: owned, alone: false, profile, ..record };
+                let granted =
+                    ClusterRecord { epoch, owner: owned, alone: false, profile, ..record };
                 (Stage::Granting(owner), Some(self.log(granted)))
             }
             Stage::Granting(owner) => (Stage::Settled(owner), None),
@@ -330,7 +336,7 @@ impl Master {
     }
 
     /// Creates the next assignment, and the log record that reserves its epoch.
-    fn reserve(&mut self, hello: Hello, owner: Side) -> (Assignment, MasterOutput) {
+    fn reserve(&mut self, hello: Hello, owner: Side) -> (Assignment, ClusterOutput) {
         let record = self.record;
         let epoch = record.offered.max(hello.epoch).next();
         let profile = self.rules.profile;
@@ -339,13 +345,13 @@ impl Master {
         let double = core::mem::take(&mut self.double);
         let incidents = record.incidents.saturating_add(double.into());
         let either = record.profile.or(profile);
-        let log = MasterRecord { offered: epoch, incidents, profile: either, ..kept };
+        let log = ClusterRecord { offered: epoch, incidents, profile: either, ..kept };
         (Assignment { epoch, owner, profile }, self.log(log))
     }
 
-    fn log(&mut self, record: MasterRecord) -> MasterOutput {
+    fn log(&mut self, record: ClusterRecord) -> ClusterOutput {
         self.logging = Some(record);
-        MasterOutput::Log(record)
+        ClusterOutput::Log(record)
     }
 
     /// An epoch above all that were offered or reported by a guard.
@@ -354,22 +360,22 @@ impl Master {
     }
 
     /// The record after the cluster releases the location.
-    const fn released(&self) -> MasterRecord {
-        MasterRecord { owner: None, alone: false, ..self.record }
+    const fn released(&self) -> ClusterRecord {
+        ClusterRecord { owner: None, alone: false, ..self.record }
     }
 
     /// The next action while no edge is connected.
-    fn without_edge(&mut self) -> Option<MasterOutput> {
+    fn without_edge(&mut self) -> Option<ClusterOutput> {
         let record = self.record;
         if let Some(epoch) = self.spoken.take() {
             (self.refused, self.asking) = (false, None);
             let (owner, offered) = (Some(Side::Master), record.offered.max(epoch));
-            return Some(self.log(MasterRecord { epoch, owner, alone: true, offered, ..record }));
+            return Some(self.log(ClusterRecord { epoch, owner, alone: true, offered, ..record }));
         }
         if self.refused && self.holds() {
             // A guard has seen the edge acting while the cluster was too. Release, and count an incident.
             let incidents = record.incidents.saturating_add(1);
-            return Some(self.log(MasterRecord { incidents, ..self.released() }));
+            return Some(self.log(ClusterRecord { incidents, ..self.released() }));
         }
         let wanted = self.wanted == Some(Side::Master);
         let due = self.silent && (wanted || self.rules.failover && !self.pinned);
@@ -379,21 +385,21 @@ impl Master {
         match &mut self.asking {
             Some((epoch, asked)) if !*asked => {
                 *asked = true;
-                Some(MasterOutput::AskGuards(*epoch))
+                Some(ClusterOutput::AskGuards(*epoch))
             }
             Some(_) => None,
             None if self.refused => {
                 let offered = self.next_epoch();
                 self.asking = Some((offered, false));
-                Some(self.log(MasterRecord { offered, ..record }))
+                Some(self.log(ClusterRecord { offered, ..record }))
             }
-            None => Some(self.log(MasterRecord { alone: true, ..record })),
+            None => Some(self.log(ClusterRecord { alone: true, ..record })),
         }
     }
 
     /// The inputs of the ownership decision.
     const fn situation(&self, edge: Hello) -> Situation {
-        let group = Facts {
+        let group = LeaderReport {
             epoch: self.record.epoch,
             master_holds: self.holds(),
             master_loads: self.loading,
@@ -407,7 +413,7 @@ impl Master {
     /// Whether the current assignment can stay: the edge has owned the location throughout, with the
     /// configured profile, and neither side has acted alone.
     fn keeps(&self, hello: Hello) -> bool {
-        let MasterRecord { epoch, owner, alone, offered, profile, .. } = self.record;
+        let ClusterRecord { epoch, owner, alone, offered, profile, .. } = self.record;
         let same = (epoch, owner) == (hello.epoch, hello.owner) && owner == Some(Side::Edge);
         // A later offer may have changed the profile in the log.
         let as_wanted = offered == epoch && profile == self.rules.profile;
@@ -452,11 +458,11 @@ mod tests {
     #[test]
     fn a_take_over_that_has_happened_is_not_done_again_later() {
         let rules =
-            MasterRules { failover: true, neither: Side::Edge, profile: Profile::default() };
-        let acts = MasterRecord { alone: true, ..MasterRecord::default() };
-        let mut master = Master::new(rules, 1, acts, false);
-        master.handle(MasterInput::Cleared);
-        master.handle(MasterInput::Wanted(Side::Master));
+            ClusterRules { failover: true, neither: Side::Edge, profile: Profile::default() };
+        let acts = ClusterRecord { alone: true, ..ClusterRecord::default() };
+        let mut cluster_side = ClusterSide::new(rules, 1, acts, false);
+        cluster_side.handle(ClusterInput::Cleared);
+        cluster_side.handle(ClusterInput::Wanted(Side::Master));
         let runs = Hello {
             epoch: Epoch(0),
             owner: None,
@@ -465,18 +471,22 @@ mod tests {
             forgot: false,
             leased: false,
         };
-        master.handle(MasterInput::Greeted(runs));
+        cluster_side.handle(ClusterInput::Greeted(runs));
         for _ in 0..20 {
-            match master.poll() {
-                Some(MasterOutput::Log(record)) => master.handle(MasterInput::Logged(record)),
-                Some(MasterOutput::Offer(next)) => {
-                    assert_eq!(next.owner, Side::Edge, "it is not taken back");
-                    master.handle(MasterInput::Agreed(next.epoch));
+            match cluster_side.poll() {
+                Some(ClusterOutput::Log(record)) => {
+                    cluster_side.handle(ClusterInput::Logged(record))
                 }
-                Some(MasterOutput::Drive(token)) => master.handle(MasterInput::Drives(token)),
-                Some(MasterOutput::Decided(..) | MasterOutput::AskGuards(_)) | None => {}
+                Some(ClusterOutput::Offer(next)) => {
+                    assert_eq!(next.owner, Side::Edge, "it is not taken back");
+                    cluster_side.handle(ClusterInput::Agreed(next.epoch));
+                }
+                Some(ClusterOutput::Drive(token)) => {
+                    cluster_side.handle(ClusterInput::Drives(token))
+                }
+                Some(ClusterOutput::Decided(..) | ClusterOutput::AskGuards(_)) | None => {}
             }
         }
-        assert_eq!(master.settled(), Some(Side::Edge));
+        assert_eq!(cluster_side.settled(), Some(Side::Edge));
     }
 }

@@ -119,9 +119,9 @@ mod tests {
         let (edge, second) = (token(4, Claim::Autonomous, 2), Nanos::SECOND);
         let mut guard = Guard::new(Nanos(0), None);
         assert_eq!(guard.admit(Nanos(second), edge), Ok(Admission::New));
-        let master = token(4, Claim::Failover, 8);
+        let cluster_side = token(4, Claim::Failover, 8);
         let refusal = Refusal { seen: edge, silent_ns: 19 * second };
-        assert_eq!(guard.admit(Nanos(20 * second), master), Err(refusal));
+        assert_eq!(guard.admit(Nanos(20 * second), cluster_side), Err(refusal));
         assert_eq!(guard.speak(Nanos(20 * second), Epoch(5), 20 * second), Err(refusal));
         assert_eq!(guard.speak(Nanos(21 * second), Epoch(5), 20 * second), Ok(()));
         assert_eq!(guard.speak(Nanos(21 * second), Epoch(5), 20 * second), Ok(()), "asked again");

@@ -5,7 +5,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::copier::COPY_PIECE_BYTES;
-use super::wire::{EdgeFrameError, WordFrame};
+use super::wire::{EdgeFrameError, HandoffFrame};
 use crate::limits::LOG_MAX;
 use crate::types::{Chain, Position};
 
@@ -19,7 +19,7 @@ pub const LOG_START_BYTES: usize = 128;
 #[repr(C)]
 pub struct WantFrame {
     /// The common header. `number` is the first position wanted.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// In the first request of a connection, the checksum of the entry that ends there. Otherwise 0.
     pub chain: U32,
     /// The maximum size of the piece, in bytes.
@@ -33,7 +33,7 @@ pub struct WantFrame {
 #[repr(C)]
 pub struct LogFrame {
     /// The common header. `number` is the position of the piece.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// The end of the log that is both committed and on the leader's disk.
     pub end: U64,
 }
@@ -92,7 +92,7 @@ impl LogWant {
         }
     }
 
-    pub(super) fn append(&self, head: WordFrame, to: &mut Vec<u8>) {
+    pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         let chain = if let Here::Entry(_, chain) = self.here { chain.0 } else { 0 };
         let at_most = U32::new(self.at_most as u32);
         to.extend_from_slice(WantFrame { head, chain: chain.into(), at_most }.as_bytes());
@@ -114,7 +114,7 @@ impl LogWant {
 }
 
 impl LogPiece {
-    pub(super) fn append(&self, head: WordFrame, to: &mut Vec<u8>) {
+    pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         to.extend_from_slice(LogFrame { head, end: self.end.0.into() }.as_bytes());
         to.extend_from_slice(&self.bytes);
     }

@@ -1,6 +1,6 @@
 //! The heartbeat and handoff messages between a connected edge and the leader.
 
-use super::negotiation::{Facts, Hello};
+use super::negotiation::{Hello, LeaderReport};
 use super::profile::Assignment;
 use super::token::Epoch;
 
@@ -10,13 +10,13 @@ pub struct LinkId(pub u64);
 
 /// A heartbeat or handoff message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Word {
+pub enum HandoffMessage {
     /// A heartbeat. The edge sends its clock in nanoseconds. The leader echoes the last such value, or 0.
     Beat(u64),
     /// From the edge: its state.
     Greet(Hello),
     /// From the leader, in reply to `Greet`: its inputs to the ownership decision.
-    Facts(Facts),
+    Facts(LeaderReport),
     /// From the leader: the proposed assignment.
     Offer(Assignment),
     /// From the edge: the assignment with this epoch is persisted.

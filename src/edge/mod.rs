@@ -1,9 +1,9 @@
 //! Ownership of a remote location by either its edge or the cluster.
 //!
-//! [`Master`] decides for the cluster and [`Site`] for the edge. Both are state machines without
+//! [`ClusterSide`] decides for the cluster and [`Site`] for the edge. Both are state machines without
 //! I/O that say what to persist, send, start and stop. They agree through [`Situation::decide`]
 //! whenever the edge connects. Every action carries a fencing [`Token`], and a [`Guard`] in front
-//! of a device rejects all but the highest. [`Masters`] and [`Outpost`] add connections and timers.
+//! of a device rejects all but the highest. [`ClusterLocations`] and [`Agent`] add connections and timers.
 //!
 //! This protocol is not part of Raft: the edge does not vote, and ownership is an ordinary log entry.
 //! `docs/edges/edge-handoff.md` gives the rules and the behaviour under each fault.
@@ -44,16 +44,19 @@ mod watch;
 mod window;
 mod wire;
 
-pub use agent::{Outpost, OutpostOutput, next_life};
+pub use agent::{Agent, AgentOutput, next_life};
 pub use call::{CALL_MS, CallFrame, ModuleCall};
 pub use calls::{
-    CALLS_MAX, CallId, Calls, End, Life, Request, Response, Served, Verdict as Serving,
+    CALLS_MAX, CallId, Calls, End, Instance, Request, Response, Served, Verdict as Serving,
 };
 pub use client::{
-    Ask, AskFrame, Change, ChangeFrame, Hail, HailFrame, Pointed, Pointer, PointerFrame,
+    Ask, AskFrame, Change, ChangeFrame, ClientHello, ClientHelloFrame, Pointed, Pointer,
+    PointerFrame,
 };
-pub use cluster_locations::{FORMER_NS, Masters, MastersOutput, Sight, Wish};
-pub use cluster_side::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
+pub use cluster_locations::{
+    ClusterLocations, FORMER_NS, LiveStatus, LocationRequest, LocationsOutput,
+};
+pub use cluster_side::{ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide};
 pub use copier::Copier;
 pub use guard::{Admission, Guard, Refusal};
 pub use guard_wire::{
@@ -62,14 +65,15 @@ pub use guard_wire::{
 pub use journal::{JOURNAL_MAX, Journal};
 pub use ledger::{Ledger, spans};
 pub use log_wire::{Here, LOG_START_BYTES, LogFrame, LogPiece, LogWant, WantFrame};
-pub use message::{LinkId, Word};
-pub use negotiation::{Facts, Hello, Rule, Situation, Verdict};
+pub use message::{HandoffMessage, LinkId};
+pub use negotiation::{Hello, LeaderReport, Rule, Situation, Verdict};
 pub use profile::{Assignment, Profile};
-pub use reception::{Reception, Refused, Route, Step};
+pub use reception::{Refused, Route, Routing, Step};
 pub use site::{Site, SiteInput, SiteOutput, SiteRecord};
-pub use supervisor::{Crew, CrewOutput, Job, ModuleState, Terms};
+pub use supervisor::{Job, ModuleState, Supervisor, SupervisorOutput, Terms};
 pub use task::{
-    Act, Charge, EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskEnd, TaskFrame, Told, is_task_text,
+    Act, EndFrame, Ownership, TASK_TEXT_BYTES_MAX, Task, TaskEnd, TaskFrame, TaskReport,
+    is_task_text,
 };
 pub use token::{Claim, Epoch, Side, Token};
 pub use watch::{
@@ -78,5 +82,18 @@ pub use watch::{
 #[cfg(feature = "io")]
 pub use window::{Window, WindowError};
 pub use wire::{
-    EDGE_FRAME_BYTES_MAX, EdgeFrame, EdgeFrameError, Knock, KnockFrame, Turned, WordFrame,
+    EDGE_FRAME_BYTES_MAX, EdgeFrame, EdgeFrameError, EdgeHello, EdgeHelloFrame, HandoffFrame,
+    Rejected,
+};
+
+#[doc(hidden)]
+pub use self::{
+    Agent as Outpost, AgentOutput as OutpostOutput, ClientHello as Hail,
+    ClientHelloFrame as HailFrame, ClusterInput as MasterInput, ClusterLocations as Masters,
+    ClusterOutput as MasterOutput, ClusterRecord as MasterRecord, ClusterRules as MasterRules,
+    ClusterSide as Master, EdgeHello as Knock, EdgeHelloFrame as KnockFrame,
+    HandoffFrame as WordFrame, HandoffMessage as Word, Instance as Life, LeaderReport as Facts,
+    LiveStatus as Sight, LocationRequest as Wish, LocationsOutput as MastersOutput,
+    Ownership as Charge, Rejected as Turned, Routing as Reception, Supervisor as Crew,
+    SupervisorOutput as CrewOutput, TaskReport as Told,
 };

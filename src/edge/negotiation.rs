@@ -27,7 +27,7 @@ pub struct Hello {
 /// The state that the leader reports when an edge connects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
-pub struct Facts {
+pub struct LeaderReport {
     /// The epoch of the assignment in the cluster's log.
     pub epoch: Epoch,
     /// The cluster owns the location, by agreement or by failover.
@@ -48,7 +48,7 @@ pub struct Situation {
     /// What the edge said.
     pub edge: Hello,
     /// What the leader said.
-    pub group: Facts,
+    pub group: LeaderReport,
 }
 
 /// The rule that chose the owner.
@@ -160,7 +160,7 @@ mod tests {
             forgot: false,
             leased: false,
         };
-        let group = Facts {
+        let group = LeaderReport {
             epoch: Epoch(3),
             master_holds: holds,
             master_loads: loads,

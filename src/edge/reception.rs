@@ -5,7 +5,7 @@ use super::token::Side;
 
 /// How a side handles a client's request for a module.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Reception {
+pub enum Routing {
     /// Execute it here, because this side owns the location.
     Here,
     /// Forward it to the other side.
@@ -16,7 +16,7 @@ pub enum Reception {
     Offline,
 }
 
-impl Reception {
+impl Routing {
     /// Chooses from whether this side is the owner, is connected to the other, and was asked to forward.
     #[must_use]
     pub const fn of(in_charge: bool, linked: bool, pass_on: bool) -> Self {
@@ -123,14 +123,14 @@ mod tests {
             asked.push((whom, pass_on));
             assert!(asked.len() <= 4, "{world:?}: {asked:?}");
             let refused = if world.reaches[whom as usize] {
-                match Reception::of(world.in_charge == Some(whom), world.linked, pass_on) {
-                    Reception::Here => return (asked, Some(whom)),
-                    Reception::PassOn if world.in_charge.is_some() => {
+                match Routing::of(world.in_charge == Some(whom), world.linked, pass_on) {
+                    Routing::Here => return (asked, Some(whom)),
+                    Routing::PassOn if world.in_charge.is_some() => {
                         return (asked, Some(whom.other()));
                     }
                     // During a handoff there is no owner.
-                    Reception::PassOn | Reception::Point => Refused::Pointed,
-                    Reception::Offline => Refused::Offline,
+                    Routing::PassOn | Routing::Point => Refused::Pointed,
+                    Routing::Offline => Refused::Offline,
                 }
             } else {
                 Refused::Unreachable

@@ -54,16 +54,16 @@ pub struct Terms {
 
 /// An action that the supervisor asks its host to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CrewOutput {
-    /// The modules now use this token. Present it to the guards, and call [`Crew::admitted`] if none rejects it.
+pub enum SupervisorOutput {
+    /// The modules now use this token. Present it to the guards, and call [`Supervisor::admitted`] if none rejects it.
     Token(Token),
-    /// Start this module, then call [`Crew::began`], or [`Crew::ended`] if that fails.
+    /// Start this module, then call [`Supervisor::began`], or [`Supervisor::ended`] if that fails.
     Start(RecordId),
-    /// Ask this module to exit. Call [`Crew::ended`] once all of its processes are gone.
+    /// Ask this module to exit. Call [`Supervisor::ended`] once all of its processes are gone.
     Stop(RecordId),
     /// Kill this module.
     Kill(RecordId),
-    /// Run a health check, then call [`Crew::checked`].
+    /// Run a health check, then call [`Supervisor::checked`].
     Check(RecordId),
     /// All modules have stopped.
     Stopped,
@@ -106,14 +106,14 @@ struct Module {
 
 /// The supervisor of one location's modules.
 #[derive(Clone, Debug, Default)]
-pub struct Crew {
+pub struct Supervisor {
     token: Option<Token>,
     /// No guard has rejected `token`.
     admitted: bool,
     modules: BTreeMap<RecordId, Module>,
     /// `Stopped` has been reported.
     stopped: bool,
-    out: VecDeque<CrewOutput>,
+    out: VecDeque<SupervisorOutput>,
 }
 
 impl Module {
@@ -149,7 +149,7 @@ impl Module {
     }
 }
 
-impl Crew {
+impl Supervisor {
     /// Sets the modules that should run and their token. A token of `None` stops all modules.
     pub fn want(&mut self, now: Nanos, token: Option<Token>, jobs: &[Job]) {
         for module in self.modules.values_mut() {
@@ -170,7 +170,7 @@ impl Crew {
                 }
             }
             (self.token, self.admitted) = (token, false);
-            self.out.extend(token.map(CrewOutput::Token));
+            self.out.extend(token.map(SupervisorOutput::Token));
         }
         self.stopped = false;
         self.tick(now);
@@ -221,7 +221,7 @@ impl Crew {
             let kill_at = now.plus(terms.stop_ns);
             module.fail(now);
             module.state = State::Ends(kill_at);
-            self.out.push_back(CrewOutput::Stop(*id));
+            self.out.push_back(SupervisorOutput::Stop(*id));
         }
     }
 
@@ -260,7 +260,7 @@ impl Crew {
         })
     }
 
-    /// When [`Crew::tick`] has something to do.
+    /// When [`Supervisor::tick`] has something to do.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         let waits = |module: &&Module| !module.rests() || (self.token.is_some() && self.admitted);
@@ -277,12 +277,12 @@ impl Crew {
                     *up |= now.since(*since) >= UP_NS;
                     if now >= *check_at {
                         *check_at = next_check(now, *terms);
-                        self.out.push_back(CrewOutput::Check(*id));
+                        self.out.push_back(SupervisorOutput::Check(*id));
                     }
                 }
                 State::Ends(kill_at) if now >= *kill_at => {
                     *kill_at = now.plus(KILL_AGAIN_NS);
-                    self.out.push_back(CrewOutput::Kill(*id));
+                    self.out.push_back(SupervisorOutput::Kill(*id));
                 }
                 State::Rests | State::Ends(_) => {}
             }
@@ -299,13 +299,13 @@ impl Crew {
             self.stop(now, |module| Some(module.stage) == last);
             if last.is_none() && !self.stopped {
                 self.stopped = true;
-                self.out.push_back(CrewOutput::Stopped);
+                self.out.push_back(SupervisorOutput::Stopped);
             }
         }
     }
 
     /// The next action for the host, if any.
-    pub fn poll(&mut self) -> Option<CrewOutput> {
+    pub fn poll(&mut self) -> Option<SupervisorOutput> {
         self.out.pop_front()
     }
 
@@ -316,7 +316,7 @@ impl Crew {
                 && is_due(module)
             {
                 module.state = State::Ends(now.plus(terms.stop_ns));
-                self.out.push_back(CrewOutput::Stop(*id));
+                self.out.push_back(SupervisorOutput::Stop(*id));
             }
         }
     }
@@ -339,7 +339,7 @@ impl Crew {
                     let (revision, check_at) = (job.revision, next_check(now, terms));
                     module.state =
                         State::Runs { since: now, revision, terms, up: false, check_at, unwell: 0 };
-                    self.out.push_back(CrewOutput::Start(*id));
+                    self.out.push_back(SupervisorOutput::Start(*id));
                 }
             }
             let mut those = self.modules.values().filter(|module| module.stage == stage);
@@ -377,139 +377,155 @@ mod tests {
         Job { id: id(name), stage, revision: 1 }
     }
 
-    fn all(crew: &mut Crew) -> Vec<CrewOutput> {
-        std::iter::from_fn(|| crew.poll()).collect()
+    fn all(supervisor: &mut Supervisor) -> Vec<SupervisorOutput> {
+        std::iter::from_fn(|| supervisor.poll()).collect()
     }
 
     /// A supervisor with an accepted token whose modules are all up.
-    fn running(jobs: &[Job]) -> Crew {
-        let mut crew = Crew::default();
-        crew.want(Nanos(0), Some(token(1)), jobs);
-        crew.admitted(Nanos(0), token(1));
+    fn running(jobs: &[Job]) -> Supervisor {
+        let mut supervisor = Supervisor::default();
+        supervisor.want(Nanos(0), Some(token(1)), jobs);
+        supervisor.admitted(Nanos(0), token(1));
         for second in 0..10 {
-            crew.tick(Nanos(second * SECOND));
-            for output in all(&mut crew) {
-                if let CrewOutput::Start(id) = output {
-                    crew.began(Nanos(second * SECOND), &id, TERMS);
+            supervisor.tick(Nanos(second * SECOND));
+            for output in all(&mut supervisor) {
+                if let SupervisorOutput::Start(id) = output {
+                    supervisor.began(Nanos(second * SECOND), &id, TERMS);
                 }
             }
         }
-        crew
+        supervisor
     }
 
     #[test]
     fn devices_start_before_the_logic_behind_them_and_stop_after_it() {
         let jobs = [job("trigger", 3), job("logic", 2), job("screen", 1), job("lamp", 1)];
-        let mut crew = Crew::default();
-        crew.want(Nanos(0), Some(token(1)), &jobs);
-        assert_eq!(all(&mut crew), [CrewOutput::Token(token(1))], "no guard was asked yet");
-        crew.admitted(Nanos(0), token(1));
-        assert_eq!(all(&mut crew), [id("lamp"), id("screen")].map(CrewOutput::Start));
-        crew.ready(Nanos(5), &id("lamp"));
-        assert_eq!(all(&mut crew), []);
-        crew.tick(Nanos(UP_NS));
-        assert_eq!(all(&mut crew), [CrewOutput::Start(id("logic"))], "the screen said nothing");
-        crew.ready(Nanos(UP_NS), &id("logic"));
-        assert_eq!(all(&mut crew), [CrewOutput::Start(id("trigger"))]);
+        let mut supervisor = Supervisor::default();
+        supervisor.want(Nanos(0), Some(token(1)), &jobs);
+        assert_eq!(
+            all(&mut supervisor),
+            [SupervisorOutput::Token(token(1))],
+            "no guard was asked yet"
+        );
+        supervisor.admitted(Nanos(0), token(1));
+        assert_eq!(all(&mut supervisor), [id("lamp"), id("screen")].map(SupervisorOutput::Start));
+        supervisor.ready(Nanos(5), &id("lamp"));
+        assert_eq!(all(&mut supervisor), []);
+        supervisor.tick(Nanos(UP_NS));
+        assert_eq!(
+            all(&mut supervisor),
+            [SupervisorOutput::Start(id("logic"))],
+            "the screen said nothing"
+        );
+        supervisor.ready(Nanos(UP_NS), &id("logic"));
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Start(id("trigger"))]);
 
-        let mut crew = running(&jobs);
+        let mut supervisor = running(&jobs);
         let at = Nanos(20 * SECOND);
-        crew.want(at, None, &[]);
-        assert_eq!(all(&mut crew), [CrewOutput::Stop(id("trigger"))]);
-        crew.ended(at, &id("trigger"));
-        assert_eq!(all(&mut crew), [CrewOutput::Stop(id("logic"))]);
-        crew.tick(at.plus(5 * SECOND));
-        assert_eq!(all(&mut crew), [CrewOutput::Kill(id("logic"))], "it had its time");
-        crew.ended(at, &id("logic"));
-        assert_eq!(all(&mut crew), [id("lamp"), id("screen")].map(CrewOutput::Stop));
-        crew.ended(at, &id("lamp"));
-        assert_eq!(all(&mut crew), [], "one still runs");
-        crew.ended(at, &id("screen"));
-        assert_eq!(all(&mut crew), [CrewOutput::Stopped]);
-        crew.want(at, None, &[]);
-        assert_eq!(all(&mut crew), [CrewOutput::Stopped], "asked again, said again");
+        supervisor.want(at, None, &[]);
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Stop(id("trigger"))]);
+        supervisor.ended(at, &id("trigger"));
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Stop(id("logic"))]);
+        supervisor.tick(at.plus(5 * SECOND));
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Kill(id("logic"))], "it had its time");
+        supervisor.ended(at, &id("logic"));
+        assert_eq!(all(&mut supervisor), [id("lamp"), id("screen")].map(SupervisorOutput::Stop));
+        supervisor.ended(at, &id("lamp"));
+        assert_eq!(all(&mut supervisor), [], "one still runs");
+        supervisor.ended(at, &id("screen"));
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Stopped]);
+        supervisor.want(at, None, &[]);
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Stopped], "asked again, said again");
     }
 
     #[test]
     fn hurry_stops_all_stages_at_once_and_kills_after_a_second() {
-        let mut crew = running(&[job("logic", 2), job("lamp", 1)]);
+        let mut supervisor = running(&[job("logic", 2), job("lamp", 1)]);
         let at = Nanos(20 * SECOND);
-        crew.hurry(at);
-        assert_eq!(all(&mut crew), [id("logic"), id("lamp")].map(CrewOutput::Stop));
-        crew.tick(at.plus(HURRY_NS));
-        assert_eq!(all(&mut crew), [id("lamp"), id("logic")].map(CrewOutput::Kill));
-        crew.ended(at, &id("lamp"));
-        crew.ended(at, &id("logic"));
-        assert_eq!(all(&mut crew), [CrewOutput::Stopped]);
+        supervisor.hurry(at);
+        assert_eq!(all(&mut supervisor), [id("logic"), id("lamp")].map(SupervisorOutput::Stop));
+        supervisor.tick(at.plus(HURRY_NS));
+        assert_eq!(all(&mut supervisor), [id("lamp"), id("logic")].map(SupervisorOutput::Kill));
+        supervisor.ended(at, &id("lamp"));
+        supervisor.ended(at, &id("logic"));
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Stopped]);
     }
 
     #[test]
     fn new_token_restarts_nothing_and_a_changed_module_restarts_alone() {
         let (lamp, screen) = (job("lamp", 1), job("screen", 1));
-        let mut crew = running(&[lamp, screen]);
+        let mut supervisor = running(&[lamp, screen]);
         let at = Nanos(20 * SECOND);
-        crew.want(at, Some(token(2)), &[lamp, screen]);
-        assert_eq!(all(&mut crew), [CrewOutput::Token(token(2))]);
-        crew.admitted(at, token(1));
-        crew.want(at, Some(token(2)), &[lamp, Job { revision: 2, ..screen }, job("fan", 1)]);
-        assert_eq!(all(&mut crew), [CrewOutput::Stop(screen.id)], "nothing starts unadmitted");
-        crew.admitted(at, token(2));
-        assert_eq!(all(&mut crew), [CrewOutput::Start(id("fan"))]);
-        crew.ended(at, &screen.id);
-        assert_eq!(all(&mut crew), [CrewOutput::Start(screen.id)]);
-        crew.want(at, Some(token(2)), &[lamp]);
-        let mut gone = all(&mut crew);
+        supervisor.want(at, Some(token(2)), &[lamp, screen]);
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Token(token(2))]);
+        supervisor.admitted(at, token(1));
+        supervisor.want(at, Some(token(2)), &[lamp, Job { revision: 2, ..screen }, job("fan", 1)]);
+        assert_eq!(
+            all(&mut supervisor),
+            [SupervisorOutput::Stop(screen.id)],
+            "nothing starts unadmitted"
+        );
+        supervisor.admitted(at, token(2));
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Start(id("fan"))]);
+        supervisor.ended(at, &screen.id);
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Start(screen.id)]);
+        supervisor.want(at, Some(token(2)), &[lamp]);
+        let mut gone = all(&mut supervisor);
         gone.sort_by_key(|output| format!("{output:?}"));
-        assert_eq!(gone, [CrewOutput::Stop(id("fan")), CrewOutput::Stop(screen.id)]);
+        assert_eq!(gone, [SupervisorOutput::Stop(id("fan")), SupervisorOutput::Stop(screen.id)]);
     }
 
     #[test]
     fn failing_module_backs_off_and_does_not_block_later_stages() {
-        let mut crew = Crew::default();
-        crew.want(Nanos(0), Some(token(1)), &[job("bad", 1), job("logic", 2)]);
-        crew.admitted(Nanos(0), token(1));
+        let mut supervisor = Supervisor::default();
+        supervisor.want(Nanos(0), Some(token(1)), &[job("bad", 1), job("logic", 2)]);
+        supervisor.admitted(Nanos(0), token(1));
         let (mut now, mut starts) = (Nanos(0), vec![]);
         while starts.len() < 9 {
-            for output in all(&mut crew) {
+            for output in all(&mut supervisor) {
                 match output {
-                    CrewOutput::Start(started) if started == id("bad") => {
+                    SupervisorOutput::Start(started) if started == id("bad") => {
                         starts.push(now.0 / SECOND);
-                        crew.ended(now, &started);
+                        supervisor.ended(now, &started);
                     }
-                    CrewOutput::Start(_) => assert_eq!(starts.len(), 1, "it had its try"),
+                    SupervisorOutput::Start(_) => assert_eq!(starts.len(), 1, "it had its try"),
                     _ => {}
                 }
             }
             now = now.plus(SECOND / 4);
-            crew.tick(now);
+            supervisor.tick(now);
         }
         let apart: Vec<_> = starts.windows(2).map(|pair| pair[1] - pair[0]).collect();
         assert_eq!(apart, [1, 2, 4, 8, 16, 32, 60, 60]);
         let bad = id("bad");
-        assert_eq!(crew.state(now, &bad), Some(ModuleState::Waits(60 * SECOND - SECOND / 4)));
-        crew.anew(now, &bad);
-        crew.tick(now);
-        assert_eq!(all(&mut crew), [CrewOutput::Start(bad)], "somebody has put it right");
-        assert_eq!(crew.state(now, &bad), Some(ModuleState::Starts));
+        assert_eq!(supervisor.state(now, &bad), Some(ModuleState::Waits(60 * SECOND - SECOND / 4)));
+        supervisor.anew(now, &bad);
+        supervisor.tick(now);
+        assert_eq!(
+            all(&mut supervisor),
+            [SupervisorOutput::Start(bad)],
+            "somebody has put it right"
+        );
+        assert_eq!(supervisor.state(now, &bad), Some(ModuleState::Starts));
     }
 
     #[test]
     fn three_failed_health_checks_stop_a_module() {
-        let mut crew = Crew::default();
+        let mut supervisor = Supervisor::default();
         let lamp = id("lamp");
-        crew.want(Nanos(0), Some(token(1)), &[job("lamp", 1)]);
-        crew.admitted(Nanos(0), token(1));
-        crew.began(Nanos(0), &lamp, Terms { check_ns: 10 * SECOND, ..TERMS });
-        all(&mut crew);
+        supervisor.want(Nanos(0), Some(token(1)), &[job("lamp", 1)]);
+        supervisor.admitted(Nanos(0), token(1));
+        supervisor.began(Nanos(0), &lamp, Terms { check_ns: 10 * SECOND, ..TERMS });
+        all(&mut supervisor);
         for (check, well) in [false, true, false, false, false].into_iter().enumerate() {
             let at = Nanos((check as u64 + 1) * 10 * SECOND);
-            assert_eq!(crew.deadline(), if check == 0 { Nanos(UP_NS) } else { at });
-            crew.tick(Nanos(UP_NS));
-            crew.tick(at);
-            assert_eq!(all(&mut crew), [CrewOutput::Check(lamp)]);
-            crew.checked(at, &lamp, well);
+            assert_eq!(supervisor.deadline(), if check == 0 { Nanos(UP_NS) } else { at });
+            supervisor.tick(Nanos(UP_NS));
+            supervisor.tick(at);
+            assert_eq!(all(&mut supervisor), [SupervisorOutput::Check(lamp)]);
+            supervisor.checked(at, &lamp, well);
         }
-        assert_eq!(all(&mut crew), [CrewOutput::Stop(lamp)]);
+        assert_eq!(all(&mut supervisor), [SupervisorOutput::Stop(lamp)]);
     }
 
     /// Under random events, no module starts twice or without a token, and `Stopped` is reported only
@@ -518,44 +534,50 @@ mod tests {
     fn nothing_runs_twice_and_nothing_runs_when_it_is_said_to_have_stopped() {
         let jobs: Vec<_> = (0..20).map(|n| job(&format!("m{n}"), 1 + n % 3)).collect::<Vec<_>>();
         for seed in 1..400 {
-            let (mut random, mut crew) = (Random(seed), Crew::default());
+            let (mut random, mut supervisor) = (Random(seed), Supervisor::default());
             let (mut runs, mut wanted, mut now) = (BTreeSet::new(), None, Nanos(0));
             for step in 0..600 {
                 let calm = step > 300;
                 if step == 301 {
                     wanted = Some(token(1000));
-                    crew.want(now, wanted, &jobs);
-                    crew.admitted(now, token(1000));
+                    supervisor.want(now, wanted, &jobs);
+                    supervisor.admitted(now, token(1000));
                 }
                 match random.below(8) {
                     0 if !calm => {
                         wanted = (random.below(2) == 0).then(|| token(step));
                         let some = random.below(20) as usize;
-                        crew.want(now, wanted, if wanted.is_some() { &jobs[some..] } else { &[] });
+                        supervisor.want(
+                            now,
+                            wanted,
+                            if wanted.is_some() { &jobs[some..] } else { &[] },
+                        );
                     }
-                    1 | 2 => wanted.into_iter().for_each(|token| crew.admitted(now, token)),
+                    1 | 2 => wanted.into_iter().for_each(|token| supervisor.admitted(now, token)),
                     3 | 4 if !calm && !runs.is_empty() => {
                         let at = random.below(runs.len() as u64) as usize;
                         let ends = *runs.iter().nth(at).expect("there are so many");
                         runs.remove(&ends);
-                        crew.ended(now, &ends);
+                        supervisor.ended(now, &ends);
                     }
                     _ => {
                         now = now.plus(random.below(2 * SECOND));
-                        crew.tick(now);
+                        supervisor.tick(now);
                     }
                 }
-                while let Some(output) = crew.poll() {
+                while let Some(output) = supervisor.poll() {
                     match output {
-                        CrewOutput::Start(id) => {
+                        SupervisorOutput::Start(id) => {
                             assert!(runs.insert(id) && wanted.is_some(), "seed {seed}: {id}");
-                            crew.began(now, &id, TERMS);
+                            supervisor.began(now, &id, TERMS);
                         }
-                        CrewOutput::Kill(id) => {
+                        SupervisorOutput::Kill(id) => {
                             runs.remove(&id);
-                            crew.ended(now, &id);
+                            supervisor.ended(now, &id);
                         }
-                        CrewOutput::Stopped => assert!(runs.is_empty(), "seed {seed}: {runs:?}"),
+                        SupervisorOutput::Stopped => {
+                            assert!(runs.is_empty(), "seed {seed}: {runs:?}")
+                        }
                         _ => {}
                     }
                 }

@@ -5,7 +5,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::calls::{Request, Response};
 use super::token::{Claim, Epoch, Token};
-use super::wire::{EdgeFrameError, WordFrame};
+use super::wire::{EdgeFrameError, HandoffFrame};
 use crate::frame::locations::{RecordId, is_id};
 
 /// Maximum length of a task's argument or reply, in bytes.
@@ -128,7 +128,7 @@ pub enum TaskEnd {
 
 /// The authority under which a side executed a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Charge {
+pub struct Ownership {
     /// The side's fencing token. Its claim says whether the side acted by agreement or alone.
     pub token: Token,
     /// Milliseconds since the side last heard from the other side.
@@ -137,14 +137,14 @@ pub struct Charge {
 
 /// The outcome of a task, and the authority under which it ran.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Told {
+pub struct TaskReport {
     /// The outcome.
     pub end: TaskEnd,
     /// The authority of the side that took the task. `None` if it was not the owner, or no side was asked.
-    pub charge: Option<Charge>,
+    pub charge: Option<Ownership>,
 }
 
-impl Told {
+impl TaskReport {
     /// The reply for a task that was not executed.
     pub fn untaken(why: impl Into<String>) -> Self {
         Self { end: TaskEnd::Untaken(why.into()), charge: None }
@@ -158,7 +158,7 @@ impl Told {
 #[repr(C)]
 pub struct TaskFrame {
     /// The common header. `number` is the task's id.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// The leadership that sends the task. Ids restart with each leadership.
     pub asker: U64,
     /// All tasks with lower numbers have ended.
@@ -185,7 +185,7 @@ pub(super) fn text_of(bytes: &[u8]) -> Result<String, EdgeFrameError> {
 }
 
 /// Appends a task frame that starts with `head`.
-pub(super) fn append_task(head: WordFrame, asker: u64, of: &Request<Task>, to: &mut Vec<u8>) {
+pub(super) fn append_task(head: HandoffFrame, asker: u64, of: &Request<Task>, to: &mut Vec<u8>) {
     let Request { ended_below, sent_to, body: Task { target, method, text, .. }, .. } = of;
     let [asker, ended_below, sent_to] = [asker, *ended_below, *sent_to].map(U64::new);
     let (target, method) = (*target, *method);
@@ -219,7 +219,7 @@ pub(super) fn read_task(bytes: &[u8]) -> Result<(u64, Request<Task>), EdgeFrameE
 #[repr(C)]
 pub struct EndFrame {
     /// The common header. `number` is the task's id.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// The epoch of the replying side's token, or 0 if it was not the owner.
     pub epoch: U64,
     /// The incarnation of that token, or 0.
@@ -237,8 +237,8 @@ const UNTAKEN: u8 = 3;
 const CLAIM: u8 = 4;
 
 /// The `facts` field of a reply's header.
-pub(super) fn answer_flags(answer: &Response<Told>) -> u8 {
-    let Some(Told { end, charge }) = &answer.result else { return 0 };
+pub(super) fn answer_flags(answer: &Response<TaskReport>) -> u8 {
+    let Some(TaskReport { end, charge }) = &answer.result else { return 0 };
     let end = match end {
         TaskEnd::Done(_) => DONE,
         TaskEnd::Failed(_) => FAILED,
@@ -248,19 +248,19 @@ pub(super) fn answer_flags(answer: &Response<Told>) -> u8 {
 }
 
 /// Appends a reply frame that starts with `head`.
-pub(super) fn append_answer(head: WordFrame, answer: &Response<Told>, to: &mut Vec<u8>) {
+pub(super) fn append_answer(head: HandoffFrame, answer: &Response<TaskReport>, to: &mut Vec<u8>) {
     let charge = answer.result.as_ref().and_then(|told| told.charge);
-    let words = |Charge { token, age_ms }| [token.epoch.0, token.incarnation, age_ms];
+    let words = |Ownership { token, age_ms }| [token.epoch.0, token.incarnation, age_ms];
     let [epoch, incarnation, age] = charge.map_or([0; 3], words).map(U64::new);
     to.extend_from_slice(EndFrame { head, epoch, incarnation, age }.as_bytes());
-    if let Some(Told { end, .. }) = &answer.result {
+    if let Some(TaskReport { end, .. }) = &answer.result {
         let (TaskEnd::Done(text) | TaskEnd::Failed(text) | TaskEnd::Untaken(text)) = end;
         to.extend_from_slice(text.as_bytes());
     }
 }
 
 /// Parses a complete reply frame.
-pub(super) fn read_answer(bytes: &[u8]) -> Result<Response<Told>, EdgeFrameError> {
+pub(super) fn read_answer(bytes: &[u8]) -> Result<Response<TaskReport>, EdgeFrameError> {
     let (frame, text) = EndFrame::read_from_prefix(bytes).map_err(|_| EdgeFrameError("length"))?;
     let (head, text) = (frame.head, text_of(text)?);
     let (epoch, incarnation) = (Epoch(frame.epoch.get()), frame.incarnation.get());
@@ -269,7 +269,7 @@ pub(super) fn read_answer(bytes: &[u8]) -> Result<Response<Told>, EdgeFrameError
         0 if (epoch, incarnation, age_ms) == (Epoch(0), 0, 0) => None,
         claim => {
             let claim = Claim::ALL.get(claim.wrapping_sub(1)).ok_or(EdgeFrameError("token"))?;
-            Some(Charge { token: Token { epoch, claim: *claim, incarnation }, age_ms })
+            Some(Ownership { token: Token { epoch, claim: *claim, incarnation }, age_ms })
         }
     };
     let end = match head.facts % CLAIM {
@@ -279,5 +279,5 @@ pub(super) fn read_answer(bytes: &[u8]) -> Result<Response<Told>, EdgeFrameError
         _ if text.is_empty() && charge.is_none() => None,
         _ => return Err(EdgeFrameError("facts")),
     };
-    Ok(Response { id: head.number.get(), result: end.map(|end| Told { end, charge }) })
+    Ok(Response { id: head.number.get(), result: end.map(|end| TaskReport { end, charge }) })
 }

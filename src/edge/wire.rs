@@ -4,15 +4,17 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::call::{CallFrame, ModuleCall, append_call, read_call};
-use super::calls::{Life, Request, Response};
-use super::client::{Ask, AskFrame, Change, ChangeFrame, Hail, HailFrame, Pointer, PointerFrame};
+use super::calls::{Instance, Request, Response};
+use super::client::{
+    Ask, AskFrame, Change, ChangeFrame, ClientHello, ClientHelloFrame, Pointer, PointerFrame,
+};
 use super::log_wire::{LOG_FRAME_BYTES_MAX, LogFrame, LogPiece, LogWant, WantFrame};
-use super::message::Word;
-use super::negotiation::{Facts, Hello};
+use super::message::HandoffMessage;
+use super::negotiation::{Hello, LeaderReport};
 use super::profile::{Assignment, Profile};
 use super::task::{
-    EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, Told, answer_flags, append_answer, append_task,
-    read_answer, read_task,
+    EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, TaskReport, answer_flags, append_answer,
+    append_task, read_answer, read_task,
 };
 use super::token::{Epoch, Side};
 use crate::frame::locations::{Record, RecordId, is_id};
@@ -23,10 +25,10 @@ const VERSION: u8 = 2;
 /// The maximum frame length, except for frames that carry a piece of the log.
 pub const EDGE_FRAME_BYTES_MAX: usize = size_of::<CallFrame>() + TASK_TEXT_BYTES_MAX;
 const _: () = assert!(size_of::<TaskFrame>() <= size_of::<CallFrame>());
-const _: () = assert!(size_of::<HailFrame>() <= EDGE_FRAME_BYTES_MAX);
+const _: () = assert!(size_of::<ClientHelloFrame>() <= EDGE_FRAME_BYTES_MAX);
 const _: () = assert!(size_of::<AskFrame>() <= size_of::<CallFrame>());
 const _: () = assert!(size_of::<ChangeFrame>() <= size_of::<CallFrame>());
-const _: () = assert!(size_of::<WordFrame>() + size_of::<Record>() <= EDGE_FRAME_BYTES_MAX);
+const _: () = assert!(size_of::<HandoffFrame>() + size_of::<Record>() <= EDGE_FRAME_BYTES_MAX);
 /// Larger epochs are invalid. An assignment uses only one, so real epochs never get near this.
 const EPOCH_MAX: u64 = 1 << 62;
 
@@ -56,7 +58,7 @@ const LOG: u8 = 20;
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct WordFrame {
+pub struct HandoffFrame {
     /// Bytes of the whole frame.
     pub length: U16,
     /// The protocol version: 2.
@@ -78,20 +80,20 @@ pub struct WordFrame {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct KnockFrame {
+pub struct EdgeHelloFrame {
     /// The common header. `number` is the edge's instance.
-    pub head: WordFrame,
+    pub head: HandoffFrame,
     /// Id of the location.
     pub location: RecordId,
     /// Signature by the location's secret.
     pub proof: [u8; 64],
 }
 
-const _: () = assert!(size_of::<WordFrame>() == 16 && size_of::<KnockFrame>() == 112);
+const _: () = assert!(size_of::<HandoffFrame>() == 16 && size_of::<EdgeHelloFrame>() == 112);
 
 /// The edge hello, which authenticates an edge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Knock {
+pub struct EdgeHello {
     /// Its location.
     pub location: RecordId,
     /// Identifies this start of the edge. Later starts are higher.
@@ -100,10 +102,10 @@ pub struct Knock {
     pub proof: [u8; 64],
 }
 
-impl Knock {
+impl EdgeHello {
     fn read(bytes: &[u8]) -> Result<Self, EdgeFrameError> {
-        let frame = KnockFrame::read_from_bytes(bytes).map_err(|_| EdgeFrameError("length"))?;
-        let KnockFrame { head, location, proof } = frame;
+        let frame = EdgeHelloFrame::read_from_bytes(bytes).map_err(|_| EdgeFrameError("length"))?;
+        let EdgeHelloFrame { head, location, proof } = frame;
         let clean = RecordId::new(location.as_str()) == Some(location) && is_id(&location);
         if !clean || head.facts != 0 {
             return Err(EdgeFrameError("location"));
@@ -114,7 +116,7 @@ impl Knock {
 
 /// Why a node rejects a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Turned {
+pub enum Rejected {
     /// The node is not the leader. Try another one.
     Elsewhere,
     /// There is no such location, or the proof is wrong.
@@ -125,13 +127,13 @@ pub enum Turned {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EdgeFrame {
     /// From the edge, as its first frame.
-    Knock(Knock),
+    Knock(EdgeHello),
     /// From the node: the connection is accepted by this leadership.
-    Welcome(Life),
+    Welcome(Instance),
     /// From the node: the connection is rejected.
-    Turned(Turned),
+    Turned(Rejected),
     /// From either side: a heartbeat or handoff message.
-    Word(Word),
+    Word(HandoffMessage),
     /// From the node: this many records follow, and they are the location's complete set.
     List(usize),
     /// From the node: one of those records. From the edge: its ledger.
@@ -139,11 +141,11 @@ pub enum EdgeFrame {
     /// From the node: a task, with the sender's leadership.
     Task(u64, Box<Request<Task>>),
     /// From the edge: the result of a task. From the node: the result of a call.
-    Answer(Response<Told>),
+    Answer(Response<TaskReport>),
     /// From the edge: a local module or client calls a module that runs elsewhere.
     Call(Box<Request<ModuleCall>>),
     /// From a location client, as its first frame.
-    Hail(Box<Hail>),
+    Hail(Box<ClientHello>),
     /// From a client: run a method of a module.
     Ask(Box<Ask>),
     /// To a client: a redirect. From the edge to the node: the edge's address for clients.
@@ -203,12 +205,12 @@ impl EdgeFrame {
     /// Appends the encoded frame to `to`.
     pub fn append(&self, to: &mut Vec<u8>) {
         let (kind, facts, number) = match self {
-            Self::Knock(knock) => (EDGE_HELLO, 0, knock.life),
+            Self::Knock(edge_hello) => (EDGE_HELLO, 0, edge_hello.life),
             Self::Welcome(leadership) => (WELCOME, 0, *leadership),
-            Self::Turned(Turned::Elsewhere) => (TURNED, 0, 0),
-            Self::Turned(Turned::Refused) => (TURNED, 1, 0),
-            Self::Word(Word::Beat(said)) => (BEAT, 0, *said),
-            Self::Word(Word::Greet(hello)) => {
+            Self::Turned(Rejected::Elsewhere) => (TURNED, 0, 0),
+            Self::Turned(Rejected::Refused) => (TURNED, 1, 0),
+            Self::Word(HandoffMessage::Beat(said)) => (BEAT, 0, *said),
+            Self::Word(HandoffMessage::Greet(hello)) => {
                 let Hello { epoch, owner, alone, runs, forgot, leased } = *hello;
                 let flags = bits([
                     (alone, flag::AUTONOMOUS),
@@ -218,7 +220,7 @@ impl EdgeFrame {
                 ]);
                 (GREET, owner_flags(owner) | flags, epoch.0)
             }
-            Self::Word(Word::Facts(group)) => {
+            Self::Word(HandoffMessage::Facts(group)) => {
                 let facts = bits([
                     (group.neither == Side::Master, flag::NEITHER),
                     (group.master_holds, flag::HOLDS),
@@ -228,15 +230,19 @@ impl EdgeFrame {
                 ]);
                 (FACTS, facts, group.epoch.0)
             }
-            Self::Word(Word::Offer(next)) => (OFFER, owner_flags(Some(next.owner)), next.epoch.0),
-            Self::Word(Word::Agree(epoch)) => (AGREE, 0, epoch.0),
-            Self::Word(Word::Replaced) => (REPLACED, 0, 0),
+            Self::Word(HandoffMessage::Offer(next)) => {
+                (OFFER, owner_flags(Some(next.owner)), next.epoch.0)
+            }
+            Self::Word(HandoffMessage::Agree(epoch)) => (AGREE, 0, epoch.0),
+            Self::Word(HandoffMessage::Replaced) => (REPLACED, 0, 0),
             Self::List(count) => (LIST, 0, *count as u64),
             Self::Record(_) => (RECORD, 0, 0),
             Self::Task(_, request) => (TASK, request.body.act as u8, request.id),
             Self::Answer(answer) => (ANSWER, answer_flags(answer), answer.id),
             Self::Call(request) => (CALL, 0, request.id),
-            Self::Hail(hail) => (CLIENT_HELLO, hail.changes.into(), hail.until_s),
+            Self::Hail(client_hello) => {
+                (CLIENT_HELLO, client_hello.changes.into(), client_hello.until_s)
+            }
             Self::Ask(ask) => (ASK, ask.pass_on.into(), ask.id),
             Self::Pointer(pointer) => (POINTER, pointer.facts(), pointer.id),
             Self::Change(change) => (CHANGE, 0, change.order),
@@ -248,15 +254,15 @@ impl EdgeFrame {
         };
         let (begin, length, number) = (to.len(), U16::new(0), number.into());
         let profile = match self {
-            Self::Word(Word::Offer(next)) => next.profile.number().into(),
+            Self::Word(HandoffMessage::Offer(next)) => next.profile.number().into(),
             _ => U16::new(0),
         };
         let head =
-            WordFrame { length, version: VERSION, kind, facts, reserved: 0, profile, number };
+            HandoffFrame { length, version: VERSION, kind, facts, reserved: 0, profile, number };
         match self {
-            Self::Knock(Knock { location, proof, .. }) => {
+            Self::Knock(EdgeHello { location, proof, .. }) => {
                 let (location, proof) = (*location, *proof);
-                to.extend_from_slice(KnockFrame { head, location, proof }.as_bytes());
+                to.extend_from_slice(EdgeHelloFrame { head, location, proof }.as_bytes());
             }
             Self::Record(record) => {
                 to.extend_from_slice(head.as_bytes());
@@ -265,7 +271,7 @@ impl EdgeFrame {
             Self::Task(asker, request) => append_task(head, *asker, request, to),
             Self::Call(request) => append_call(head, request, to),
             Self::Answer(answer) => append_answer(head, answer, to),
-            Self::Hail(hail) => hail.append(head, to),
+            Self::Hail(client_hello) => client_hello.append(head, to),
             Self::Ask(ask) => ask.append(head, to),
             Self::Pointer(pointer) => pointer.append(head, to),
             Self::Change(change) => change.append(head, to),
@@ -282,12 +288,12 @@ impl EdgeFrame {
     /// # Errors
     /// The frame is invalid. Nothing after it can be decoded.
     pub fn read(bytes: &[u8]) -> Result<Option<(Self, usize)>, EdgeFrameError> {
-        let Ok((head, behind)) = WordFrame::read_from_prefix(bytes) else { return Ok(None) };
+        let Ok((head, behind)) = HandoffFrame::read_from_prefix(bytes) else { return Ok(None) };
         let whole = usize::from(head.length.get());
         let (least, has_more) = match head.kind {
-            EDGE_HELLO => (size_of::<KnockFrame>(), false),
-            CLIENT_HELLO => (size_of::<HailFrame>(), false),
-            RECORD => (size_of::<WordFrame>(), true),
+            EDGE_HELLO => (size_of::<EdgeHelloFrame>(), false),
+            CLIENT_HELLO => (size_of::<ClientHelloFrame>(), false),
+            RECORD => (size_of::<HandoffFrame>(), true),
             ANSWER => (size_of::<EndFrame>(), true),
             TASK => (size_of::<TaskFrame>(), true),
             CALL => (size_of::<CallFrame>(), true),
@@ -296,7 +302,7 @@ impl EdgeFrame {
             CHANGE => (size_of::<ChangeFrame>(), true),
             WANT => (size_of::<WantFrame>(), false),
             LOG => (size_of::<LogFrame>(), true),
-            _ => (size_of::<WordFrame>(), false),
+            _ => (size_of::<HandoffFrame>(), false),
         };
         let most = match head.kind {
             LOG => LOG_FRAME_BYTES_MAX,
@@ -314,9 +320,9 @@ impl EdgeFrame {
         }
         let Some(all) = bytes.get(..whole) else { return Ok(None) };
         let frame = match head.kind {
-            EDGE_HELLO => Self::Knock(Knock::read(all)?),
+            EDGE_HELLO => Self::Knock(EdgeHello::read(all)?),
             RECORD => {
-                let record = Record::read(&behind[..whole - size_of::<WordFrame>()]);
+                let record = Record::read(&behind[..whole - size_of::<HandoffFrame>()]);
                 let record = record.map_err(|error| EdgeFrameError(error.0))?;
                 if (head.facts, head.number.get()) != (0, 0) {
                     return Err(EdgeFrameError("facts"));
@@ -329,7 +335,7 @@ impl EdgeFrame {
             }
             CALL => Self::Call(Box::new(read_call(all)?)),
             ANSWER => Self::Answer(read_answer(all)?),
-            CLIENT_HELLO => Self::Hail(Box::new(Hail::read(all)?)),
+            CLIENT_HELLO => Self::Hail(Box::new(ClientHello::read(all)?)),
             ASK => Self::Ask(Box::new(Ask::read(all)?)),
             POINTER => Self::Pointer(Pointer::read(all)?),
             CHANGE => Self::Change(Box::new(Change::read(all)?)),
@@ -340,7 +346,7 @@ impl EdgeFrame {
         Ok(Some((frame, whole)))
     }
 
-    fn read_message(head: &WordFrame) -> Result<Self, EdgeFrameError> {
+    fn read_message(head: &HandoffFrame) -> Result<Self, EdgeFrameError> {
         let (facts, number) = (head.facts, head.number.get());
         if number > EPOCH_MAX && head.kind != WELCOME {
             return Err(EdgeFrameError("epoch"));
@@ -348,10 +354,10 @@ impl EdgeFrame {
         let epoch = Epoch(number);
         let frame = match head.kind {
             WELCOME => Self::Welcome(number),
-            TURNED if facts == 1 => Self::Turned(Turned::Refused),
-            TURNED => Self::Turned(Turned::Elsewhere),
-            BEAT => Self::Word(Word::Beat(number)),
-            GREET => Self::Word(Word::Greet(Hello {
+            TURNED if facts == 1 => Self::Turned(Rejected::Refused),
+            TURNED => Self::Turned(Rejected::Elsewhere),
+            BEAT => Self::Word(HandoffMessage::Beat(number)),
+            GREET => Self::Word(HandoffMessage::Greet(Hello {
                 epoch,
                 owner: owner_of(facts)?,
                 alone: facts & flag::AUTONOMOUS != 0,
@@ -359,7 +365,7 @@ impl EdgeFrame {
                 forgot: facts & flag::FORGOT != 0,
                 leased: facts & flag::LEASED != 0,
             })),
-            FACTS => Self::Word(Word::Facts(Facts {
+            FACTS => Self::Word(HandoffMessage::Facts(LeaderReport {
                 epoch,
                 master_holds: facts & flag::HOLDS != 0,
                 master_loads: facts & flag::LOADS != 0,
@@ -370,15 +376,15 @@ impl EdgeFrame {
             OFFER => {
                 let owner = owner_of(facts)?.ok_or(EdgeFrameError("owner"))?;
                 let profile = Profile::numbered(head.profile.get());
-                Self::Word(Word::Offer(Assignment { epoch, owner, profile }))
+                Self::Word(HandoffMessage::Offer(Assignment { epoch, owner, profile }))
             }
-            AGREE => Self::Word(Word::Agree(epoch)),
-            REPLACED => Self::Word(Word::Replaced),
+            AGREE => Self::Word(HandoffMessage::Agree(epoch)),
+            REPLACED => Self::Word(HandoffMessage::Replaced),
             LIST if number <= LOCATION_RECORDS_MAX as u64 => Self::List(number as usize),
             _ => return Err(EdgeFrameError("kind")),
         };
         // Accept only the canonical encoding, in which unused bits and fields are zero.
-        let mut again = Vec::with_capacity(size_of::<WordFrame>());
+        let mut again = Vec::with_capacity(size_of::<HandoffFrame>());
         frame.append(&mut again);
         if again == head.as_bytes() { Ok(frame) } else { Err(EdgeFrameError("facts")) }
     }
@@ -389,7 +395,7 @@ mod tests {
     use zerocopy::FromZeros;
 
     use super::*;
-    use crate::edge::{Act, Charge, Claim, Here, LOG_START_BYTES, Pointed, TaskEnd, Token};
+    use crate::edge::{Act, Claim, Here, LOG_START_BYTES, Ownership, Pointed, TaskEnd, Token};
     use crate::frame::locations::{Body, ModuleRecord, Ordered, Text};
     use crate::types::{Chain, Position};
 
@@ -406,22 +412,23 @@ mod tests {
             forgot: bits & 4 != 0,
             leased: bits & 8 != 0,
         };
-        let offer = |epoch, owner, profile| Word::Offer(Assignment { epoch, owner, profile });
+        let offer =
+            |epoch, owner, profile| HandoffMessage::Offer(Assignment { epoch, owner, profile });
         let location = RecordId::new("london").expect("short");
         let mut all = vec![
-            EdgeFrame::Knock(Knock { location, life: 5 << 32, proof: [9; 64] }),
+            EdgeFrame::Knock(EdgeHello { location, life: 5 << 32, proof: [9; 64] }),
             EdgeFrame::Welcome(u64::MAX),
-            EdgeFrame::Turned(Turned::Elsewhere),
-            EdgeFrame::Turned(Turned::Refused),
+            EdgeFrame::Turned(Rejected::Elsewhere),
+            EdgeFrame::Turned(Rejected::Refused),
         ];
         let words = [
-            Word::Beat(0),
-            Word::Beat(EPOCH_MAX),
+            HandoffMessage::Beat(0),
+            HandoffMessage::Beat(EPOCH_MAX),
             offer(Epoch(8), Side::Edge, Profile::Seed),
             offer(Epoch(8), Side::Edge, Profile::Strict(u16::MAX)),
             offer(Epoch(EPOCH_MAX), Side::Master, Profile::Sticky),
-            Word::Agree(Epoch(8)),
-            Word::Replaced,
+            HandoffMessage::Agree(Epoch(8)),
+            HandoffMessage::Replaced,
         ];
         all.extend(words.map(EdgeFrame::Word));
         let module = ModuleRecord {
@@ -452,19 +459,19 @@ mod tests {
         all.push(EdgeFrame::Call(Box::new(request)));
         let said = || "it is \u{e9}".to_owned();
         let token = |claim| Token { epoch: Epoch(7), claim, incarnation: 5 << 32 };
-        let charge = |claim| Some(Charge { token: token(claim), age_ms: 4321 });
+        let charge = |claim| Some(Ownership { token: token(claim), age_ms: 4321 });
         for result in [
             None,
-            Some(Told { end: TaskEnd::Done(String::new()), charge: charge(Claim::Granted) }),
-            Some(Told { end: TaskEnd::Failed(said()), charge: charge(Claim::Failover) }),
-            Some(Told { end: TaskEnd::Done(said()), charge: charge(Claim::Autonomous) }),
-            Some(Told::untaken(said())),
+            Some(TaskReport { end: TaskEnd::Done(String::new()), charge: charge(Claim::Granted) }),
+            Some(TaskReport { end: TaskEnd::Failed(said()), charge: charge(Claim::Failover) }),
+            Some(TaskReport { end: TaskEnd::Done(said()), charge: charge(Claim::Autonomous) }),
+            Some(TaskReport::untaken(said())),
         ] {
             all.push(EdgeFrame::Answer(Response { id: 9, result }));
         }
-        all.extend((0..48).map(|bits| EdgeFrame::Word(Word::Greet(hello(bits)))));
+        all.extend((0..48).map(|bits| EdgeFrame::Word(HandoffMessage::Greet(hello(bits)))));
         all.extend((0..32).map(|bits: u8| {
-            EdgeFrame::Word(Word::Facts(Facts {
+            EdgeFrame::Word(HandoffMessage::Facts(LeaderReport {
                 epoch: Epoch(9),
                 master_holds: bits & 1 != 0,
                 master_loads: bits & 2 != 0,
@@ -494,8 +501,8 @@ mod tests {
         let (location, name) = (text("london"), text("panel-1"));
         let (key, voucher, proof) = ([7; 32], [8; 64], [9; 64]);
         let until_s = u64::MAX;
-        let hail = |changes| Hail { location, name, until_s, changes, key, voucher, proof };
-        let hails = [false, true].map(|changes| EdgeFrame::Hail(Box::new(hail(changes))));
+        let hello = |changes| ClientHello { location, name, until_s, changes, key, voucher, proof };
+        let hails = [false, true].map(|changes| EdgeFrame::Hail(Box::new(hello(changes))));
         let fields = "{\"index\": 3}".to_owned();
         let change = Change { order: 9, target: text("lamp"), by: name, base: 7, fields };
         let ask = |pass_on| Ask {

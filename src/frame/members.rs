@@ -14,6 +14,9 @@ use super::crc::crc32c;
 use crate::limits::{LISTED_MAX, MEMBER_NAME_BYTES_MAX, SOLO_WAIT_S_DEFAULT};
 use crate::types::{NodeId, Sequence};
 
+#[doc(hidden)]
+pub use self::DesignatedPrimary as Pact;
+
 /// What a node on the list is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
@@ -342,7 +345,7 @@ impl MemberList {
 
 /// Who may go on alone by the list that holds, and the other one of the two.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Pact {
+pub struct DesignatedPrimary {
     pub alone: NodeId,
     /// The other one.
     pub other: NodeId,
@@ -355,7 +358,7 @@ pub struct Pact {
 impl MemberList {
     /// What two have agreed on. Of one alone, and of more than two voters, nobody goes on without the rest.
     #[must_use]
-    pub fn pact(&self) -> Option<Pact> {
+    pub fn pact(&self) -> Option<DesignatedPrimary> {
         let takes_part =
             |member: &&ListedMember| member.is_voter() || member.solo() == Solo::Parted;
         let both: [Option<&ListedMember>; 3] = {
@@ -368,7 +371,7 @@ impl MemberList {
         let agreed = alone.solo() == Solo::May && alone.is_voter() && other.solo() != Solo::May;
         let parted = !other.is_voter();
         let (wait_s, other) = (alone.solo_wait_s(), other.node());
-        agreed.then_some(Pact { alone: alone.node(), other, parted, wait_s })
+        agreed.then_some(DesignatedPrimary { alone: alone.node(), other, parted, wait_s })
     }
 
     /// Whether nothing is ever decided without `node`, and it may go on alone: by this list, and with this list alone.
@@ -411,15 +414,16 @@ mod tests {
             let members = [members[0].agreed(first), members[1].agreed(second)];
             MemberList::of(members.into_iter().chain([member(7, MemberRole::Observer)])).unwrap()
         };
-        let pact = Pact { alone: NodeId(5), other: NodeId(3), parted: false, wait_s: 5 };
-        assert_eq!(two(Solo::No, Solo::May).pact(), Some(pact));
+        let primary =
+            DesignatedPrimary { alone: NodeId(5), other: NodeId(3), parted: false, wait_s: 5 };
+        assert_eq!(two(Solo::No, Solo::May).pact(), Some(primary));
         let patient = two(Solo::No, Solo::No);
         let patient = patient.members().map(|member| match member.node() {
             NodeId(5) => member.may_go_on_after(30),
             _ => *member,
         });
         let patient = MemberList::of(patient).unwrap();
-        assert_eq!(patient.pact(), Some(Pact { wait_s: 30, ..pact }));
+        assert_eq!(patient.pact(), Some(DesignatedPrimary { wait_s: 30, ..primary }));
         assert_eq!(two(Solo::No, Solo::No).pact(), None);
         assert_eq!(two(Solo::May, Solo::May).pact(), None);
         let three = two(Solo::May, Solo::No);
@@ -428,7 +432,7 @@ mod tests {
         assert_eq!((three.pact(), three.lets_go_on(NodeId(3))), (None, false), "three vote");
         let gone = member(3, MemberRole::Observer).agreed(Solo::Parted);
         let alone = MemberList::of([gone, member(5, MemberRole::Voter).agreed(Solo::May)]).unwrap();
-        assert_eq!(alone.pact(), Some(Pact { parted: true, ..pact }));
+        assert_eq!(alone.pact(), Some(DesignatedPrimary { parted: true, ..primary }));
         assert!(alone.lets_go_on(NodeId(5)) && !alone.lets_go_on(NodeId(3)));
     }
 

@@ -10,6 +10,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::types::{Nanos, Timestamp};
 
+#[doc(hidden)]
+pub use self::SystemClock as HostClock;
+
 /// Difference beyond which a correction is a step, in nanoseconds: the wall clock was set.
 pub const STEP_NS: i64 = 500_000_000;
 /// Slew: nanoseconds corrected per microsecond passed, at most (500 parts per million).
@@ -18,9 +21,9 @@ const SLEW_NS_PER_US: f64 = 0.5;
 /// The monotonic clock of the host: one time for all processes on it, from its start. It stands still while the host is
 /// suspended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct HostClock;
+pub struct SystemClock;
 
-impl HostClock {
+impl SystemClock {
     /// Now. About 20 ns; no system call.
     #[must_use]
     pub fn now(self) -> Nanos {
@@ -45,7 +48,7 @@ pub struct Anchor {
 impl Anchor {
     /// Measures: the wall clock is read between two readings of the other, the closest of a few tries counts.
     #[must_use]
-    pub fn measure(clock: HostClock) -> Self {
+    pub fn measure(clock: SystemClock) -> Self {
         let tries = (0..5).map(|_| {
             let before = clock.now();
             let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -140,11 +143,11 @@ mod tests {
 
     #[test]
     fn the_clock_moves_on_and_the_anchor_is_the_wall_clock() {
-        let first = HostClock.now();
-        while HostClock.now() == first {}
-        assert!(HostClock.now() > first);
-        let anchoring = Anchoring::new(Anchor::measure(HostClock));
-        let stamp = anchoring.reader().timestamp(HostClock.now());
+        let first = SystemClock.now();
+        while SystemClock.now() == first {}
+        assert!(SystemClock.now() > first);
+        let anchoring = Anchoring::new(Anchor::measure(SystemClock));
+        let stamp = anchoring.reader().timestamp(SystemClock.now());
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos();
         assert!(wall.abs_diff(u128::from(stamp.0)) < 1_000_000_000, "{stamp} is not {wall}");
     }

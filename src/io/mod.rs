@@ -17,6 +17,9 @@ pub mod wake;
 #[doc(hidden)]
 pub use compat::*;
 pub use log_reader::{LogReader, OpenError, ReadOptions, SegmentFile, Tier, Tiers};
-pub use memory::hot_tier::{HostHotTier, HotTierError, HotTierSettings, HotTierWarning};
+pub use memory::hot_tier::{HotTierError, HotTierSettings, HotTierWarning, MappedHotTier};
 pub use memory::mapping::{MappedMemory, MappedView};
 pub use memory::shared_page::{MappedWords, SharedReader};
+
+#[doc(hidden)]
+pub use self::MappedHotTier as HostHotTier;

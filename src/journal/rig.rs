@@ -11,7 +11,7 @@ use zerocopy::IntoBytes;
 
 use super::hot::{HotLog, HotSettings};
 use super::recovery::{Boot, RecoveryError, RecoveryReport, RecoverySettings, recover};
-use super::segment::allocator::{Keeper, KeeperSettings};
+use super::segment::allocator::{AllocatorSettings, SegmentAllocator};
 use super::segment::header::HEADER_PAGE;
 use super::snapshot::{SnapshotWriter, Stamp};
 use super::state::node_state::{BootId, NodeStateStore};
@@ -75,7 +75,7 @@ pub(crate) struct Node {
     pub(crate) log: HotLog<HeapMemory>,
     pub(crate) core: CoreLink<HeapMemory>,
     pub(crate) syncer: Syncer<MemoryDisk, HeapView>,
-    pub(crate) keeper: Keeper<MemoryDisk, HeapHotTier>,
+    pub(crate) allocator: SegmentAllocator<MemoryDisk, HeapHotTier>,
     pub(crate) shared: Arc<SharedWords>,
     pub(crate) state: Arc<NodeStateStore<MemoryFile>>,
     pub(crate) epoch: CutEpoch,
@@ -165,12 +165,12 @@ impl Rig {
             views,
         );
         let next = log.end_of_room();
-        let keeper = Keeper::new(
+        let allocator = SegmentAllocator::new(
             self.disk.clone(),
             self.tier.clone(),
             keeper_link,
             shared.clone(),
-            KeeperSettings { segments_ahead: 1, ..KeeperSettings::new(SEGMENT) },
+            AllocatorSettings { segments_ahead: 1, ..AllocatorSettings::new(SEGMENT) },
             lowest,
             next,
         );
@@ -178,7 +178,7 @@ impl Rig {
             log,
             core,
             syncer,
-            keeper,
+            allocator,
             shared,
             state,
             epoch,
@@ -251,7 +251,7 @@ impl Rig {
         let now = self.now;
         let node = self.node();
         for _ in 0..100 {
-            let worked = node.keeper.step(now);
+            let worked = node.allocator.step(now);
             while let Ok(ready) = node.core.from_keeper.try_recv() {
                 node.log.add_segment(ready.base, ready.memory).expect("in order");
             }

@@ -5,7 +5,7 @@
 /// A durability level: where a node holds an entry before its copy counts towards commit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
-pub enum Rung {
+pub enum DurabilityLevel {
     /// In the hot tier: survives a crash of the process.
     Memory = 0,
     /// Synced to the disk: survives a power loss.
@@ -15,8 +15,8 @@ pub enum Rung {
 /// The durability policy: one level for the leader, and one for its followers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Durability {
-    pub leader: Rung,
-    pub follower: Rung,
+    pub leader: DurabilityLevel,
+    pub follower: DurabilityLevel,
 }
 
 impl core::fmt::Display for Durability {
@@ -35,7 +35,8 @@ impl Durability {
     /// Decodes `value`. Returns `None` if it has an unknown level.
     #[must_use]
     pub const fn of_value(value: u64) -> Option<Self> {
-        let (leader, follower) = (Rung::of(value & 0xFF), Rung::of(value >> 8));
+        let (leader, follower) =
+            (DurabilityLevel::of(value & 0xFF), DurabilityLevel::of(value >> 8));
         match (leader, follower) {
             (Some(leader), Some(follower)) => Some(Self { leader, follower }),
             _ => None,
@@ -49,7 +50,7 @@ impl Durability {
     }
 }
 
-impl Rung {
+impl DurabilityLevel {
     const fn of(number: u64) -> Option<Self> {
         match number {
             0 => Some(Self::Memory),
@@ -61,7 +62,7 @@ impl Rung {
     /// Parses `memory` or `disk`.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
-        [Self::Memory, Self::Disk].into_iter().find(|rung| rung.name() == name)
+        [Self::Memory, Self::Disk].into_iter().find(|level| level.name() == name)
     }
 
     /// The level's name in the configuration.

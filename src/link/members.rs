@@ -15,7 +15,7 @@ pub struct ListInForce {
 
 /// A request to append a new member list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ListOrder {
+pub struct ListRequest {
     /// Sequence of the list that this one replaces. The request is dropped if another list is in force.
     pub after: Sequence,
     pub list: MemberList,
@@ -23,7 +23,7 @@ pub struct ListOrder {
 
 /// A member's progress and the leader's commit state at one moment, used to check a membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Weighed {
+pub struct MemberProgress {
     pub node: NodeId,
     /// End of the leader's term start entry.
     pub term_opened: Position,

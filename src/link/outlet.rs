@@ -52,27 +52,27 @@ struct Consumer {
 
 /// The core's end of the event channel.
 #[derive(Clone, Debug)]
-pub struct Outlet {
+pub struct EventSender {
     to: Sender<(u64, ServiceEvent)>,
     consumer: Arc<Consumer>,
 }
 
 /// The receiver of a service's events. A node delivers them only while it leads.
 #[derive(Clone, Debug)]
-pub struct Inlet {
+pub struct EventReceiver {
     from: Receiver<(u64, ServiceEvent)>,
     consumer: Arc<Consumer>,
 }
 
 /// Creates both ends of the channel.
 #[must_use]
-pub fn outlet() -> (Outlet, Inlet) {
+pub fn outlet() -> (EventSender, EventReceiver) {
     let (to, from) = bounded(DEPTH);
     let consumer = Arc::<Consumer>::default();
-    (Outlet { to, consumer: Arc::clone(&consumer) }, Inlet { from, consumer })
+    (EventSender { to, consumer: Arc::clone(&consumer) }, EventReceiver { from, consumer })
 }
 
-impl Outlet {
+impl EventSender {
     /// Sends an event to the consumer. Returns whether the channel had room.
     pub(crate) fn hand_out(&self, number: u64, event: &[u8]) -> bool {
         let restarts = self.consumer.restarts.load(Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Outlet {
     }
 }
 
-impl Inlet {
+impl EventReceiver {
     /// Returns the next event without waiting.
     #[must_use]
     pub fn try_next(&self) -> Option<ServiceEvent> {
@@ -127,8 +127,8 @@ pub(crate) struct Delivery {
 }
 
 #[cfg(feature = "main")]
-impl Inlet {
-    /// Like [`Inlet::next`], for a consumer that may acknowledge much later.
+impl EventReceiver {
+    /// Like [`EventReceiver::next`], for a consumer that may acknowledge much later.
     pub(crate) fn receive(
         &self,
         timeout: Duration,
@@ -162,12 +162,12 @@ mod tests {
 
     #[test]
     fn late_acknowledgement_does_not_count_after_a_restart() {
-        let (outlet, inlet) = outlet();
+        let (outlet, event_receiver) = outlet();
         outlet.hand_out(7, b"discarded history");
         outlet.forget_taken();
         outlet.hand_out(5, b"new history");
         for taken in [0, 5] {
-            inlet.acknowledge(inlet.receive(Duration::ZERO).unwrap().0);
+            event_receiver.acknowledge(event_receiver.receive(Duration::ZERO).unwrap().0);
             assert_eq!(outlet.taken(), taken);
         }
     }

@@ -70,7 +70,7 @@ pub enum RepairReport {
 
 /// A request to the repair worker. A segment is identified by its base position.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RepairOrder {
+pub enum RepairCommand {
     /// Read this segment's file, and report which bytes it needs.
     Examine(Position),
     /// Log bytes from a peer for the segment under repair.

@@ -11,8 +11,8 @@ use crate::limits::{
     COMMAND_BYTES_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
 };
 use crate::link::{
-    ControlLink, ControlToCore, CoreWakers, Durability, Identity, KeeperLink, NoWake, Rung, Shared,
-    SharedWords, SyncLink, link,
+    AllocatorLink, ControlLink, ControlToCore, CoreWakers, Durability, DurabilityLevel, Identity,
+    NoWake, Shared, SharedWords, SyncLink, link,
 };
 use crate::mutants::Mutants;
 use crate::replica::{Core, CoreSettings, Peer, Start};
@@ -31,7 +31,7 @@ pub struct CoreParts<N, M, S, V = ()> {
     /// The sync thread's end.
     pub sync: SyncLink<V>,
     /// The segment allocator's end.
-    pub allocator: KeeperLink<M, V>,
+    pub allocator: AllocatorLink<M, V>,
     /// The node's positions and counters.
     pub shared: Shared,
 }
@@ -117,7 +117,10 @@ pub fn test_settings(
         segment_bytes: SEGMENT_BYTES_DEFAULT,
         window_bytes: WINDOW_BYTES_DEFAULT,
         command_bytes_max: COMMAND_BYTES_MAX,
-        durability: Durability { leader: Rung::Memory, follower: Rung::Memory },
+        durability: Durability {
+            leader: DurabilityLevel::Memory,
+            follower: DurabilityLevel::Memory,
+        },
         heartbeat_ns: 10 * Nanos::MILLISECOND,
         leader_timeout_ns: 150 * Nanos::MILLISECOND,
         multicast: false,

@@ -14,11 +14,11 @@ use crate::control::forced_recovery::precedence;
 use crate::frame::controls::GroupControl;
 use crate::frame::members::MemberList;
 use crate::journal::recovery::Recovered;
-use crate::journal::segment::allocator::Keeper;
+use crate::journal::segment::allocator::SegmentAllocator;
 use crate::journal::state::node_state::NodeStateStore;
 use crate::journal::sync::Syncer;
 use crate::journal::{Disk, HotTier};
-use crate::link::{ControlLink, CoreWakers, ListInForce, Outlet, Shared};
+use crate::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
 use crate::replica::alone::agreed;
 use crate::replica::apply::output::OutputTap;
 use crate::replica::clients::identities::IdentityLink;
@@ -52,7 +52,7 @@ pub(crate) struct Connections {
     pub(crate) shared: Shared,
     pub(crate) wakers: CoreWakers,
     /// Receives the service's events.
-    pub(crate) outlet: Option<Outlet>,
+    pub(crate) outlet: Option<EventSender>,
     /// Receives the messages that the service publishes.
     pub(crate) output: Option<OutputTap>,
     /// Receives the replay hashes.
@@ -64,7 +64,7 @@ pub(crate) struct Connections {
 pub(crate) struct Parts<D: Disk, H: HotTier, N, S> {
     pub(crate) core: Core<N, H::Memory, S>,
     pub(crate) syncer: Syncer<D, H::View>,
-    pub(crate) allocator: Keeper<D, H>,
+    pub(crate) allocator: SegmentAllocator<D, H>,
     pub(crate) control: ControlStart,
 }
 
@@ -134,8 +134,15 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         let next = views.last().map_or(tail_base, |(base, _)| base.plus(settings.segment_bytes));
         let (words, syncer) = (|| Arc::clone(&shared), settings.syncer());
         let syncer = Syncer::new(disk.clone(), store, sync, words(), syncer, recovered.sync, views);
-        let mut allocator =
-            Keeper::new(disk, hot, allocator, words(), settings.allocator(), lowest, next);
+        let mut allocator = SegmentAllocator::new(
+            disk,
+            hot,
+            allocator,
+            words(),
+            settings.allocator(),
+            lowest,
+            next,
+        );
         allocator.mutants = settings.mutants;
         let control = ControlStart { logged, settings: controller, link, shared };
         Self { core, syncer, allocator, control }

@@ -6,13 +6,13 @@ use crate::control::admission::{Constant, GroupConstants};
 use crate::control::cluster::feature_level::FeatureLevels;
 use crate::control::disk::DiskSettings;
 use crate::control::election::{ElectionSettings, Member};
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::frame::levels::SERVICE_LEVEL;
 use crate::frame::members::MemberList;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
 use crate::journal::recovery::Recovered;
-use crate::journal::segment::allocator::KeeperSettings;
+use crate::journal::segment::allocator::AllocatorSettings;
 use crate::journal::state::node_state::NodeState;
 use crate::journal::sync::SyncerSettings;
 use crate::link::{Durability, Identity};
@@ -83,11 +83,11 @@ pub(crate) struct NodeSettings {
 }
 
 /// The voter status of a node after recovery.
-pub(crate) const fn voter_status(state: &NodeState, stateless: bool) -> Standing {
+pub(crate) const fn voter_status(state: &NodeState, stateless: bool) -> VoterStatus {
     match (stateless, state.provisional) {
-        (true, _) => Standing::Stateless,
-        (false, true) => Standing::Provisional,
-        (false, false) => Standing::Clean,
+        (true, _) => VoterStatus::Stateless,
+        (false, true) => VoterStatus::Provisional,
+        (false, false) => VoterStatus::Clean,
     }
 }
 
@@ -149,11 +149,11 @@ impl NodeSettings {
         }
     }
 
-    pub(super) fn allocator(&self) -> KeeperSettings {
-        KeeperSettings {
+    pub(super) fn allocator(&self) -> AllocatorSettings {
+        AllocatorSettings {
             segments_ahead: self.segments_ahead,
             reserve_bytes: self.disk.full_bytes,
-            ..KeeperSettings::new(self.segment_bytes)
+            ..AllocatorSettings::new(self.segment_bytes)
         }
     }
 

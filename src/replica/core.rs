@@ -24,7 +24,7 @@ use super::apply::output::OutputTap;
 use super::clients::{Clients, Serving};
 use super::cluster::ClusterConfig;
 use super::counters::Counters;
-use super::follower::transfer_state::TakeOver;
+use super::follower::transfer_state::LogTransfer;
 use super::follower::{FollowerPart, Following};
 use super::leader::{LeaderPart, Leading};
 use super::notify::Notifier;
@@ -35,8 +35,8 @@ use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
 use crate::limits::NAK_RANGES_MAX;
 use crate::link::{
-    ControlToCore, CoreEvent, CoreLink, CoreToControl, CoreWakers, Recency, Rung, SegmentRetired,
-    Shared, Stage, SyncToCore, mail,
+    ControlToCore, CoreEvent, CoreLink, CoreToControl, CoreWakers, DurabilityLevel, Recency,
+    SegmentRetired, Shared, Stage, SyncToCore, mail,
 };
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
@@ -76,7 +76,7 @@ pub(super) enum Work {
     Leader(Leading),
     Follower(Following),
     /// Copying another node's log before a campaign (log sync).
-    Puller(TakeOver),
+    LogSync(LogTransfer),
     /// The disk failed, applying has stopped, or the node is shutting down. Nothing is accepted or
     /// acknowledged.
     Halted,
@@ -218,7 +218,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         work += match self.work {
             Work::Leader(_) => self.lead(now),
             Work::Follower(_) => self.follow(now),
-            Work::Idle | Work::Puller(_) | Work::Halted => 0,
+            Work::Idle | Work::LogSync(_) | Work::Halted => 0,
         };
         work += self.apply_committed(now);
         self.report_locations();
@@ -252,7 +252,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let role = match &self.work {
             Work::Leader(_) => self.leader_deadlines(),
             Work::Follower(_) => self.follower_deadlines(),
-            Work::Idle | Work::Puller(_) | Work::Halted => Deadlines::default(),
+            Work::Idle | Work::LogSync(_) | Work::Halted => Deadlines::default(),
         };
         let wake = self.notifier.pending_wake();
         let counters = Some(self.counters_due.plus(COUNTERS_SOFT_NS));
@@ -299,7 +299,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             work += 1;
             assert!(
                 self.log.add_segment(segment.base, segment.memory).is_ok(),
-                "the keeper prepares segments in order"
+                "the allocator prepares segments in order"
             );
             self.segment_available();
         }
@@ -361,7 +361,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match message {
             ControlToCore::Fence(leadership) => {
                 if leadership > self.fence {
-                    let pulls = matches!(self.work, Work::Puller(_));
+                    let pulls = matches!(self.work, Work::LogSync(_));
                     if !(pulls && self.planted(Mutant::LateChunk)) {
                         self.leave_role();
                     }
@@ -585,13 +585,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.settings.mutants.has(mutant)
     }
 
-    /// The highest position that this node may acknowledge at durability level `rung`.
+    /// The highest position that this node may acknowledge at durability level `level`.
     ///
     /// Unsynced entries count only once `may_ack_memory` is on disk, so that a restart knows that
     /// they may have been lost. A provisional node acknowledges only synced entries.
-    pub(super) fn acked_position(&self, rung: Rung) -> Position {
-        match rung {
-            Rung::Memory if self.may_ack_memory && !self.provisional => self.log.tail().position,
+    pub(super) fn acked_position(&self, level: DurabilityLevel) -> Position {
+        match level {
+            DurabilityLevel::Memory if self.may_ack_memory && !self.provisional => {
+                self.log.tail().position
+            }
             _ => self.durable.0,
         }
     }

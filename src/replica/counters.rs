@@ -177,7 +177,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.generation.store(self.fence.generation.to_u64(), Relaxed);
         words.term.store(u64::from(self.fence.term.0), Relaxed);
         let role = match &self.work {
-            Work::Idle | Work::Puller(_) | Work::Halted => CoreRole::Idle,
+            Work::Idle | Work::LogSync(_) | Work::Halted => CoreRole::Idle,
             Work::Follower(_) => CoreRole::Follower,
             Work::Leader(leading) if leading.over => CoreRole::Idle,
             Work::Leader(_) => CoreRole::Leader,

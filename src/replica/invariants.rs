@@ -4,7 +4,7 @@
 //! as a truncation, have their assertions in place, and those run in every build.
 
 use super::core::{Core, Work};
-use super::observe::{Doing, Observation};
+use super::observe::{Observation, RoleState};
 use crate::journal::SegmentMemory;
 use crate::service::Service;
 use crate::stream::transport::network::Network;
@@ -39,9 +39,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match &self.work {
             Work::Leader(leading) => self.assert_leader(leading, before.commit),
             Work::Follower(following) => self.assert_follower(following, before.commit),
-            Work::Idle | Work::Puller(_) | Work::Halted => {}
+            Work::Idle | Work::LogSync(_) | Work::Halted => {}
         }
-        if before.doing == Doing::Halted {
+        if before.doing == RoleState::Halted {
             assert!(matches!(self.work, Work::Halted), "a halted core takes no role");
         }
     }

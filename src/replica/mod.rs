@@ -88,8 +88,8 @@
 //! |---|---|
 //! | `promised` | acknowledged position; in `control`, the durable current term |
 //! | `cut` | truncation |
-//! | `Lane`, `from_lane` | the TCP catch-up transport; in `FLAG_LANE`, a client's channel |
-//! | `TakeOver` | log transfer: a follower's catch-up, or a log sync before a campaign |
+//! | `CatchUpMachine`, `from_lane` | the TCP catch-up transport; in `FLAG_LANE`, a client's channel |
+//! | `LogTransfer` | log transfer: a follower's catch-up, or a log sync before a campaign |
 //! | `HandOver` | leadership transfer |
 //! | `controls` | replicated cluster settings |
 //!
@@ -130,5 +130,8 @@ pub use self::core::{Core, Deadlines, Now, Start};
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) use self::maintenance::replay::stop_in;
 pub use self::maintenance::replay::{Place, ReplayLog, Replayed};
-pub use self::observe::{Doing, Observation};
+pub use self::observe::{Observation, RoleState};
 pub use self::settings::{CoreSettings, Peer};
+
+#[doc(hidden)]
+pub use self::RoleState as Doing;

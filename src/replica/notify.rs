@@ -5,7 +5,7 @@ use core::mem;
 use super::core::{Core, Now};
 use crate::journal::SegmentMemory;
 use crate::limits::MAILBOX_DEPTH;
-use crate::link::{CoreEvent, CoreToControl, CoreWakers, LaneFact};
+use crate::link::{CoreEvent, CoreToControl, CoreWakers, TransferNotice};
 use crate::service::Service;
 use crate::stream::transport::datagram::{
     DATAGRAM_VERSION, DatagramError, DatagramHeader, DatagramKind,
@@ -68,13 +68,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sends a notification to control without blocking. Answers, state changes and events that
     /// control must act on may use the reserved slots.
     /// A notification that finds no room is dropped and counted in `facts_lost`.
-    pub(super) fn notify_control(&mut self, fact: CoreToControl) {
-        self.notifier.diverged = fact.diverged().unwrap_or(self.notifier.diverged);
+    pub(super) fn notify_control(&mut self, notice: CoreToControl) {
+        self.notifier.diverged = notice.diverged().unwrap_or(self.notifier.diverged);
         let answer = matches!(
-            fact,
+            notice,
             CoreToControl::Fenced { .. }
                 | CoreToControl::Lane(
-                    LaneFact::Asks(_) | LaneFact::Stands { .. } | LaneFact::Refuses { .. }
+                    TransferNotice::Asks(_)
+                        | TransferNotice::Stands { .. }
+                        | TransferNotice::Refuses { .. }
                 )
                 | CoreToControl::Entered { .. }
                 | CoreToControl::Opened(_)
@@ -91,7 +93,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 )
         );
         let room = answer || self.link.to_control.len() < MAILBOX_DEPTH - ANSWERS_RESERVED;
-        if !room || self.link.to_control.try_send(fact).is_err() {
+        if !room || self.link.to_control.try_send(notice).is_err() {
             self.counters.facts_lost += 1;
         }
         self.notifier.wake_control = true;

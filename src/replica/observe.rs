@@ -16,7 +16,7 @@ pub struct Observation {
     /// Nothing from an older leadership is accepted or acknowledged. Any role is held in this leadership.
     pub fence: Leadership,
     /// The core's role.
-    pub doing: Doing,
+    pub doing: RoleState,
     /// End of the log.
     pub tail: Predecessor,
     /// The known commit position.
@@ -39,7 +39,7 @@ pub struct Observation {
 
 /// A core's role.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Doing {
+pub enum RoleState {
     /// No role. This includes a log sync.
     Idle,
     Leads {
@@ -61,10 +61,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[must_use]
     pub fn observe(&self) -> Observation {
         let doing = match &self.work {
-            Work::Idle | Work::Puller(_) => Doing::Idle,
-            Work::Halted => Doing::Halted,
-            Work::Leader(leading) => Doing::Leads { quorum: leading.quorum, open: leading.opened },
-            Work::Follower(following) => Doing::Follows { matched: following.is_matched() },
+            Work::Idle | Work::LogSync(_) => RoleState::Idle,
+            Work::Halted => RoleState::Halted,
+            Work::Leader(leading) => {
+                RoleState::Leads { quorum: leading.quorum, open: leading.opened }
+            }
+            Work::Follower(following) => RoleState::Follows { matched: following.is_matched() },
         };
         Observation {
             fence: self.fence,

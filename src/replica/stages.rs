@@ -12,7 +12,7 @@ use crate::journal::SegmentMemory;
 use crate::limits::STAGE_ROWS;
 use crate::link::{Shared, SharedWords, Stage};
 use crate::service::Service;
-use crate::stream::channel::endpoint::LaneEnd;
+use crate::stream::channel::endpoint::ChannelEnd;
 use crate::stream::transport::network::Network;
 use crate::types::{Nanos, Position, Sequence, SessionId};
 
@@ -40,7 +40,7 @@ pub(super) struct Stages {
 #[derive(Clone, Copy, Debug)]
 struct Reply {
     number: u64,
-    lane: (SessionId, u64),
+    channel: (SessionId, u64),
     end: Position,
 }
 
@@ -129,28 +129,28 @@ impl Stages {
         }
     }
 
-    /// Notes that the last message in `lane` is the reply to the sample that was applied last.
-    pub(super) fn replies_in(&mut self, lane: &LaneEnd) {
+    /// Notes that the last message in `channel` is the reply to the sample that was applied last.
+    pub(super) fn replies_in(&mut self, channel: &ChannelEnd) {
         if self.replies.len() == REPLIES_MAX {
             self.replies.pop_front();
         }
         let number = self.waiting[Stage::Applied as usize].0 - 1;
-        let (lane, end) = ((lane.session(), lane.epoch()), lane.sender().tail());
-        self.replies.push_back(Reply { number, lane, end });
+        let (channel, end) = ((channel.session(), channel.epoch()), channel.sender().tail());
+        self.replies.push_back(Reply { number, channel, end });
     }
 
-    /// Timestamps the sampled replies that `lane` has just sent.
+    /// Timestamps the sampled replies that `channel` has just sent.
     #[inline]
-    pub(super) fn sent(&mut self, lane: &LaneEnd, shared: &Shared) {
+    pub(super) fn sent(&mut self, channel: &ChannelEnd, shared: &Shared) {
         if !self.replies.is_empty() {
-            self.note_replies(lane, shared.words());
+            self.note_replies(channel, shared.words());
         }
     }
 
     #[cold]
-    fn note_replies(&mut self, lane: &LaneEnd, words: &SharedWords) {
-        let (of, through) = ((lane.session(), lane.epoch()), lane.sender().next());
-        let is_out = |reply: &Reply| reply.lane == of && reply.end <= through;
+    fn note_replies(&mut self, channel: &ChannelEnd, words: &SharedWords) {
+        let (of, through) = ((channel.session(), channel.epoch()), channel.sender().next());
+        let is_out = |reply: &Reply| reply.channel == of && reply.end <= through;
         if !self.replies.iter().any(is_out) {
             return;
         }

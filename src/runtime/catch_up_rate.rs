@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::control::lane::{LaneAnswer, RangeRequest, Source};
+use crate::control::catch_up::{CatchUpAnswer, RangeRequest, Source};
 use crate::journal::Disk;
 use crate::journal::segment::files::{LogFiles, gone_below};
 use crate::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
@@ -91,7 +91,7 @@ pub(crate) fn read_range<D: Disk>(
     source: Source,
     range: &RangeRequest,
     buffer: &mut Arc<[u8]>,
-) -> LaneAnswer {
+) -> CatchUpAnswer {
     let (to, end) = source.serves(range);
     let (number, from, wanted) = (range.number, range.from, to.since(range.from) as usize);
     if buffer.len() != wanted {
@@ -103,9 +103,9 @@ pub(crate) fn read_range<D: Disk>(
         && to > from
         && let Ok(Some(first)) = gone_below(disk, from)
     {
-        return LaneAnswer::Gone { number, first };
+        return CatchUpAnswer::Gone { number, first };
     }
-    LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes }
+    CatchUpAnswer::Bytes { number, from, end, committed: source.committed, bytes }
 }
 
 #[cfg(test)]

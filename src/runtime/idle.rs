@@ -15,7 +15,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::thread;
 
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::wake::{Parker, Woke};
 use crate::limits::NODES_MAX;
 use crate::types::Nanos;
@@ -279,7 +279,7 @@ impl Idler {
             IdleAction::Yield => {
                 self.counters.yields += 1;
                 thread::yield_now();
-                self.idle.yielded(now, HostClock.now());
+                self.idle.yielded(now, SystemClock.now());
             }
             IdleAction::Park { until } => {
                 let timeout_ns = until.map(|until| until.since(now));

@@ -29,9 +29,9 @@ pub use admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, Up
 #[doc(hidden)]
 pub use admin::{members, status};
 pub use client::file::{ClientConfig, ClientFileError};
-pub use client::gateway::HostGateway;
-pub use client::reader::{HostReader, Read, ReadError};
-pub use client::session::{ConnectError, ConnectOptions, HostClient};
+pub use client::gateway::UdpGateway;
+pub use client::reader::{Read, ReadError, UdpReader};
+pub use client::session::{ConnectError, ConnectOptions, UdpClient};
 pub use client::shared::{Client, ClientError, Pending, Untyped};
 pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes};
 pub use edge::api::admin::{LocationCaller, LocationError, location_order};
@@ -46,7 +46,9 @@ pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_ke
 pub use edge::net::secret::draw_location_secret;
 #[cfg(feature = "main")]
 pub(crate) use edge::supervisor::check_drivers;
-pub use edge::supervisor::{CrewOptions, LocationModule, ModuleCharge, OwnModules, run_crew};
+pub use edge::supervisor::{
+    LocationModule, ModuleContext, OwnModules, SupervisorOptions, run_crew,
+};
 pub use engine::{
     Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, MemberChange,
     SnapshotInfo,
@@ -73,3 +75,9 @@ pub use telemetry::event_reader::EventReader;
 #[cfg(feature = "main")]
 pub(crate) use telemetry::liveness;
 pub use telemetry::{counters, event_sink as events, stages};
+
+#[doc(hidden)]
+pub use self::{
+    ModuleContext as ModuleCharge, SupervisorOptions as CrewOptions, UdpClient as HostClient,
+    UdpGateway as HostGateway, UdpReader as HostReader,
+};

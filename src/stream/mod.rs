@@ -2,8 +2,8 @@
 //! This module does no I/O: the caller passes in the time and moves the bytes.
 //!
 //! [`Sender`] and [`Receiver`] track byte positions only. The same pair carries the log from the
-//! leader to its followers, commands from a client to the leader, and replies back. A *lane* is a
-//! client channel: the two streams between one client and the leader. Its bytes are in
+//! leader to its followers, commands from a client to the leader, and replies back. A client
+//! *channel* is the two streams between one client and the leader. Its bytes are in
 //! [`channel::buffers`] instead of the journal. A *repair* is a retransmission, and a *tag* is a MAC.
 //!
 //! For the log, this replaces the delivery half of Raft's `AppendEntries` (§5.3). The leader streams
@@ -24,12 +24,19 @@ mod compat;
 pub mod prng;
 pub mod transport;
 
-pub use channel::buffers::LaneRefusal;
-pub use channel::endpoint::{EndSettings, LaneEnd, LaneError};
-pub use channel::table::{LaneIndex, LanesSettings, NodeLanes};
+pub use channel::buffers::ChannelRefusal;
+pub use channel::endpoint::{ChannelEnd, ChannelError, EndSettings};
+pub use channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 #[doc(hidden)]
 pub use compat::*;
 pub use transport::flow::{Pace, Report};
 pub use transport::nak::Medium;
 pub use transport::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
 pub use transport::sender::{NakOutcome, Sender, SenderSettings, Transmit};
+
+#[doc(hidden)]
+pub use self::{
+    ChannelEnd as LaneEnd, ChannelError as LaneError, ChannelIndex as LaneIndex,
+    ChannelRefusal as LaneRefusal, ChannelTable as NodeLanes,
+    ChannelTableSettings as LanesSettings,
+};

@@ -6,7 +6,7 @@ use super::currency::Currency;
 use super::delivery::{LogFeed, Source, Subscription, explain_hole, refusal};
 use super::history::{Claim, History, NoStart, Start};
 use super::notice::Refusal;
-use super::resume::{Standing, View};
+use super::resume::{Certainty, View};
 use super::server::{Connection, LAG_WAIT_NS, Request};
 use super::sessions::{UNNAMED, resumable_name};
 use crate::frame::lineage::Fingerprint;
@@ -145,15 +145,15 @@ impl Logins<'_> {
         }
     }
 
-    fn standing(&self, view: &View, waited_ns: u64) -> Standing {
+    fn standing(&self, view: &View, waited_ns: u64) -> Certainty {
         let applied =
             view.lineage.terms().last().map_or(view.history.generation, |term| term.generation);
         if self.currency.stale().is_some() || applied.to_u64() != self.generation {
-            Standing::Stale
+            Certainty::Stale
         } else if waited_ns < LAG_WAIT_NS {
-            Standing::Current
+            Certainty::Current
         } else {
-            Standing::Settled
+            Certainty::Settled
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) type Stamps<'a> = &'a mut dyn FnMut(u64) -> io::Result<Option<(u64, S
 
 /// How sure a node is that its history is the cluster's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub(crate) enum Certainty {
     Stale,
     Current,
     /// Current, and it has had the time to apply the start of any generation that the login names.
@@ -72,11 +72,11 @@ impl View {
         start: Start,
         claim: Claim,
         fingerprint: Fingerprint,
-        standing: Standing,
+        standing: Certainty,
         stamps: Stamps<'_>,
     ) -> Result<(u64, Fingerprint), NoStart> {
         let generation = self.history.generation;
-        if standing == Standing::Stale
+        if standing == Certainty::Stale
             && generation != NOT_STARTED
             && self.may_be_superseded(claim, fingerprint)
         {
@@ -105,7 +105,7 @@ impl View {
                 }
                 Comparison::Same => {}
                 Comparison::SharedTo(last) if wanted - 1 <= last => {}
-                Comparison::SharedTo(last) if standing != Standing::Stale => {
+                Comparison::SharedTo(last) if standing != Certainty::Stale => {
                     return Err(self.cut(last, claim).into());
                 }
                 Comparison::SharedTo(_) | Comparison::Unknown => {
@@ -173,7 +173,7 @@ impl View {
         &self,
         claim: Claim,
         Fingerprint { term, stamp }: Fingerprint,
-        standing: Standing,
+        standing: Certainty,
         stamps: Stamps<'_>,
     ) -> io::Result<Comparison> {
         let terms = self.lineage.terms();
@@ -196,7 +196,7 @@ impl View {
                 _ => claim != Claim::Unstated,
             };
             let is_sure =
-                !may_be_ahead || is_foreign && has_passed || standing == Standing::Settled;
+                !may_be_ahead || is_foreign && has_passed || standing == Certainty::Settled;
             return Ok(if is_sure { Comparison::SharedTo(0) } else { Comparison::Unknown });
         };
         let is_current = generation == self.history.generation;

@@ -16,7 +16,7 @@ use crate::journal::state::description::Description;
 use crate::journal::state::service_name;
 use crate::limits::{REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX};
 use crate::replica::ReplayLog;
-use crate::runtime::config::Layers;
+use crate::runtime::config::ConfigBuilder;
 use crate::runtime::node::state_limits;
 use crate::service::Service;
 use crate::session::StateLimits;
@@ -165,7 +165,7 @@ impl Player {
         let (group, segment_bytes) = (reader.group(), reader.segment_bytes());
         service_name::check(&disk, group, segment_bytes, probe.name())?;
         let limits = match &options.config_file {
-            Some(file) => state_limits(&Layers::new().file(file).check()?),
+            Some(file) => state_limits(&ConfigBuilder::new().file(file).check()?),
             None => recorded_limits(&Description::read(&disk)?.unwrap_or_default())?,
         };
         let files = snapshots(&disk)?

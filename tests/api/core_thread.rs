@@ -19,12 +19,12 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate::client::{Demand, Outcome, Refusal};
+use quorate::client::{Outcome, ReadConsistency, Refusal};
 use quorate::link::Wake;
-use quorate::runtime::config::{Founding, FoundingMember, Settings, TransportKind};
+use quorate::runtime::config::{Bootstrap, BootstrapMember, Settings, TransportKind};
 use quorate::runtime::environment::{Host, LiveNetwork, Transport};
 use quorate::runtime::{
-    ConnectError, ConnectOptions, Ended, HostClient, HostReader, Node, NodeError, NodeOptions,
+    ConnectError, ConnectOptions, Ended, Node, NodeError, NodeOptions, UdpClient, UdpReader,
 };
 use quorate::service::built_in::book::BookLimits;
 use quorate::service::built_in::generator::Generator;
@@ -196,11 +196,11 @@ impl Group {
         let hot = if memory.is_dir() { memory.join(&name) } else { folder.join("hot") };
         fs::create_dir_all(&folder).unwrap();
         fs::create_dir_all(&hot).unwrap();
-        let member = |_| FoundingMember {
+        let member = |_| BootstrapMember {
             data: ([127, 0, 0, 1], free_port()).into(),
             control: ([127, 0, 0, 1], free_port()).into(),
         };
-        let founding = Founding {
+        let founding = Bootstrap {
             group: GroupId(u64::from(std::process::id()) << 8 | nodes as u64),
             transport: TransportKind::Multicast,
             multicast_port: free_port(),
@@ -229,7 +229,7 @@ impl Group {
             let file = folder.join(format!("node-{node}.toml"));
             fs::write(&file, text).unwrap();
             let place = hot.join(format!("node-{node}"));
-            let layers = quorate::runtime::config::Layers::new().file(&file);
+            let layers = quorate::runtime::config::ConfigBuilder::new().file(&file);
             let layers = layers.flag("test", "node.hot_dir", &place.to_string_lossy());
             let checked = layers.check().unwrap();
             let options = NodeOptions { quiet: true, ..NodeOptions::default() };
@@ -239,16 +239,16 @@ impl Group {
         Self { nodes: running, settings, folders: [folder, hot] }
     }
 
-    fn client(&self) -> HostClient {
+    fn client(&self) -> UdpClient {
         let mut options = ConnectOptions::of(&self.settings[0], "core thread test");
         options.faults = None;
-        let mut client = HostClient::new(options).unwrap();
+        let mut client = UdpClient::new(options).unwrap();
         client.connect(20 * Nanos::SECOND).unwrap();
         client
     }
 
     /// A node that is late still looks at what it is given, and looking allocates.
-    fn wait_until_all_have_applied(&self, client: &mut HostClient) {
+    fn wait_until_all_have_applied(&self, client: &mut UdpClient) {
         let applied = |node: &Node| node.words().applied.load(Ordering::Acquire);
         let tail = |node: &Node| node.words().verified.load(Ordering::Acquire);
         let deadline = client.now().plus(60 * Nanos::SECOND);
@@ -262,19 +262,19 @@ impl Group {
         }
     }
 
-    fn reader(&self) -> HostReader {
+    fn reader(&self) -> UdpReader {
         let mut options = ConnectOptions::of(&self.settings[0], "core thread test");
         options.faults = None;
-        HostReader::new(&options).unwrap()
+        UdpReader::new(&options).unwrap()
     }
 
     /// A client that reaches the followers alone.
-    fn client_behind_a_follower(&self) -> HostClient<BlindNetwork> {
+    fn client_behind_a_follower(&self) -> UdpClient<BlindNetwork> {
         let leader = self.nodes[0].words().leader.load(Ordering::Relaxed) - 1;
         let blind = Blind(self.settings[0].members[leader as usize].data);
         let mut options = ConnectOptions::of(&self.settings[0], "behind a follower");
         (options.faults, options.forward_after_ns) = (None, 0);
-        let mut client = HostClient::new_in(&blind, options).unwrap();
+        let mut client = UdpClient::new_in(&blind, options).unwrap();
         client.connect(20 * Nanos::SECOND).unwrap();
         client
     }
@@ -304,7 +304,7 @@ impl Drop for Group {
 }
 
 /// Sends orders and waits until all are answered.
-fn send_orders<N: LiveNetwork>(client: &mut HostClient<N>, orders: &mut Generator, count: u64) {
+fn send_orders<N: LiveNetwork>(client: &mut UdpClient<N>, orders: &mut Generator, count: u64) {
     let mut answered = 0;
     let mut sent = 0;
     let mut command = orders.command().to_vec();
@@ -396,7 +396,8 @@ fn the_core_thread_allocates_nothing_and_applies_what_lies_in_the_map() {
     }
     assert!(replied, "the query was answered");
     // Each node by itself, which asks the leader, which asks a quorum.
-    let demand = Demand { within_ns: 0, wait_ns: 10 * Nanos::SECOND, ..Demand::default() };
+    let demand =
+        ReadConsistency { within_ns: 0, wait_ns: 10 * Nanos::SECOND, ..ReadConsistency::default() };
     for node in 0..3 {
         let mut reader = group.reader();
         reader.ask(NodeId(node), &question, demand).expect("it answers");

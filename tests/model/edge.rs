@@ -2,8 +2,8 @@
 //! modules that start and stop, and of crashes, within small bounds.
 
 use crate::edge::{
-    Assignment, Claim, Epoch, Hello, Master, MasterInput, MasterOutput, MasterRecord, MasterRules,
-    Side, Site, SiteInput, SiteOutput, SiteRecord, Token,
+    Assignment, Claim, ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide,
+    Epoch, Hello, Side, Site, SiteInput, SiteOutput, SiteRecord, Token,
 };
 
 use super::explore::Model;
@@ -39,7 +39,7 @@ pub(crate) enum Flaw {
 /// One location.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Location {
-    pub(crate) rules: MasterRules,
+    pub(crate) rules: ClusterRules,
     /// Its devices have a guard.
     pub(crate) guarded: bool,
     pub(crate) flaw: Option<Flaw>,
@@ -64,13 +64,13 @@ struct Link {
 /// All of it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct World {
-    master: Master,
+    master: ClusterSide,
     site: Site,
     term: u64,
     starts: u64,
-    log: MasterRecord,
+    log: ClusterRecord,
     disk: Option<SiteRecord>,
-    logging: Option<MasterRecord>,
+    logging: Option<ClusterRecord>,
     writing: Option<SiteRecord>,
     /// An order to the modules that is under way: who may drive from then on, if anybody.
     #[allow(clippy::option_option)]
@@ -137,11 +137,11 @@ pub(crate) enum Step {
 impl World {
     fn new(location: &Location) -> Self {
         let mut world = Self {
-            master: Master::new(location.rules, 1, MasterRecord::default(), true),
+            master: ClusterSide::new(location.rules, 1, ClusterRecord::default(), true),
             site: Site::new(1, Some(SiteRecord::default())),
             term: 1,
             starts: 1,
-            log: MasterRecord::default(),
+            log: ClusterRecord::default(),
             disk: Some(SiteRecord::default()),
             logging: None,
             writing: None,
@@ -167,13 +167,13 @@ impl World {
     fn drain(&mut self) {
         while let Some(output) = self.master.poll() {
             match output {
-                MasterOutput::Log(record) => {
+                ClusterOutput::Log(record) => {
                     assert!(self.logging.replace(record).is_none(), "one at a time");
                 }
-                MasterOutput::Decided(..) => {}
-                MasterOutput::Offer(next) => self.to_site.push(Word::Offer(next)),
-                MasterOutput::Drive(token) => self.master_order = Some(token),
-                MasterOutput::AskGuards(epoch) => self.asked = Some(epoch),
+                ClusterOutput::Decided(..) => {}
+                ClusterOutput::Offer(next) => self.to_site.push(Word::Offer(next)),
+                ClusterOutput::Drive(token) => self.master_order = Some(token),
+                ClusterOutput::AskGuards(epoch) => self.asked = Some(epoch),
             }
         }
         while let Some(output) = self.site.poll() {
@@ -223,7 +223,7 @@ impl World {
         match step {
             Step::Logged => {
                 self.log = self.logging.take().expect("offered");
-                self.master.handle(MasterInput::Logged(self.log));
+                self.master.handle(ClusterInput::Logged(self.log));
             }
             Step::Written => {
                 let record = self.writing.take();
@@ -238,7 +238,7 @@ impl World {
                 if location.flaw == Some(Flaw::StopsLate) && token.is_none() {
                     self.late[0] = self.master.drives();
                 }
-                self.master.handle(MasterInput::Drives(token));
+                self.master.handle(ClusterInput::Drives(token));
             }
             Step::SiteDrives => {
                 let token = self.site_order.take().expect("offered");
@@ -249,8 +249,8 @@ impl World {
                 self.site.handle(SiteInput::Drives(token));
             }
             Step::ToMaster => match self.to_master.remove(0) {
-                Word::Greet(hello) => self.master.handle(MasterInput::Greeted(hello)),
-                Word::Agree(epoch) => self.master.handle(MasterInput::Agreed(epoch)),
+                Word::Greet(hello) => self.master.handle(ClusterInput::Greeted(hello)),
+                Word::Agree(epoch) => self.master.handle(ClusterInput::Agreed(epoch)),
                 Word::Offer(..) => unreachable!("the master's"),
             },
             Step::ToSite => {
@@ -258,11 +258,11 @@ impl World {
                     self.site.handle(SiteInput::Offered(next));
                 }
             }
-            Step::Loaded => self.master.handle(MasterInput::Loaded),
+            Step::Loaded => self.master.handle(ClusterInput::Loaded),
             Step::Connect => {
                 self.link = Link { up: true, master_believes: true, site_believes: true };
                 // Who takes a new connection knows that the one before is over.
-                self.master.handle(MasterInput::Broken);
+                self.master.handle(ClusterInput::Broken);
                 self.site.handle(SiteInput::Linked);
             }
             Step::Break => {
@@ -271,16 +271,16 @@ impl World {
             }
             Step::MasterNotices => {
                 self.link.master_believes = false;
-                self.master.handle(MasterInput::Broken);
+                self.master.handle(ClusterInput::Broken);
             }
             Step::SiteNotices => {
                 self.link.site_believes = false;
                 self.site.handle(SiteInput::Broken);
             }
-            Step::MasterSilent => self.master.handle(MasterInput::Silent),
+            Step::MasterSilent => self.master.handle(ClusterInput::Silent),
             Step::SiteSilent => self.site.handle(SiteInput::Silent),
             Step::Expired => self.site.handle(SiteInput::Expired { late: false }),
-            Step::Cleared => self.master.handle(MasterInput::Cleared),
+            Step::Cleared => self.master.handle(ClusterInput::Cleared),
             Step::Election(logged) => self.elect(logged, location),
             Step::FormerStops => self.former = None,
             Step::LateStops => self.late = [None; 2],
@@ -300,12 +300,12 @@ impl World {
             Step::Window(open) => {
                 self.left.wishes -= 1;
                 self.window = open;
-                self.master.handle(MasterInput::Window(open));
+                self.master.handle(ClusterInput::Window(open));
             }
             Step::MasterRefused => {
                 let token = self.master.drives().expect("offered");
                 let seen = self.used.expect("offered").epoch;
-                self.master.handle(MasterInput::Refused(token, seen));
+                self.master.handle(ClusterInput::Refused(token, seen));
             }
             Step::SiteRefused => {
                 let token = self.site.drives().expect("offered");
@@ -317,7 +317,7 @@ impl World {
             }
             Step::Want(side) => {
                 self.left.wishes -= 1;
-                self.master.handle(MasterInput::Wanted(side));
+                self.master.handle(ClusterInput::Wanted(side));
             }
         }
         self.drain();
@@ -329,7 +329,7 @@ impl World {
         self.spoken = true;
         let floor = Token { epoch, claim: Claim::Granted, incarnation: 0 };
         self.used = self.used.max(Some(floor));
-        self.master.handle(MasterInput::Spoken(epoch));
+        self.master.handle(ClusterInput::Spoken(epoch));
     }
 
     /// The group has another leader; `logged`: what the one before was writing down is in the log.
@@ -341,8 +341,8 @@ impl World {
         self.former = self.former.max(self.master.drives());
         self.master_order = None;
         self.term += 1;
-        self.master = Master::new(location.rules, self.term, self.log, false);
-        self.master.handle(MasterInput::Window(self.window));
+        self.master = ClusterSide::new(location.rules, self.term, self.log, false);
+        self.master.handle(ClusterInput::Window(self.window));
         self.break_link();
         self.link.master_believes = false;
     }

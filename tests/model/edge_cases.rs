@@ -2,7 +2,7 @@
 
 use super::edge::{Bounds, DOUBLE, Flaw, Location};
 use super::explore::{Found, explore, long};
-use crate::edge::{MasterRules, Profile, Side};
+use crate::edge::{ClusterRules, Profile, Side};
 
 const REFUSED: &str = "an edge that is in charge is refused";
 
@@ -13,8 +13,8 @@ fn states_max() -> usize {
 
 const NONE: Bounds =
     Bounds { breaks: 0, elections: 0, restarts: 0, losses: 0, wishes: 0, pauses: 0 };
-const RULES: MasterRules =
-    MasterRules { failover: true, neither: Side::Edge, profile: Profile::Seed };
+const RULES: ClusterRules =
+    ClusterRules { failover: true, neither: Side::Edge, profile: Profile::Seed };
 /// By default the master takes over, and devices have a guard.
 const SEED: Location =
     Location { rules: RULES, guarded: true, flaw: None, bounds: Bounds { breaks: 2, ..NONE } };
@@ -46,7 +46,7 @@ fn a_link_that_breaks_twice() {
 }
 
 fn profile(profile: Profile, location: Location) -> Location {
-    Location { rules: MasterRules { profile, ..location.rules }, ..location }
+    Location { rules: ClusterRules { profile, ..location.rules }, ..location }
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn a_strict_edge_stops_before_the_group_takes_over() {
 
 #[test]
 fn an_edge_that_the_master_never_replaces() {
-    let rules = MasterRules { failover: false, neither: Side::Master, ..RULES };
+    let rules = ClusterRules { failover: false, neither: Side::Master, ..RULES };
     holds("no failover", &Location { rules, ..SEED });
 }
 

@@ -1,7 +1,7 @@
 //! Machines that go down inside a change of the list: the last entry of such a node is gone, and it may have promised it.
 
 use crate::control::election::{Election, ElectionSettings, Input};
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::link::CoreToControl;
 use crate::types::{Incarnation, NodeId, Position};
 
@@ -27,7 +27,7 @@ impl Sync {
             members: node.known.clone(),
             promised: node.fence,
             vote: node.vote.filter(|(of, _)| *of == node.fence).map(|(_, vote)| vote),
-            standing: Standing::Provisional,
+            standing: VoterStatus::Provisional,
             incarnation: Incarnation(node.life),
             instance: 1 + n as u64 + 10 * u64::from(node.life),
             ..self.settings(n)
@@ -39,7 +39,7 @@ impl Sync {
 
     /// It is in the term of this leader, which takes note of where its log ends.
     pub(super) fn rejoin(state: &mut State, n: usize, term: usize, end: Position) {
-        if state.nodes[n].machine.standing() == Standing::Provisional {
+        if state.nodes[n].machine.standing() == VoterStatus::Provisional {
             state.reigns[term].rejoined[n].get_or_insert(end);
         }
     }
@@ -64,7 +64,7 @@ impl Sync {
             }
         }
         Self::folded(state);
-        state.nodes[n].machine.standing() == Standing::Clean
+        state.nodes[n].machine.standing() == VoterStatus::Clean
     }
 
     pub(super) fn steps_of_memory(&self, state: &State, n: usize, steps: &mut Vec<(Step, State)>) {
@@ -77,7 +77,7 @@ impl Sync {
             for node in (0..self.nodes).filter(|&node| node != n) {
                 let mut after = state.clone();
                 let was = after.nodes[node].machine.standing();
-                if was == Standing::Provisional && self.readmit(&mut after, n, node) {
+                if was == VoterStatus::Provisional && self.readmit(&mut after, n, node) {
                     steps.push((Step::Readmits { leader: n, node }, after));
                 }
             }

@@ -8,7 +8,7 @@ use crate::control::election::Member;
 use crate::control::rejoin::{next_generation, survivors};
 use crate::mutants::Mutants;
 use crate::replica::quorum::{LeaderSide, Progress, commit_position, majority};
-use crate::replica::rejoin::{Answerable, Meeting, Verdict, judge};
+use crate::replica::rejoin::{LogComparison, PossiblyCommitted, Verdict, judge};
 use crate::types::{Commit, Generation, NodeId, Position};
 
 use crate::model::explore::Model;
@@ -47,7 +47,7 @@ struct Node {
     term: u8,
     log: Log,
     leads: bool,
-    answers_for: Answerable,
+    answers_for: PossiblyCommitted,
     /// Known as committed, on the disk.
     persisted: u8,
     /// It leads alone by its own say.
@@ -216,7 +216,7 @@ impl Histories {
         let side = LeaderSide {
             promised: position(node.log.length),
             term_opened: position(reign.opened),
-            followers: crate::link::Rung::Memory,
+            followers: crate::link::DurabilityLevel::Memory,
         };
         let number = if node.alone { 1 } else { voters.count_ones() as usize };
         let commit = commit_position(side, &others, number, node.answers_for.commit)?;
@@ -261,7 +261,7 @@ impl Histories {
         let node = &state.nodes[n];
         let reign = &state.generations[generation].reigns[term as usize];
         let name = state.generations[generation].name;
-        let meeting = Meeting {
+        let meeting = LogComparison {
             own: state.generations[node.generation].name,
             tail: position(node.log.length),
             theirs: name,

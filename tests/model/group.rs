@@ -8,11 +8,11 @@
 use std::collections::VecDeque;
 
 use crate::control::election::{
-    Election, ElectionSettings, Glance, Input, Member, Mutants, Output,
+    CoreStatus, Election, ElectionSettings, Input, Member, Mutants, Output,
 };
-use crate::control::message::{Envelope, Message, Standing};
+use crate::control::message::{Envelope, Message, VoterStatus};
 use crate::journal::state::node_state::{BootId, NodeState, StartDecision, StartInput};
-use crate::link::{ControlToCore, CoreToControl, Durability, Promise, Recency, Rung};
+use crate::link::{ControlToCore, CoreToControl, Durability, DurabilityLevel, HardState, Recency};
 use crate::replica::quorum::{LeaderSide, Progress, commit_position};
 use crate::types::{
     Commit, Durable, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Tail,
@@ -142,7 +142,7 @@ struct Node {
     orders: VecDeque<ControlToCore>,
     disk: NodeState,
     /// Being written.
-    writing: Option<Promise>,
+    writing: Option<HardState>,
     life: u64,
 }
 
@@ -226,15 +226,18 @@ impl Group {
             promised: disk.leadership,
             vote: disk.vote,
             standing: match (stateless, disk.provisional) {
-                (true, _) => Standing::Stateless,
-                (false, true) => Standing::Provisional,
-                (false, false) => Standing::Clean,
+                (true, _) => VoterStatus::Stateless,
+                (false, true) => VoterStatus::Provisional,
+                (false, false) => VoterStatus::Clean,
             },
             won_founding: disk.won_founding,
             left: disk.left,
             may_ack_memory: disk.may_ack_memory,
             incarnation: disk.incarnation,
-            durability: Durability { leader: Rung::Disk, follower: Rung::Memory },
+            durability: Durability {
+                leader: DurabilityLevel::Disk,
+                follower: DurabilityLevel::Memory,
+            },
             leader_timeout_ns: Nanos::SECOND,
             takeover: false,
             start_wait_ns: 0,
@@ -442,7 +445,7 @@ impl Group {
         let side = LeaderSide {
             promised: position(core.durable),
             term_opened: position(opened),
-            followers: Rung::Memory,
+            followers: DurabilityLevel::Memory,
         };
         let before = Commit(position(core.commit));
         let others = &core.others[..self.nodes];
@@ -514,7 +517,7 @@ impl Core {
 
 impl Node {
     /// What the shell writes, as the shell does it. A planted bug may want what the node state refuses: then it is forced.
-    fn write(&mut self, promise: Promise) {
+    fn write(&mut self, promise: HardState) {
         let durable = Durable(position(self.core.durable));
         let mut next = self.disk.clone();
         if next.keep(&promise, durable).is_err() {
@@ -560,7 +563,7 @@ impl State {
             durable: position(core.durable),
             promised: position(promised),
             provisional: core.provisional,
-            stateless: core.provisional && machine.standing() == Standing::Stateless,
+            stateless: core.provisional && machine.standing() == VoterStatus::Stateless,
             echo: Nanos(0),
         };
         let said = &mut self.terms[core.fence.term.0 as usize].statuses[node];
@@ -663,7 +666,7 @@ impl Group {
             self.status(state, 0, node, 0);
         }
         assert!(self.commit(state, 0), "the term's own entry is committed");
-        assert!(state.nodes.iter().all(|node| node.machine.standing() == Standing::Clean));
+        assert!(state.nodes.iter().all(|node| node.machine.standing() == VoterStatus::Clean));
         for node in &mut state.nodes {
             node.machine.plant(self.mutants);
         }
@@ -733,7 +736,7 @@ impl Group {
         if self.glances {
             try_step(Step::Glance { node }, &|s| {
                 let recency = s.nodes[node].core.recency();
-                self.feed(s, node, Input::Glance(Glance { heard: Nanos(0), recency }));
+                self.feed(s, node, Input::Glance(CoreStatus { heard: Nanos(0), recency }));
                 s.nodes[node].machine != own.machine
             });
         }

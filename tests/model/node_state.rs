@@ -3,7 +3,7 @@
 
 use crate::frame::Predecessor;
 use crate::journal::state::node_state::{BootId, CleanMark, NodeState, Refused, StartInput};
-use crate::link::Promise;
+use crate::link::HardState;
 use crate::mutants::Mutants;
 use crate::types::{
     Chain, Commit, Durable, Generation, GroupId, Incarnation, Leadership, NodeId, Position,
@@ -137,7 +137,7 @@ impl State {
     /// What control is about to act on.
     fn keep(&self, may_ack_memory: bool, readmitted: Option<Position>) -> Option<Self> {
         let leadership = leadership();
-        let promise = Promise {
+        let promise = HardState {
             leadership,
             vote: None,
             may_ack_memory,

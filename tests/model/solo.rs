@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
-use crate::link::Rung;
+use crate::link::DurabilityLevel;
 use crate::replica::alone;
 use crate::replica::quorum::{LeaderSide, Progress, commit_position, majority};
 use crate::types::{Commit, NodeId, Position};
@@ -197,7 +197,7 @@ impl Pair {
         let side = LeaderSide {
             promised: Position(u64::from(node.log.length)),
             term_opened: Position(u64::from(reign.opened)),
-            followers: Rung::Memory,
+            followers: DurabilityLevel::Memory,
         };
         let before = Commit(Position(u64::from(node.known)));
         let commit = commit_position(side, &others, voters.count_ones() as usize, before)?;

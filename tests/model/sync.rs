@@ -11,21 +11,22 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::control::election::{
-    Election, ElectionSettings, Glance, Input, Member, Mutants, Output,
+    CoreStatus, Election, ElectionSettings, Input, Member, Mutants, Output,
 };
 use crate::control::lane::{
-    Lane, LaneAnswer, LaneInput, LaneOutput, LaneRequest, MatchAnswer, RangeRequest,
+    CatchUpAnswer, CatchUpInput, CatchUpMachine, CatchUpOutput, CatchUpRequest, MatchAnswer,
+    RangeRequest,
 };
 use crate::control::membership::{Change, Held, Leader, Membership};
-use crate::control::message::{Envelope, Message, Standing};
+use crate::control::message::{Envelope, Message, VoterStatus};
 use crate::link::{
-    ControlToCore, CoreEvent, CoreToControl, Durability, LaneFact, LaneRefusal, LogChunk, Recency,
-    Rung,
+    ControlToCore, CoreEvent, CoreToControl, Durability, DurabilityLevel, LogChunk, Recency,
+    TransferNotice, TransferRefusal,
 };
 use crate::replica::matching;
 use crate::replica::quorum::{LeaderSide, Progress, commit_position};
-use crate::replica::rejoin::Answerable;
-use crate::replica::take_over::{Placed, Reply, TakeOver};
+use crate::replica::rejoin::PossiblyCommitted;
+use crate::replica::take_over::{LogTransfer, Placed, Reply};
 use crate::types::{Commit, Durable, Incarnation, Leadership, Nanos, NodeId, Position};
 
 use crate::model::explore::{Model, Part};
@@ -213,12 +214,15 @@ impl Sync {
             members: self.founded().seen_by(NodeId(n as u16)),
             promised: leadership(0),
             vote: None,
-            standing: Standing::Clean,
+            standing: VoterStatus::Clean,
             won_founding: false,
             left: false,
             may_ack_memory: true,
             incarnation: Incarnation(0),
-            durability: Durability { leader: Rung::Memory, follower: Rung::Memory },
+            durability: Durability {
+                leader: DurabilityLevel::Memory,
+                follower: DurabilityLevel::Memory,
+            },
             leader_timeout_ns: TIMEOUT_NS,
             takeover: false,
             start_wait_ns: 0,
@@ -327,7 +331,7 @@ impl Sync {
         let mut mail = Mail::new();
         for node in 0..self.nodes {
             Self::learn_list(&mut state.nodes[node], NOW);
-            let glance = Glance { heard: Nanos(0), recency: recency(&state.nodes[node].log) };
+            let glance = CoreStatus { heard: Nanos(0), recency: recency(&state.nodes[node].log) };
             self.feed(state, node, NOW, Input::Glance(glance), &mut mail);
         }
         mail.clear();
@@ -372,25 +376,25 @@ impl Sync {
         let source = state.nodes[from.0 as usize].clone();
         let asker = NodeId(n as u16);
         let nodes = (0..self.nodes).map(|node| NodeId(node as u16));
-        let (mut lane, mut core) = (Lane::new(0, asker, nodes), None);
+        let (mut lane, mut core) = (CatchUpMachine::new(0, asker, nodes), None);
         let mut left = pieces;
-        let mut inputs = VecDeque::from([LaneInput::Pull { from, recency: goal }]);
+        let mut inputs = VecDeque::from([CatchUpInput::Pull { from, recency: goal }]);
         let mut whole = false;
         while let Some(input) = inputs.pop_front() {
             lane.handle(NOW, input);
             while let Some(output) = lane.poll() {
                 match output {
-                    LaneOutput::ToCore(order) => {
+                    CatchUpOutput::ToCore(order) => {
                         inputs.extend(Self::core_takes(state, n, &mut core, order));
                     }
-                    LaneOutput::Ask(_, _) if source.dead => {}
-                    LaneOutput::Ask(_, LaneRequest::Match(question)) => {
+                    CatchUpOutput::Ask(_, _) if source.dead => {}
+                    CatchUpOutput::Ask(_, CatchUpRequest::Match(question)) => {
                         let reply = matching::reply(&source.log, &question);
                         let (number, end) = (question.number, source.log.tail().position);
-                        let answer = LaneAnswer::Match(MatchAnswer { number, reply, end });
-                        inputs.push_back(LaneInput::Answered { from, answer });
+                        let answer = CatchUpAnswer::Match(MatchAnswer { number, reply, end });
+                        inputs.push_back(CatchUpInput::Answered { from, answer });
                     }
-                    LaneOutput::Ask(_, LaneRequest::Range(request)) => {
+                    CatchUpOutput::Ask(_, CatchUpRequest::Range(request)) => {
                         let RangeRequest { number, from: at, to, .. } = request;
                         let end = source.log.tail().position;
                         let to = to.min(at.plus(FRAME)).min(end);
@@ -400,13 +404,13 @@ impl Sync {
                             let bytes: Arc<[u8]> = chunk.bytes.into();
                             let committed = Commit(source.commit);
                             let answer =
-                                LaneAnswer::Bytes { number, from: at, end, committed, bytes };
-                            inputs.push_back(LaneInput::Answered { from, answer });
+                                CatchUpAnswer::Bytes { number, from: at, end, committed, bytes };
+                            inputs.push_back(CatchUpInput::Answered { from, answer });
                         }
                     }
-                    LaneOutput::Chunk(chunk) => {
+                    CatchUpOutput::Chunk(chunk) => {
                         let node = &mut *state.nodes[n];
-                        let taking: &mut TakeOver = core.as_mut().unwrap();
+                        let taking: &mut LogTransfer = core.as_mut().unwrap();
                         let LogChunk { number, from, bytes, committed } = chunk;
                         let before = entries(&node.log);
                         let Placed { verification, received } =
@@ -414,20 +418,20 @@ impl Sync {
                         let tail = node.log.tail().position;
                         self.relist(node, before);
                         // The source has another log by now, perhaps: its newer frames are not taken.
-                        inputs.push_back(LaneInput::Core(if verification.bad.is_some() {
-                            LaneFact::Refuses { number, why: LaneRefusal::Log }
+                        inputs.push_back(CatchUpInput::Core(if verification.bad.is_some() {
+                            TransferNotice::Refuses { number, why: TransferRefusal::Log }
                         } else {
                             node.commit = node.commit.max(committed.0.min(tail));
-                            LaneFact::Stands { number, tail, received }
+                            TransferNotice::Stands { number, tail, received }
                         }));
                     }
-                    LaneOutput::Ended(ended) => whole = ended,
-                    LaneOutput::Event(_) => {}
-                    LaneOutput::Answer(..) => unreachable!("node {asker} asks only"),
-                    LaneOutput::Ask(_, LaneRequest::Snapshot(_))
-                    | LaneOutput::Resume(_)
-                    | LaneOutput::Discard
-                    | LaneOutput::Install(_) => unreachable!("no log begins later"),
+                    CatchUpOutput::Ended(ended) => whole = ended,
+                    CatchUpOutput::Event(_) => {}
+                    CatchUpOutput::Answer(..) => unreachable!("node {asker} asks only"),
+                    CatchUpOutput::Ask(_, CatchUpRequest::Snapshot(_))
+                    | CatchUpOutput::Resume(_)
+                    | CatchUpOutput::Discard
+                    | CatchUpOutput::Install(_) => unreachable!("no log begins later"),
                 }
             }
         }
@@ -440,20 +444,20 @@ impl Sync {
     fn core_takes(
         state: &mut State,
         n: usize,
-        core: &mut Option<TakeOver>,
+        core: &mut Option<LogTransfer>,
         order: ControlToCore,
-    ) -> Option<LaneInput> {
+    ) -> Option<CatchUpInput> {
         let node = &mut *state.nodes[n];
         let fact = match order {
             ControlToCore::TakeOver { number, last, purpose } => {
-                match TakeOver::begin(&node.log, node.fence, number, last, purpose) {
-                    Ok(begun) => LaneFact::Asks(core.insert(begun).question(&node.log)?),
-                    Err(why) => LaneFact::Refuses { number, why },
+                match LogTransfer::begin(&node.log, node.fence, number, last, purpose) {
+                    Ok(begun) => TransferNotice::Asks(core.insert(begun).question(&node.log)?),
+                    Err(why) => TransferNotice::Refuses { number, why },
                 }
             }
             ControlToCore::MatchReply { number, reply, end } => {
                 let taking = core.as_mut()?;
-                let own = Answerable::sure(Commit(node.commit));
+                let own = PossiblyCommitted::sure(Commit(node.commit));
                 let step = taking.on_reply(&node.log, own, number, reply, end);
                 if let Reply::Cut(at) = step {
                     node.log.cut(at).unwrap();
@@ -463,18 +467,18 @@ impl Sync {
                 let tail = node.log.tail().position;
                 match step {
                     Reply::Ignored => return None,
-                    Reply::AskAgain(question) => LaneFact::Asks(question),
+                    Reply::AskAgain(question) => TransferNotice::Asks(question),
                     Reply::Cut(_) | Reply::Take => {
-                        LaneFact::Stands { number, tail, received: tail }
+                        TransferNotice::Stands { number, tail, received: tail }
                     }
                     Reply::Refuse | Reply::Diverged { .. } | Reply::Keeps { .. } => {
-                        LaneFact::Refuses { number, why: LaneRefusal::Log }
+                        TransferNotice::Refuses { number, why: TransferRefusal::Log }
                     }
                 }
             }
             _ => return None,
         };
-        Some(LaneInput::Core(fact))
+        Some(CatchUpInput::Core(fact))
     }
 
     fn loses_quorum(&self, state: &mut State, n: usize) {
@@ -509,7 +513,7 @@ impl Sync {
         let side = LeaderSide {
             promised: node.log.tail().position,
             term_opened: node.leads?,
-            followers: Rung::Memory,
+            followers: DurabilityLevel::Memory,
         };
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != n)
@@ -689,7 +693,7 @@ impl Sync {
         let other = NodeId(j as u16);
         let voter = node.lists.is_voter(other);
         let change = if voter { Change::Demote(other) } else { Change::Promote(other, 1) };
-        let provisional = state.nodes[j].machine.standing() == Standing::Provisional;
+        let provisional = state.nodes[j].machine.standing() == VoterStatus::Provisional;
         let held = Held { provisional, promised: state.reigns[term].said[j] };
         let members = node.lists.changed(leader, change, held).ok()?;
         let voters = members.iter().filter(|m| m.voter).fold(0u32, |set, m| set | 1 << m.node.0);

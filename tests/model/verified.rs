@@ -9,7 +9,7 @@ use crate::mutants::Mutants;
 use crate::replica::entering::{Arrived, Entering, Step as Entered};
 use crate::replica::matching;
 use crate::replica::quorum::{LeaderSide, Progress, commit_position};
-use crate::replica::rejoin::Answerable;
+use crate::replica::rejoin::PossiblyCommitted;
 use crate::stream::transport::datagram::MatchAnswer;
 use crate::stream::{Receiver, ReceiverSettings};
 use crate::types::{Commit, Nanos, Position, Term};
@@ -151,7 +151,7 @@ impl Verified {
         let node = &mut *state.nodes[i];
         let Role::Follows(mut entering) = node.role else { return false };
         let (theirs, next) = (leadership(node.term).generation, node.requests + 1);
-        let own = (theirs, Answerable::sure(Commit(node.commit)));
+        let own = (theirs, PossiblyCommitted::sure(Commit(node.commit)));
         let step = entering.on_answer(&node.log, own, answer, next, self.mutants);
         match step {
             Entered::Ignored | Entered::Nonsense => return false,
@@ -205,7 +205,7 @@ impl Verified {
         let side = LeaderSide {
             promised: node.log.tail().position,
             term_opened: opened,
-            followers: crate::link::Rung::Memory,
+            followers: crate::link::DurabilityLevel::Memory,
         };
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != i)

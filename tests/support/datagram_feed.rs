@@ -9,14 +9,14 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use quorate::client::{Client, ClientSettings, Demand, Reader};
+use quorate::client::{Client, ClientSettings, ReadConsistency, Reader};
 use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
 use quorate::stream::transport::datagram::{
-    DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader,
+    ChannelHeader, DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE,
     WelcomeBody, parse,
 };
 use quorate::stream::transport::network::{Destination, Network};
-use quorate::stream::{LanesSettings, NodeLanes};
+use quorate::stream::{ChannelTable, ChannelTableSettings};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -62,8 +62,9 @@ impl Network for Tap {
 
 /// Feeds all records of `input`.
 pub(crate) fn feed(input: &[u8]) {
-    let settings = LanesSettings { lanes: 2, pool_bytes: 8 << 20, ..LanesSettings::default() };
-    let mut lanes = NodeLanes::new(&settings);
+    let settings =
+        ChannelTableSettings { lanes: 2, pool_bytes: 8 << 20, ..ChannelTableSettings::default() };
+    let mut lanes = ChannelTable::new(&settings);
     lanes.open(Nanos(1), SessionId(SESSION), NODE_EPOCH, peer()).expect("room");
     let tap = Tap::default();
     let (sent, incoming) = (tap.sent.clone(), tap.next.clone());
@@ -84,7 +85,7 @@ pub(crate) fn feed(input: &[u8]) {
         *incoming.borrow_mut() = Some((from, dress(bytes, *mode, client_epoch)));
         client.poll(now, |answer| assert!(answer.reply.len() <= 1 << 20));
         assert!(client.unanswered() <= 256);
-        let number = reader.ask(now, peer(), bytes, Demand::default()).unwrap_or(1);
+        let number = reader.ask(now, peer(), bytes, ReadConsistency::default()).unwrap_or(1);
         *answers.borrow_mut() = Some((from, dress_answer(bytes, *mode, number)));
         reader.poll(now, |reading| assert!(reading.reply.len() <= 1 << 16));
     }
@@ -130,8 +131,8 @@ fn dress(bytes: &[u8], mode: u8, epoch: u64) -> Vec<u8> {
         bytes[8..16].copy_from_slice(&GROUP.0.to_le_bytes());
         if mode & 2 != 0 {
             bytes[4] |= FLAG_LANE;
-            let lane = LaneHeader { session: SESSION.into(), epoch: epoch.into() };
-            let end = bytes.len().min(64 + size_of::<LaneHeader>());
+            let lane = ChannelHeader { session: SESSION.into(), epoch: epoch.into() };
+            let end = bytes.len().min(64 + size_of::<ChannelHeader>());
             let room = end - 64;
             bytes[64..end].copy_from_slice(&lane.as_bytes()[..room]);
         }
@@ -152,7 +153,7 @@ fn dress_answer(bytes: &[u8], mode: u8, number: u64) -> Vec<u8> {
     bytes
 }
 
-fn feed_node(lanes: &mut NodeLanes, now: Nanos, from: SocketAddr, bytes: &[u8]) {
+fn feed_node(lanes: &mut ChannelTable, now: Nanos, from: SocketAddr, bytes: &[u8]) {
     if let Ok((header, kind, body)) = parse(bytes, GROUP) {
         // What a lane is not told, its lanes must refuse by themselves.
         let _ = lanes.on_datagram(now, from, header, kind, body);

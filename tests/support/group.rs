@@ -16,8 +16,8 @@ use quorate::frame::Kind;
 use quorate::frame::payload::CommandPrefix;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
-use quorate::runtime::config::{Layers, Settings};
-use quorate::runtime::{ConnectOptions, HostClient, ask, state_limits};
+use quorate::runtime::config::{ConfigBuilder, Settings};
+use quorate::runtime::{ConnectOptions, UdpClient, ask, state_limits};
 use quorate::service::{BuiltIn, Service};
 use quorate::session::State;
 use quorate::types::{ClientSequence, Nanos, Sequence, SessionId};
@@ -203,7 +203,7 @@ impl Group {
         let node = |name: &&str| {
             let file = folder.path().join(name);
             Node {
-                settings: Layers::new().file(&file).check().unwrap(),
+                settings: ConfigBuilder::new().file(&file).check().unwrap(),
                 file,
                 process: Process::default(),
             }
@@ -223,7 +223,7 @@ impl Group {
             let text = text.replacen("[node]\n", &format!("[node]\nhot_dir = {own:?}\n"), 1);
             fs::write(&file, text).unwrap();
         }
-        let settings = Layers::new().file(&file).check().unwrap();
+        let settings = ConfigBuilder::new().file(&file).check().unwrap();
         if settings.keys.certificate.as_ref().is_some_and(|path| !path.exists()) {
             let authority = file.with_file_name("authority.pem");
             let mut cert = quorate();
@@ -645,7 +645,7 @@ pub(crate) struct Done {
 
 /// A client that keeps what became of everything it asked.
 pub(crate) struct Caller {
-    pub(crate) host: HostClient,
+    pub(crate) host: UdpClient,
     pub(crate) done: BTreeMap<ClientSequence, Done>,
     session: Option<SessionId>,
 }
@@ -658,7 +658,7 @@ impl Caller {
     }
     /// Connects over UDP, as a client on another host would.
     pub(crate) fn with(options: ConnectOptions) -> Self {
-        let mut host = HostClient::new(options).unwrap();
+        let mut host = UdpClient::new(options).unwrap();
         host.set_shared_memory(false);
         host.connect(PATIENCE.as_nanos() as u64).unwrap();
         let session = host.client.session();

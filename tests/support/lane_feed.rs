@@ -5,7 +5,8 @@
 //! with the checksum of its bytes.
 
 use quorate::control::lane::wire::{
-    CatchUpHeader, LANE_HEADER_BYTES, LANE_MAGIC, LANE_VERSION, LaneEnd, LaneNodes, decode, encode,
+    CatchUpHeader, CatchUpNodes, LANE_HEADER_BYTES, LANE_MAGIC, LANE_VERSION, ReadingEnd, decode,
+    encode,
 };
 use quorate::frame::crc::crc32c;
 use quorate::types::{Generation, GroupId, NodeId};
@@ -14,14 +15,14 @@ use zerocopy::{FromBytes, IntoBytes};
 
 const GENERATION: Generation = Generation { counter: 1, random: 7 };
 
-fn nodes(own: u16) -> LaneNodes {
-    LaneNodes { group: GroupId(7), own: NodeId(own), generation: GENERATION }
+fn nodes(own: u16) -> CatchUpNodes {
+    CatchUpNodes { group: GroupId(7), own: NodeId(own), generation: GENERATION }
 }
 
 /// Returns how many frames were taken.
 pub(crate) fn feed(input: &[u8]) -> usize {
     let Some((mode, bytes)) = input.split_first() else { return 0 };
-    let end = if mode & 1 == 0 { LaneEnd::Source } else { LaneEnd::Asker };
+    let end = if mode & 1 == 0 { ReadingEnd::Source } else { ReadingEnd::Asker };
     let mut stream = bytes.to_vec();
     if mode & 2 != 0 {
         let_in(&mut stream);

@@ -15,11 +15,11 @@ use quorate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKin
 use quorate::stream::channel::redirect::RedirectText;
 use quorate::stream::prng::split_mix;
 use quorate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, RefuseBody, RefuseReason,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, RefuseBody, RefuseReason,
     WelcomeBody, parse,
 };
 use quorate::stream::transport::network::{Destination, Network};
-use quorate::stream::{LaneError, LaneIndex, LanesSettings, NodeLanes};
+use quorate::stream::{ChannelError, ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, NodeId, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -129,11 +129,11 @@ impl Table {
 
 pub(crate) struct Host {
     pub(crate) address: SocketAddr,
-    pub(crate) lanes: NodeLanes,
+    pub(crate) lanes: ChannelTable,
     pub(crate) alive: bool,
     network: MemoryNetwork,
     wire: Rc<RefCell<Wire>>,
-    pub(crate) errors: Vec<LaneError>,
+    pub(crate) errors: Vec<ChannelError>,
     /// Commands to be turned away with back-pressure before one is taken.
     pub(crate) turn_away: u32,
 }
@@ -192,12 +192,12 @@ fn network(wire: &Rc<RefCell<Wire>>) -> MemoryNetwork {
 }
 
 impl World {
-    pub(crate) fn new(hosts: usize, lanes: &LanesSettings, link: Link, seed: u64) -> Self {
+    pub(crate) fn new(hosts: usize, lanes: &ChannelTableSettings, link: Link, seed: u64) -> Self {
         let host = |index| {
             let wire = Rc::default();
             Host {
                 address: host_address(index),
-                lanes: NodeLanes::new(lanes),
+                lanes: ChannelTable::new(lanes),
                 alive: true,
                 network: network(&wire),
                 wire,
@@ -351,7 +351,7 @@ impl World {
             let Ok((received, kind, body)) = parse(&bytes, GROUP) else { continue };
             let to = Destination::Address(from);
             if received.flags & FLAG_LANE != 0 {
-                let lane = &body[..size_of::<LaneHeader>().min(body.len())];
+                let lane = &body[..size_of::<ChannelHeader>().min(body.len())];
                 if !leads {
                     let mut header = header(DatagramKind::Redirect);
                     header.flags = FLAG_LANE;
@@ -359,7 +359,7 @@ impl World {
                     host.network.send(to, &header, lane, text.as_bytes());
                 } else if let Err(error) = host.lanes.on_datagram(now, from, received, kind, body) {
                     host.errors.push(error);
-                    if matches!(error, LaneError::UnknownSession { .. }) {
+                    if matches!(error, ChannelError::UnknownSession { .. }) {
                         let mut header = header(DatagramKind::Refuse);
                         header.flags = FLAG_LANE;
                         let refuse = refuse(0, RefuseReason::UnknownSession);
@@ -414,7 +414,7 @@ impl World {
 }
 
 /// Takes the message at the front of a lane; false if there is no room for its answer.
-fn take(host: &mut Host, table: &mut Table, now: Nanos, lane: LaneIndex) -> bool {
+fn take(host: &mut Host, table: &mut Table, now: Nanos, lane: ChannelIndex) -> bool {
     let id = host.lanes.end(lane).session().0;
     let message = host.lanes.message(lane).expect("clients keep the protocol");
     let message = message.expect("a ready lane has a message");

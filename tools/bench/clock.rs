@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate::cli::failure::Failure;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
@@ -44,10 +44,10 @@ pub(crate) fn run(args: &ClockArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     let (first, others) = cpus.split_first().expect("a process that runs has a CPU");
     pin_thread(*first).map_err(Failure::failed)?;
     let costs = [
-        ("monotonic", cost(|| _ = black_box(HostClock.now()))),
+        ("monotonic", cost(|| _ = black_box(SystemClock.now()))),
         ("wall", cost(|| _ = black_box(SystemTime::now()))),
     ];
-    let step_ns = smallest_step_ns(|| HostClock.now().0);
+    let step_ns = smallest_step_ns(|| SystemClock.now().0);
     let compare = || others.iter().map(|cpu| Agreement::with(*cpu)).collect::<Vec<_>>();
     let before = compare();
     let begin = Instant::now();
@@ -142,7 +142,7 @@ impl Agreement {
         let mut agreement = Self::NONE;
         exchange(
             Some(cpu),
-            || HostClock.now().0,
+            || SystemClock.now().0,
             |sent_ns, there_ns, back_ns| {
                 agreement.saw(sent_ns, there_ns, back_ns);
             },

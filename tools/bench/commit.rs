@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use quorate::cli::failure::Failure;
 use quorate::client::{Answer, Client, ClientSettings, ClientState, Outcome, Refusal, Request};
 use quorate::environment::LiveNetwork;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::runtime::ConnectOptions;
-use quorate::runtime::config::{Layers, Settings};
+use quorate::runtime::config::{ConfigBuilder, Settings};
 use quorate::types::Nanos;
 
 use crate::foreign_traffic::ForeignTraffic;
@@ -84,7 +84,7 @@ impl Subject for Commit {
 
     fn begin(&mut self) -> Result<(), Failure> {
         let group = Group::start(&self.settings)?;
-        let settings = Layers::new().file(&group.config()).check();
+        let settings = ConfigBuilder::new().file(&group.config()).check();
         let settings = settings.map_err(|errors| failed(errors.to_string()))?;
         let mut client = connect(&settings, UNANSWERED_MAX)?;
         LiveNetwork::set_shared_memory(client.network_mut(), self.shared_memory);
@@ -129,10 +129,10 @@ impl Subject for Commit {
         let Round { client, calls, offset, .. } = round;
         let offset = offset.unwrap_or_default();
         let mut wrong = None;
-        let now = HostClock.now();
+        let now = SystemClock.now();
         calls.sent(now);
         client.flush(now);
-        let worked = client.poll(HostClock.now(), |answer| match number(&answer) {
+        let worked = client.poll(SystemClock.now(), |answer| match number(&answer) {
             Some(sequence) if answer.reply == self.payload => {
                 answered(sequence.wrapping_sub(offset));
                 calls.answered(sequence, answer.sequence);
@@ -179,7 +179,7 @@ impl Round {
         let end = Instant::now() + OPEN_TIMEOUT;
         let mut check = Instant::now();
         while self.client.state() != ClientState::Open {
-            if self.client.poll(HostClock.now(), |_| ()) == 0 {
+            if self.client.poll(SystemClock.now(), |_| ()) == 0 {
                 std::thread::sleep(Duration::from_micros(200));
             }
             let now = Instant::now();
@@ -219,7 +219,7 @@ pub(crate) fn connect(
     let guard = ConnectOptions::of(settings, "quorate-bench").guard();
     network.set_guard(guard.map_err(|error| failed(error.to_string()))?);
     // All clients are created on this thread, so the current time gives each a different seed.
-    let mut client = ClientSettings::new(settings.group.id, addresses, HostClock.now().0);
+    let mut client = ClientSettings::new(settings.group.id, addresses, SystemClock.now().0);
     client.in_flight_max = in_flight;
     "quorate-bench".clone_into(&mut client.name);
     Client::new(client, network).map_err(|error| failed(error.to_string()))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate::cli::failure::Failure;
 use quorate::client::{Answer, Outcome, Refusal};
 use quorate::frame::levels::GATEWAY_LEVEL;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::limits::SESSION_IN_FLIGHT_MAX;
 use quorate::runtime::ask_value;
@@ -81,7 +81,7 @@ impl Crowd {
         load: Workload,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
-        let until = HostClock.now().plus(PATIENCE_NS);
+        let until = SystemClock.now().plus(PATIENCE_NS);
         while !has_final_level(node) {
             keep_waiting(until, stop, || "the cluster did not reach its feature level".to_owned())?;
             thread::sleep(Duration::from_millis(5));
@@ -96,10 +96,10 @@ impl Crowd {
 
     /// Sends for `ns` nanoseconds, or until the first reply if that is later. Returns the latencies of all replies.
     pub(crate) fn send_for(&mut self, ns: u64, stop: &AtomicBool) -> Result<Distribution, Failure> {
-        let (mut times, until) = (Distribution::new(), HostClock.now().plus(ns));
+        let (mut times, until) = (Distribution::new(), SystemClock.now().plus(ns));
         let end =
             |times: &Distribution| until.plus(if times.count() == 0 { OVERTIME_NS } else { 0 });
-        while HostClock.now() < end(&times) && !stop.load(Ordering::Relaxed) {
+        while SystemClock.now() < end(&times) && !stop.load(Ordering::Relaxed) {
             if self.sessions.turn(&self.command, &mut times)? == 0 {
                 thread::yield_now();
             }
@@ -109,7 +109,7 @@ impl Crowd {
 
     /// Waits for the commands in flight, so that they do not disturb the next measurement.
     pub(crate) fn drain(mut self, stop: &AtomicBool) -> Result<(), Failure> {
-        let until = HostClock.now().plus(PATIENCE_NS);
+        let until = SystemClock.now().plus(PATIENCE_NS);
         while !self.sessions.wind_down() {
             keep_waiting(until, stop, || "the last replies are missing".to_owned())?;
             self.send_for(Nanos::MILLISECOND, stop)?;
@@ -139,7 +139,7 @@ fn keep_waiting(
     if stop.load(Ordering::Relaxed) {
         return Err(Failure::interrupted());
     }
-    if HostClock.now() < until { Ok(()) } else { Err(failed(why())) }
+    if SystemClock.now() < until { Ok(()) } else { Err(failed(why())) }
 }
 
 fn datagrams(network: &UdpNetwork) -> u64 {

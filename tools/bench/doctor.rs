@@ -1,7 +1,7 @@
 //! `doctor`: checks whether this host is tuned for low latency, and suggests fixes.
 
 use quorate::runtime::doctor::Verdict;
-use quorate::runtime::doctor::host::{Facts, HostCheck, check_host};
+use quorate::runtime::doctor::host::{HostCheck, HostInfo, check_host};
 use serde_json::{Value, json};
 
 use crate::environment::Environment;
@@ -19,7 +19,7 @@ pub(crate) struct DoctorArgs {
 
 /// Runs the subcommand. Returns whether the host has no finding.
 pub(crate) fn run(args: &DoctorArgs) -> bool {
-    let checks = check_host(&Facts::watch());
+    let checks = check_host(&HostInfo::watch());
     println!("quorate-bench doctor: {}", Environment::read().to_text());
     for check in &checks {
         print!("{}", to_text(check));

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate::cli::failure::Failure;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::runtime::ask;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
@@ -135,7 +135,7 @@ impl<'a> FaultInjector<'a> {
         self.wait_for_client()?; // the client may still be connecting
         self.let_pass(REST)?;
         self.marks.clear();
-        let (begin, clock) = (SystemTime::now(), HostClock.now());
+        let (begin, clock) = (SystemTime::now(), SystemClock.now());
         self.watch.set_fault_active(true);
         self.inject(kind, leader)?;
         self.wait_for("the cluster to recover", &[], is_whole)?;
@@ -146,7 +146,7 @@ impl<'a> FaultInjector<'a> {
         let silence = self.watch.silence();
         Ok(InjectedFault {
             kind,
-            when: When { begin, lasted: Duration::from_nanos(after(HostClock.now())) },
+            when: When { begin, lasted: Duration::from_nanos(after(SystemClock.now())) },
             outage_ns: silence[1].since(silence[0]),
             silence_ns: silence.map(after),
             marks: self.marks.iter().map(|(what, at)| (*what, after(*at))).collect(),
@@ -237,7 +237,7 @@ impl<'a> FaultInjector<'a> {
 
     /// Records an event at the current time.
     fn mark(&mut self, what: &'static str) {
-        self.marks.push((what, HostClock.now()));
+        self.marks.push((what, SystemClock.now()));
     }
 
     fn hosts(&self) -> Result<&Hosts, Failure> {
@@ -262,7 +262,7 @@ impl<'a> FaultInjector<'a> {
 
     /// Waits for the reply to a command whose intended send time is now or later.
     fn wait_for_client(&self) -> Result<(), Failure> {
-        let (now_ns, deadline) = (HostClock.now().0, Instant::now() + PATIENCE);
+        let (now_ns, deadline) = (SystemClock.now().0, Instant::now() + PATIENCE);
         while self.watch.answered_ns() < now_ns {
             self.let_pass(ASK_EVERY)?;
             if Instant::now() > deadline {

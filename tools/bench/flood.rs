@@ -6,7 +6,7 @@ use std::thread;
 
 use quorate::cli::failure::Failure;
 use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame, crc, span};
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::process::cpu::pin_thread;
 use quorate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use quorate::types::{Term, Timestamp};
@@ -131,9 +131,9 @@ impl Flood {
     fn send(&self, mut end: End, plan: &Plan, stop: &AtomicBool) -> Option<f64> {
         let payload = vec![7; self.length as usize - FRAME_HEADER_BYTES];
         let (mut batch, mut tail) = (self.batch(), Predecessor::default());
-        let (warm, mut counts_from) = (HostClock.now().plus(plan.warm_up_ns), None);
+        let (warm, mut counts_from) = (SystemClock.now().plus(plan.warm_up_ns), None);
         loop {
-            let (now, judged) = (HostClock.now(), self.judged.load(Ordering::Relaxed));
+            let (now, judged) = (SystemClock.now(), self.judged.load(Ordering::Relaxed));
             let is_over = counts_from.is_some_and(|(from, _)| now.since(from) >= plan.measure_ns);
             if is_over || stop.load(Ordering::Relaxed) {
                 let (from, before) = counts_from?;
@@ -157,14 +157,14 @@ impl Flood {
             } else {
                 pause(self.wait);
             }
-            end.send(HostClock.now());
+            end.send(SystemClock.now());
         }
     }
 
     fn judge(&self, mut end: End) -> Result<(), Failure> {
         let (mut batch, mut tail) = (self.batch(), Predecessor::default());
         while !self.over.load(Ordering::Acquire) {
-            let came = end.receive(HostClock.now());
+            let came = end.receive(SystemClock.now());
             while end.take(batch.len(), &mut batch) {
                 for frame in batch.chunks_exact(self.span) {
                     let header =
@@ -175,7 +175,7 @@ impl Flood {
                 }
                 self.judged.store(tail.sequence.0, Ordering::Relaxed);
             }
-            end.send(HostClock.now());
+            end.send(SystemClock.now());
             if came == 0 {
                 pause(self.wait);
             }

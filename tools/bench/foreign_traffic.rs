@@ -11,7 +11,7 @@ use quorate::cli::failure::Failure;
 use quorate::control::constants::GroupConstants;
 use quorate::control::message::{Envelope, Message};
 use quorate::runtime::config::Settings;
-use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::authenticator::Authenticator;
 use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{GroupId, Leadership, NodeId};
@@ -78,11 +78,11 @@ fn datagrams(settings: &Settings) -> Vec<(SocketAddr, Vec<u8>)> {
 }
 
 /// An authenticator whose key has the right id but a wrong secret.
-fn guard(group: GroupId) -> Guard {
+fn guard(group: GroupId) -> Authenticator {
     let mut keys = Keyring::default();
     let added = keys.add(Key::new(KeyKind::Group, 1, [7; SECRET_BYTES]));
     assert!(added.is_ok(), "it is the first");
-    Guard::new(group, Some(keys), 0, None)
+    Authenticator::new(group, Some(keys), 0, None)
 }
 
 fn data(group: GroupId, from: NodeId) -> Vec<u8> {

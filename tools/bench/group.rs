@@ -12,7 +12,7 @@ use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
 use quorate::io::memory::shared_page::SharedReader;
 use quorate::io::process::{die_with_parent, run_on};
 use quorate::link::EntryStages;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 
 use crate::floor::Cpus;
 use crate::hosts::Hosts;
@@ -108,8 +108,8 @@ impl Group {
     }
 
     /// A node's file, and its values of [`GroupSettings::each`].
-    pub(crate) fn layers_of(&self, number: usize) -> Layers {
-        let file = Layers::new().file(&self.config_of(number));
+    pub(crate) fn layers_of(&self, number: usize) -> ConfigBuilder {
+        let file = ConfigBuilder::new().file(&self.config_of(number));
         self.settings
             .each
             .iter()

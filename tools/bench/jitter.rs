@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::cli::failure::Failure;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
@@ -88,9 +88,9 @@ pub(crate) fn run(args: &JitterArgs, stop: &AtomicBool) -> Result<bool, Failure>
 /// Reads the clock in a loop on `cpu` for `time`.
 fn watch(cpu: usize, time: Duration, stop: &AtomicBool) -> Result<Gaps, Failure> {
     pin_thread(cpu).map_err(Failure::failed)?;
-    let mut gaps = Gaps::new(HostClock.now().0);
+    let mut gaps = Gaps::new(SystemClock.now().0);
     while gaps.watched_ns() < time.as_nanos() as u64 && !stop.load(Ordering::Relaxed) {
-        (0..READINGS).for_each(|_| gaps.saw(HostClock.now().0));
+        (0..READINGS).for_each(|_| gaps.saw(SystemClock.now().0));
     }
     Ok(gaps)
 }

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
 use quorate::cli::failure::Failure;
-use quorate::io::memory::hot_tier::{HostHotTier, HotTierError, HotTierSettings, MEMORY_DIRECTORY};
+use quorate::io::memory::hot_tier::{
+    HotTierError, HotTierSettings, MEMORY_DIRECTORY, MappedHotTier,
+};
 use quorate::io::process::cpu::{allowed_cpus, pin_thread};
 use quorate::limits::SEGMENT_BYTES_DEFAULT;
 use serde_json::{Map, Value, json};
@@ -114,14 +116,14 @@ fn folder(args: &JournalArgs) -> PathBuf {
     }
 }
 
-fn open_tier(dir: &Path) -> Result<HostHotTier, Failure> {
+fn open_tier(dir: &Path) -> Result<MappedHotTier, Failure> {
     let settings = HotTierSettings {
         data_directory: dir.to_owned(),
         directory: Some(dir.join("hot")),
         segment_bytes: SEGMENT_BYTES_DEFAULT,
         segments_min: SEGMENTS as u64,
     };
-    let opened = HostHotTier::open(&settings).map_err(|error| match error {
+    let opened = MappedHotTier::open(&settings).map_err(|error| match error {
         HotTierError::Host { error, .. } => Failure::during("opening the segment directory", error),
         other => Failure::usage(other),
     })?;

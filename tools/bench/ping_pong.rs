@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use quorate::cli::failure::Failure;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::process::cpu::pin_thread;
 use serde_json::{Map, Value, json};
 
@@ -323,8 +323,8 @@ impl Subject for Stream {
 
     fn poll(&mut self, answered: &mut dyn FnMut(u64)) -> Result<usize, Failure> {
         let round = self.round.as_mut().expect("between begin and end");
-        round.near.send(HostClock.now());
-        let worked = round.near.receive(HostClock.now());
+        round.near.send(SystemClock.now());
+        let worked = round.near.receive(SystemClock.now());
         while round.near.take(self.bytes.len(), &mut self.bytes) {
             let number = self.bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
             answered(number);
@@ -355,8 +355,8 @@ fn send_back(mut end: End, over: &AtomicBool, wait: Waiting, cpu: Option<usize>)
     }
     let mut scratch = vec![0; BACK_BYTES];
     while !over.load(Ordering::Acquire) {
-        let worked = end.receive(HostClock.now()) + end.send_back(&mut scratch);
-        end.send(HostClock.now());
+        let worked = end.receive(SystemClock.now()) + end.send_back(&mut scratch);
+        end.send(SystemClock.now());
         if worked == 0 {
             pause(wait);
         }

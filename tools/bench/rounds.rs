@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use quorate::cli::failure::Failure;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 
 use crate::distribution::{Distribution, PERCENTILES, Unit, ratio};
 use crate::hiccups::Hiccups;
@@ -96,7 +96,7 @@ fn turn(
     subject.begin()?;
     let hiccups = Hiccups::watch(cpus);
     let (begin, clock) = (SystemTime::now(), Clock::start());
-    let warm = HostClock.now().plus(plan.warm_up_ns);
+    let warm = SystemClock.now().plus(plan.warm_up_ns);
     let outcome = drive(subject, plan.load(clock.now_ns()), clock, stop)?;
     let when = When {
         begin: begin + Duration::from_nanos(plan.warm_up_ns),

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::process::cpu::pin_thread;
 
 use crate::distribution::Distribution;
@@ -56,9 +56,9 @@ pub(crate) fn exchange(
                 std::hint::spin_loop();
             }
         });
-        let end = HostClock.now().plus(TIME_MAX.as_nanos() as u64);
+        let end = SystemClock.now().plus(TIME_MAX.as_nanos() as u64);
         for word in 1..=ROUND_TRIPS {
-            let sent = HostClock.now();
+            let sent = SystemClock.now();
             if sent >= end {
                 break;
             }
@@ -67,7 +67,7 @@ pub(crate) fn exchange(
                 std::hint::spin_loop();
             }
             if word > WARM_UP {
-                each(sent.0, back.told.load(Ordering::Relaxed), HostClock.now().0);
+                each(sent.0, back.told.load(Ordering::Relaxed), SystemClock.now().0);
             }
         }
         stop.store(true, Ordering::Relaxed);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::link::{EntryStages, Stage};
 use quorate::types::{Nanos, Sequence};
 use serde_json::{Map, Value};
@@ -68,7 +68,7 @@ impl Calls {
             && sequence.0.is_multiple_of(self.every)
             && let Some(&(_, sent)) = self.sendings.front()
         {
-            self.answered.push(Call { sequence, sent, answered: HostClock.now() });
+            self.answered.push(Call { sequence, sent, answered: SystemClock.now() });
         }
     }
 }

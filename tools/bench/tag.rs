@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
 use quorate::cli::failure::Failure;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::limits::DATAGRAM_HEADER_BYTES;
-use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::authenticator::Authenticator;
 use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{GroupId, Leadership, NodeId};
@@ -93,11 +93,11 @@ fn key(name: &str) -> String {
     name.replace(", ", "_").replace(' ', "_")
 }
 
-fn guard(keyed: bool) -> Guard {
+fn guard(keyed: bool) -> Authenticator {
     let mut keys = Keyring::default();
     let added = keys.add(Key::new(KeyKind::Group, 1, [7; SECRET_BYTES]));
     assert!(added.is_ok(), "it is the first");
-    Guard::new(GROUP, keyed.then_some(keys), 0, None)
+    Authenticator::new(GROUP, keyed.then_some(keys), 0, None)
 }
 
 fn measure(bytes: usize, batches: u64, stop: &AtomicBool) -> Measured {
@@ -115,27 +115,27 @@ fn measure(bytes: usize, batches: u64, stop: &AtomicBool) -> Measured {
         }
         for (n, (sender, receiver)) in ends.iter_mut().enumerate() {
             let mut made = [(template, 0.into()); BATCH];
-            let begin = HostClock.now();
+            let begin = SystemClock.now();
             for (header, tag) in &mut made {
                 sender.number(header);
                 if sender.is_keyed() {
                     *tag = sender.tag(header, [&[], black_box(&body)]);
                 }
             }
-            series[n].1.record_ns(HostClock.now().since(begin));
+            series[n].1.record_ns(SystemClock.now().since(begin));
             for (datagram, (header, tag)) in datagrams.iter_mut().zip(&made) {
                 datagram[..DATAGRAM_HEADER_BYTES].copy_from_slice(header.as_bytes());
                 datagram[DATAGRAM_HEADER_BYTES..bytes].copy_from_slice(&body);
                 datagram[bytes..].copy_from_slice(tag.as_bytes());
             }
             let length = bytes + sender.tag_bytes();
-            let begin = HostClock.now();
+            let begin = SystemClock.now();
             let admitted = datagrams.iter().filter(|datagram| {
                 let datagram = black_box(&datagram[..length]);
                 black_box(receiver.admit(datagram, |_| false)) == Some(bytes)
             });
             let admitted = admitted.count();
-            series[2 + n].1.record_ns(HostClock.now().since(begin));
+            series[2 + n].1.record_ns(SystemClock.now().since(begin));
             assert_eq!(admitted, BATCH, "all of them are right");
         }
     }

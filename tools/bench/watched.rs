@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate::cli::failure::Failure;
 use quorate::client::{ClientState, Outcome, Refusal, Request};
-use quorate::runtime::{ConnectOptions, HostClient};
+use quorate::runtime::{ConnectOptions, UdpClient};
 use quorate::service::built_in::echo::Seen;
 use quorate::service::hash::Fingerprint;
 use quorate::types::{ClientSequence, Nanos};
@@ -105,7 +105,7 @@ impl Counts {
 
 /// The running client.
 struct Steady {
-    client: HostClient,
+    client: UdpClient,
     commands: Commands,
     start: Nanos,
     /// Client sequence and intended send time of each unanswered command.
@@ -126,7 +126,7 @@ pub(crate) fn send(
     stop: &AtomicBool,
     each: &mut dyn FnMut(Nanos, Nanos),
 ) -> Result<Counts, Failure> {
-    let mut client = HostClient::new(options).map_err(|error| failed(error.to_string()))?;
+    let mut client = UdpClient::new(options).map_err(|error| failed(error.to_string()))?;
     client.set_shared_memory(false);
     client.connect(PATIENCE_NS).map_err(|error| failed(error.to_string()))?;
     let start = client.now();
@@ -200,7 +200,7 @@ impl Steady {
     fn wait(&mut self, watch: &Watch, each: &mut dyn FnMut(Nanos, Nanos)) -> Result<(), Failure> {
         let wait_ns = self.due().since(self.client.now()).clamp(1, 100 * Nanos::MICROSECOND);
         let Self { client, waiting, counts, last, commands, .. } = self;
-        let clock = quorate::io::clock::HostClock;
+        let clock = quorate::io::clock::SystemClock;
         client.turn_within(wait_ns, |answer| {
             let Request::Command(number) = answer.request else { return };
             let Some(&(_, intended)) = waiting.front().filter(|(first, _)| *first == number) else {

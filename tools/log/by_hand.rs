@@ -13,15 +13,15 @@ use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Predecessor;
 use quorate::frame::run::is_inner;
-use quorate::io::disk::files::{DiskError, HostDisk, HostFile, boot_id};
+use quorate::io::disk::files::{DiskError, DiskFile, FileDisk, boot_id};
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::LogReader;
-use quorate::io::memory::hot_tier::{HostHotTier, HotTierSettings, told_tier};
+use quorate::io::memory::hot_tier::{HotTierSettings, MappedHotTier, told_tier};
 use quorate::io::memory::tier_copy::copy_tier;
 use quorate::journal::backup::MANIFEST_NAME;
 use quorate::journal::recovery::table::Finding;
 use quorate::journal::recovery::{
-    Boot, CutError, InOrder, RecoveryError, RecoveryReport, RecoverySettings, Taken,
+    Boot, InOrder, RecoveryError, RecoveryReport, RecoverySettings, Taken, TruncationError,
     bring_in_order, check_for_loss, cut_by_hand, foresee, foresee_cut,
 };
 use quorate::journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore, TOOL_NODE};
@@ -112,7 +112,7 @@ pub(crate) struct Truncate {
 struct Dead {
     path: PathBuf,
     /// Locked, if it is to be written to.
-    disk: Option<HostDisk>,
+    disk: Option<FileDisk>,
     reader: LogReader,
     settings: RecoverySettings,
     previous: Option<NodeState>,
@@ -122,14 +122,14 @@ struct Dead {
 /// Something that is done over whichever hot tier there is.
 trait Work {
     type Done;
-    fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Self::Done, CutError>;
+    fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Self::Done, TruncationError>;
     fn apply<H: HotTier>(
         &self,
         dead: &Dead,
-        disk: &HostDisk,
-        store: &NodeStateStore<HostFile>,
+        disk: &FileDisk,
+        store: &NodeStateStore<DiskFile>,
         hot: &mut H,
-    ) -> Result<Self::Done, CutError>;
+    ) -> Result<Self::Done, TruncationError>;
 }
 
 pub(crate) fn repair(args: &Repair) -> Outcome {
@@ -216,7 +216,7 @@ struct Repairing;
 impl Work for Repairing {
     type Done = (RecoveryReport, Option<NodeState>);
 
-    fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Self::Done, CutError> {
+    fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Self::Done, TruncationError> {
         let disk = BesideDisk::new(&dead.path);
         let previous = dead.previous.as_ref();
         check_for_loss(&disk, hot, &dead.settings, previous, dead.boot)?;
@@ -226,10 +226,10 @@ impl Work for Repairing {
     fn apply<H: HotTier>(
         &self,
         dead: &Dead,
-        disk: &HostDisk,
-        store: &NodeStateStore<HostFile>,
+        disk: &FileDisk,
+        store: &NodeStateStore<DiskFile>,
         hot: &mut H,
-    ) -> Result<Self::Done, CutError> {
+    ) -> Result<Self::Done, TruncationError> {
         check_for_loss(disk, hot, &dead.settings, store.state().as_ref(), dead.boot)?;
         let InOrder { report, state } =
             bring_in_order(disk, hot, &dead.settings, store, dead.boot)?;
@@ -243,7 +243,7 @@ struct Cutting(Predecessor);
 impl Work for Cutting {
     type Done = Taken;
 
-    fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Taken, CutError> {
+    fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Taken, TruncationError> {
         let disk = BesideDisk::new(&dead.path);
         foresee_cut(&disk, hot, &dead.settings, dead.previous.as_ref(), dead.boot, self.0)
     }
@@ -251,10 +251,10 @@ impl Work for Cutting {
     fn apply<H: HotTier>(
         &self,
         dead: &Dead,
-        disk: &HostDisk,
-        store: &NodeStateStore<HostFile>,
+        disk: &FileDisk,
+        store: &NodeStateStore<DiskFile>,
         hot: &mut H,
-    ) -> Result<Taken, CutError> {
+    ) -> Result<Taken, TruncationError> {
         Ok(cut_by_hand(disk, hot, &dead.settings, store, dead.boot, self.0)?.0)
     }
 }
@@ -272,7 +272,7 @@ impl Dead {
             return Err(Failure::usage("expected a node's data directory").at(path));
         }
         let disk = if target.apply {
-            let disk = HostDisk::open(path).map_err(|error| in_use(&error))?;
+            let disk = FileDisk::open(path).map_err(|error| in_use(&error))?;
             // From here on nobody changes it.
             reader.refresh().map_err(|error| refused(&error))?;
             Some(disk)
@@ -369,7 +369,7 @@ impl Dead {
     }
 
     /// The hot tier that the node has left, if it is there.
-    fn hot_tier(&self) -> Result<Option<HostHotTier>, Failure> {
+    fn hot_tier(&self) -> Result<Option<MappedHotTier>, Failure> {
         let Some(directory) = told_tier(&self.path).ok().filter(|tier| tier.is_dir()) else {
             return Ok(None);
         };
@@ -379,14 +379,15 @@ impl Dead {
             segment_bytes: self.settings.segment_bytes,
             segments_min: 0,
         };
-        let (hot, _) = HostHotTier::open(&settings).map_err(|error| failed(&self.path, &error))?;
+        let (hot, _) =
+            MappedHotTier::open(&settings).map_err(|error| failed(&self.path, &error))?;
         Ok(Some(hot))
     }
 }
 
 /// Explains why recovery changed nothing, and what to do instead.
-fn refused_by(path: &Path, error: &CutError) -> Failure {
-    let CutError::Recovery(cause) = error else { return Failure::usage(error).at(path) };
+fn refused_by(path: &Path, error: &TruncationError) -> Failure {
+    let TruncationError::Recovery(cause) = error else { return Failure::usage(error).at(path) };
     let failure = failed(path, error);
     let RecoveryError::Damage { ranges, .. } = cause else { return failure };
     match ranges.first() {

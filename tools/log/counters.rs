@@ -9,7 +9,7 @@ use crate::render::print_record;
 use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::io::memory::hot_tier::told_tier;
 use quorate::io::memory::shared_page::{SHARED_WORDS_FILE, SharedPageError, SharedReader};
-use quorate::runtime::counters::{Trouble, describe, show};
+use quorate::runtime::counters::{CountersError, describe, show};
 use quorate::text::escape;
 
 /// Show a node's positions, followers, threads and counters
@@ -37,7 +37,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     show(args.json, args.watch, || look(args), head)
 }
 
-fn look(args: &Args) -> Result<Map<String, Value>, Trouble> {
+fn look(args: &Args) -> Result<Map<String, Value>, CountersError> {
     let shared = page(&args.path)?;
     let mut all = Map::new();
     all.insert("process".into(), json!(shared.process()));
@@ -47,20 +47,20 @@ fn look(args: &Args) -> Result<Map<String, Value>, Trouble> {
 }
 
 /// The page of the node whose data directory, or copy of the page, this is.
-pub(crate) fn page(path: &Path) -> Result<SharedReader, Trouble> {
+pub(crate) fn page(path: &Path) -> Result<SharedReader, CountersError> {
     let shown = escape::path(path);
     if !path.is_dir() {
-        return Err(Trouble { text: format!("{shown}: not a directory"), code: EXIT_USAGE });
+        return Err(CountersError { text: format!("{shown}: not a directory"), code: EXIT_USAGE });
     }
     let copied = path.join(SHARED_WORDS_FILE).exists();
     let tier = if copied { Ok(path.to_owned()) } else { told_tier(path) };
     let shared = tier.map_err(SharedPageError::Host).and_then(|tier| SharedReader::open(&tier));
     shared.map_err(|error| match error {
-        SharedPageError::Host(error) if error.kind() == io::ErrorKind::NotFound => Trouble {
+        SharedPageError::Host(error) if error.kind() == io::ErrorKind::NotFound => CountersError {
             text: format!("{shown}: no counters found; no node has run here since the host booted"),
             code: EXIT_FINDINGS,
         },
-        error => Trouble { text: format!("{shown}: {error}"), code: EXIT_FAILURE },
+        error => CountersError { text: format!("{shown}: {error}"), code: EXIT_FAILURE },
     })
 }
 

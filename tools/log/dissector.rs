@@ -17,7 +17,7 @@ use quorate::limits::{
     FRAME_ALIGNMENT, FRAME_BYTES_MAX, LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_BYTES_MAX,
 };
 use quorate::service::CloseReason;
-use quorate::stream::auth::authenticator::ControlTag;
+use quorate::stream::auth::authenticator::ControlMac;
 use quorate::stream::auth::keys::TAG_BYTES;
 use quorate::stream::channel::local_read::{
     CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
@@ -27,8 +27,8 @@ use quorate::stream::channel::message::{
 };
 use quorate::stream::channel::{gateway, packed};
 use quorate::stream::transport::datagram::{
-    DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody,
-    LaneHeader, MatchAnswer, MatchRequest, NODE_NONE, NakRange, REFUSE_LOW_EPOCH, REFUSE_REPLACED,
+    ChannelHeader, DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE,
+    HelloBody, MatchAnswer, MatchRequest, NODE_NONE, NakRange, REFUSE_LOW_EPOCH, REFUSE_REPLACED,
     RefuseBody, RefuseReason, StatusBody, WelcomeBody,
 };
 use quorate::types::GroupId;
@@ -62,7 +62,7 @@ fn layouts() -> Vec<Layout> {
     vec![
         layout!("datagram" DatagramHeader: magic version kind flags key_id node group generation
                 term incarnation position commit stamp counter),
-        layout!("lane" LaneHeader: session epoch),
+        layout!("lane" ChannelHeader: session epoch),
         layout!("nak" NakRange: from to),
         layout!("status" StatusBody: received verified durable promised window_end echo held flags
                 reserved),
@@ -82,7 +82,7 @@ fn layouts() -> Vec<Layout> {
         layout!("answer" AnswerHeader: length outcome flags code client_sequence sequence),
         layout!("control" ControlDatagram: magic version kind node flags group generation term
                 last_term first second instance round constants),
-        layout!("control_tag" ControlTag: magic node key_id reserved counter tag),
+        layout!("control_tag" ControlMac: magic node key_id reserved counter tag),
         layout!("frame" FrameHeader: length crc term kind flags version sequence timestamp),
         layout!("term_start" TermStart: generation base service_version leader reserved),
         layout!("session_open" SessionOpen: nonce timeout),

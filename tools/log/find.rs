@@ -8,7 +8,7 @@ use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, Target};
-use quorate::journal::segment::reader::Trouble;
+use quorate::journal::segment::reader::ReadFailure;
 use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 /// Goes to it; padding in front of an entry has its time and its sequence is passed.
-pub(crate) fn arrive(reader: &mut LogReader, target: Target) -> Result<bool, Trouble> {
+pub(crate) fn arrive(reader: &mut LogReader, target: Target) -> Result<bool, ReadFailure> {
     if !reader.go_to(target)? {
         return Ok(false);
     }

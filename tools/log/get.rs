@@ -8,7 +8,7 @@ use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::FrameError;
 use quorate::io::log_reader::{IgnoredCommands, LogReader, Target};
-use quorate::journal::segment::reader::{Cause, Found, Trouble};
+use quorate::journal::segment::reader::{Cause, Found, ReadFailure};
 use quorate::types::{Position, Sequence};
 
 use crate::args::Source;
@@ -91,7 +91,7 @@ fn get(
 
 /// Explains why a lookup stopped before its target: corruption, retention, the end of the log, or
 /// a position that no entry has.
-pub(crate) fn gone(reader: &mut LogReader, trouble: &Trouble) -> Failure {
+pub(crate) fn gone(reader: &mut LogReader, trouble: &ReadFailure) -> Failure {
     if matches!(trouble.cause, Cause::Frame(FrameError::NoEntry)) {
         let run = reader.before();
         return Failure::finding(format_args!(

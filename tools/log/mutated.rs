@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::journal::snapshot::{SnapshotWriter, Stamp};
 use quorate::service::built_in::book::BookLimits;
@@ -112,7 +112,7 @@ fn whole() -> (Folder, Vec<(String, Vec<u8>)>) {
     (21..=120).for_each(|number| made.command(2, number, &[b'0' + (number % 10) as u8; 700]));
     made.write(&folder.0, made.tail.position);
     write_state(&folder.0);
-    let disk = HostDisk::open(&folder.0).unwrap();
+    let disk = FileDisk::open(&folder.0).unwrap();
     let before = made.before(60);
     let mut pace = |_| Ok(());
     let mut writer = SnapshotWriter::create(&disk, before, &mut pace).unwrap();

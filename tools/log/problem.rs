@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{FrameError, Predecessor};
-use quorate::journal::segment::reader::{Cause, Trouble};
+use quorate::journal::segment::reader::{Cause, ReadFailure};
 use quorate::journal::segment::sync_marker::Seal;
 use quorate::text::escape;
 use quorate::types::Position;
@@ -76,7 +76,7 @@ impl What {
 }
 
 /// What the trouble is at a place that was synced.
-pub(crate) fn lost(trouble: &Trouble) -> What {
+pub(crate) fn lost(trouble: &ReadFailure) -> What {
     let absent = match &trouble.cause {
         Cause::Frame(FrameError::Unpublished) => true,
         // Not even a header: the file ends, or is not there.
@@ -87,7 +87,7 @@ pub(crate) fn lost(trouble: &Trouble) -> What {
 }
 
 /// Judges the place where a walk stopped. `resumes`: something behind it chains again.
-pub(crate) fn judge(trouble: &Trouble, seal: Option<Seal>, resumes: bool) -> What {
+pub(crate) fn judge(trouble: &ReadFailure, seal: Option<Seal>, resumes: bool) -> What {
     let promised = lost(trouble);
     match seal {
         Some(seal) if trouble.position < seal.certain.position => promised,

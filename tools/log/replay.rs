@@ -21,7 +21,7 @@ use quorate::journal::snapshot::{SnapshotReader, Stamp, snapshots};
 use quorate::journal::state::service_name;
 use quorate::limits::REPLY_BYTES_MAX;
 use quorate::replica::ReplayLog;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::runtime::node::state_limits;
 use quorate::runtime::terminal::complain;
 use quorate::service::built_in::book::BookLimits;
@@ -127,7 +127,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 
 fn limits(args: &Args) -> Result<StateLimits, Failure> {
     let Some(file) = &args.config else { return Ok(StateLimits::default()) };
-    let settings = Layers::new().file(file).check().map_err(Failure::usage)?;
+    let settings = ConfigBuilder::new().file(file).check().map_err(Failure::usage)?;
     Ok(state_limits(&settings))
 }
 

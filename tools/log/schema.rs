@@ -14,7 +14,7 @@ use quorate::frame::payload::TermStart;
 use quorate::frame::schema::SchemaPart;
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions};
-use quorate::journal::segment::reader::Trouble;
+use quorate::journal::segment::reader::ReadFailure;
 use quorate::journal::snapshot::{SnapshotReader, snapshots};
 use quorate::journal::state::service_name;
 use quorate::runtime::terminal::complain;
@@ -92,7 +92,11 @@ fn open(path: &Path) -> Option<LogReader> {
 }
 
 /// Reads the newest snapshot, and the log after it up to any damage.
-fn search(path: &Path, mut reader: LogReader, wanted: Wanted) -> (Option<Schema>, Option<Trouble>) {
+fn search(
+    path: &Path,
+    mut reader: LogReader,
+    wanted: Wanted,
+) -> (Option<Schema>, Option<ReadFailure>) {
     let disk = BesideDisk::new(path);
     let stored = snapshots(&disk).unwrap_or_default().into_iter().rev().find_map(|position| {
         let mut snapshot = SnapshotReader::open(&disk, reader.group(), position).ok()?;

@@ -14,7 +14,7 @@ use quorate::frame::{FrameHeader, Kind};
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, Target};
 use quorate::io::memory::shared_page::SharedReader;
-use quorate::journal::segment::reader::{Found, Trouble};
+use quorate::journal::segment::reader::{Found, ReadFailure};
 use quorate::journal::snapshot::snapshots;
 use quorate::runtime::stages::{TIME_KEY, told};
 use quorate::runtime::terminal::complain;
@@ -88,7 +88,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     })
 }
 
-fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trouble> {
+fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, ReadFailure> {
     let Some(command) = command(args, reader)? else { return Ok(None) };
     let behind = reader.before();
     let mut events = Vec::new();
@@ -145,7 +145,7 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trou
 }
 
 /// Goes to the command, and behind it.
-fn command(args: &Args, reader: &mut LogReader) -> Result<Option<Command>, Trouble> {
+fn command(args: &Args, reader: &mut LogReader) -> Result<Option<Command>, ReadFailure> {
     let Some((session, number)) = args.session.zip(args.client_sequence) else {
         let target = Target::Sequence(Sequence(args.sequence.unwrap_or(0)));
         let found = entry(reader, target)?;
@@ -173,7 +173,7 @@ fn of(found: &Found<'_>) -> Option<Command> {
 }
 
 /// The end of a log is an answer, not a trouble.
-fn ends<T>(result: Result<T, Trouble>) -> Result<Option<T>, Trouble> {
+fn ends<T>(result: Result<T, ReadFailure>) -> Result<Option<T>, ReadFailure> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(trouble) if trouble.may_be_end() => Ok(None),
@@ -181,7 +181,7 @@ fn ends<T>(result: Result<T, Trouble>) -> Result<Option<T>, Trouble> {
     }
 }
 
-fn entry(reader: &mut LogReader, target: Target) -> Result<Option<Found<'_>>, Trouble> {
+fn entry(reader: &mut LogReader, target: Target) -> Result<Option<Found<'_>>, ReadFailure> {
     if !ends(arrive(reader, target))?.unwrap_or(false) {
         return Ok(None);
     }

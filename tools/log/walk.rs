@@ -6,7 +6,7 @@ use std::io;
 use quorate::frame::{FrameError, FrameHeader, Predecessor, crc};
 use quorate::io::log_reader::LogReader;
 use quorate::io::process::background::Pace;
-use quorate::journal::segment::reader::{Cause, Found, HeldFrames, Trouble};
+use quorate::journal::segment::reader::{Cause, Found, HeldFrames, ReadFailure};
 use quorate::journal::segment_name;
 use quorate::journal::state::recorded_end::RecordedEnd;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
@@ -184,7 +184,7 @@ fn between(reader: &LogReader, from: Position, to: Position, what: What, rule: &
 pub(crate) fn newer(
     reader: &LogReader,
     before: Predecessor,
-    trouble: &Trouble,
+    trouble: &ReadFailure,
 ) -> Option<FrameHeader> {
     let Cause::Frame(
         FrameError::UnknownKind { .. } | FrameError::Version { .. } | FrameError::Flags { .. },
@@ -202,7 +202,7 @@ pub(crate) fn newer(
 }
 
 /// What is wrong where a reader met trouble, for whoever goes no further. None: the log ends there, torn or not.
-pub(crate) fn damage(reader: &mut LogReader, trouble: &Trouble) -> Option<Problem> {
+pub(crate) fn damage(reader: &mut LogReader, trouble: &ReadFailure) -> Option<Problem> {
     if let Some((problem, _)) = left(reader, trouble.position) {
         return Some(problem);
     }
@@ -217,7 +217,7 @@ pub(crate) fn damage(reader: &mut LogReader, trouble: &Trouble) -> Option<Proble
 }
 
 /// Nothing is published at the end of a log, nothing is behind it, and nobody promised that there would be.
-fn simply_ends(reader: &LogReader, trouble: &Trouble) -> bool {
+fn simply_ends(reader: &LogReader, trouble: &ReadFailure) -> bool {
     let at = trouble.position;
     let promised = reader.seal().is_some_and(|seal| at < seal.claimed.position);
     let goes_on = reader.segments().iter().any(|s| s.header.is_ok() && s.base > at);
@@ -233,7 +233,7 @@ fn recorded_beyond(reader: &LogReader, position: Position) -> Option<RecordedEnd
     reader.recorded_end().filter(|end| end.position > position)
 }
 
-fn describe(reader: &LogReader, trouble: &Trouble, resumed: Option<Predecessor>) -> Problem {
+fn describe(reader: &LogReader, trouble: &ReadFailure, resumed: Option<Predecessor>) -> Problem {
     let from = trouble.position;
     let place = reader.place_of(from);
     let base = from.segment_base(reader.segment_bytes());

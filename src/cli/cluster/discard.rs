@@ -6,7 +6,7 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::io::net::peer::Peer;
 use quorate::runtime::config::Settings;
 use quorate::runtime::events::loss_json;
-use quorate::runtime::node::giving_up::{Surplus, give_up, look};
+use quorate::runtime::node::giving_up::{DiscardPlan, give_up, look};
 use quorate::runtime::terminal::with_stdout;
 use quorate::service::Service;
 
@@ -43,7 +43,7 @@ pub(super) fn run<S: Service>(
     }))
 }
 
-fn show(out: &mut dyn Write, settings: &Settings, found: &Surplus) -> io::Result<()> {
+fn show(out: &mut dyn Write, settings: &Settings, found: &DiscardPlan) -> io::Result<()> {
     let (node, entry) = (settings.node.id, found.at.sequence);
     writeln!(out, "The group is running: node {} is in contact with the leader.\n", found.by)?;
     if found.all {

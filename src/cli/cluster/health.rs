@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::AdminError;
 use quorate::runtime::config::units;
-use quorate::runtime::status::{Disk, Health, OutputHistory, Standing};
+use quorate::runtime::status::{Disk, Health, OutputHistory, VoterStatus};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use serde_json::json;
@@ -90,7 +90,7 @@ fn check(target: &Target, synced: bool) -> Result<(Health, OutputHistory), Failu
     let history = status.output_history.unwrap_or_default();
     if synced {
         let known = health.problems.len();
-        if matches!(status.standing, Standing::Provisional | Standing::Stateless) {
+        if matches!(status.standing, VoterStatus::Provisional | VoterStatus::Stateless) {
             health.problems.push("the node cannot vote yet".to_owned());
         }
         if history.state == "filling" {

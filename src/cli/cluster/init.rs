@@ -13,7 +13,7 @@ use quorate::frame::members::sites::SiteName;
 use quorate::io::random::random_u64;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::config::{
-    Founding, FoundingMember, SERVICES, TransportKind, certificate_name, write_members,
+    Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, write_members,
 };
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{Authority, Endpoint, draw_key, draw_secret};
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         settings.push(path_setting("keys.file", &dir.join(KEY_FILE)));
     }
     settings.extend_from_slice(args.set.pairs());
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(random_u64().max(1)),
         transport: TransportKind::from_name(&args.transport).expect("validated by clap"),
         multicast_port,
@@ -147,7 +147,7 @@ fn new_keys(encrypt: bool) -> Result<String, Failure> {
 }
 
 /// The files of an authority, and of a certificate for each node.
-fn new_certificates(dir: &Path, founding: &Founding) -> Result<Vec<(PathBuf, String)>, Failure> {
+fn new_certificates(dir: &Path, founding: &Bootstrap) -> Result<Vec<(PathBuf, String)>, Failure> {
     let path = dir.join(AUTHORITY_FILE);
     let failed = |why| Failure::file(&path, why);
     let authority = Authority::new(founding.group).map_err(failed)?;
@@ -166,7 +166,7 @@ fn observer(place: usize) -> (String, String) {
 
 /// The nodes of a group, the places of its observers, and a port for multicast.
 struct Listed {
-    members: Vec<FoundingMember>,
+    members: Vec<BootstrapMember>,
     /// Settings for the members' sites, and for the addresses of members with DNS names.
     named: Vec<(String, String)>,
     observers: Vec<usize>,
@@ -205,7 +205,7 @@ fn members(args: &Args) -> Result<Listed, Failure> {
     Ok(Listed { members, named: Vec::new(), observers, multicast_port })
 }
 
-fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
+fn on_loopback(args: &Args) -> Result<(Vec<BootstrapMember>, u16), Failure> {
     match args.base_port {
         Some(base) => {
             let nodes = args.nodes.expect("checked by the caller");
@@ -217,7 +217,7 @@ fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
                 return Err(Failure::usage(message));
             }
             let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-            let member = |node| FoundingMember {
+            let member = |node| BootstrapMember {
                 data: at(base + 2 * node),
                 control: at(base + 2 * node + 1),
             };
@@ -243,7 +243,7 @@ pub(crate) fn free_doors(nodes: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Ports that are free now on loopback. All are held until the last one is known, so that they differ.
-fn free_ports(nodes: u16) -> Result<(Vec<FoundingMember>, u16), Failure> {
+fn free_ports(nodes: u16) -> Result<(Vec<BootstrapMember>, u16), Failure> {
     let fail =
         |error: io::Error| Failure::failed(format!("cannot find free ports on loopback: {error}"));
     let mut next = first_port(&PORTS);
@@ -255,7 +255,7 @@ fn free_ports(nodes: u16) -> Result<(Vec<FoundingMember>, u16), Failure> {
         let pair = |port| {
             let (data, control) = (at(port), at(port + 1));
             let sockets = (UdpSocket::bind(data)?, UdpSocket::bind(control)?);
-            Ok((FoundingMember { data, control }, (sockets, TcpListener::bind(control)?)))
+            Ok((BootstrapMember { data, control }, (sockets, TcpListener::bind(control)?)))
         };
         let (member, sockets) = hold(&mut next, &PORTS, pair).map_err(fail)?;
         members.push(member);
@@ -303,7 +303,7 @@ fn listed(path: &Path) -> Result<Listed, Failure> {
         named.extend(node.site.clone().map(|site| (member_key(place, "site"), site)));
         let mut control = data;
         control.set_port(data.port() + 1);
-        members.push(FoundingMember { data, control });
+        members.push(BootstrapMember { data, control });
     }
     let highest = members.iter().map(|member| member.control.port()).max().expect("never empty");
     let observers = (0..nodes.len()).filter(|place| nodes[*place].observer).collect();
@@ -315,7 +315,7 @@ fn member_key(place: usize, field: &str) -> String {
     format!("members.{place}.{field}")
 }
 
-/// The address that stands for a named member in [`Founding`], where only its family matters: it
+/// The address that stands for a named member in [`Bootstrap`], where only its family matters: it
 /// selects the multicast group. IPv6 is chosen if the list has IPv6 addresses, or if the first
 /// name that resolves has no other. Names that do not resolve yet get a warning.
 fn stand_in(nodes: &[ListedNode]) -> IpAddr {
@@ -334,7 +334,7 @@ fn stand_in(nodes: &[ListedNode]) -> IpAddr {
 fn write_all(
     args: &Args,
     dir: &Path,
-    founding: &Founding,
+    founding: &Bootstrap,
 ) -> Result<(Vec<PathBuf>, usize), Failure> {
     let (mut files, mut voters) = (Vec::new(), 0);
     for node in 0..founding.members.len() {
@@ -346,7 +346,7 @@ fn write_all(
         let settings = own.settings(dir, node)?;
         voters += usize::from(settings.starts_as_voter(settings.own()));
         let text = own.file(dir, node)?;
-        files.push((dir.join(Founding::file_name(node)), text));
+        files.push((dir.join(Bootstrap::file_name(node)), text));
     }
     if !args.no_keys {
         files.push((dir.join(KEY_FILE), new_keys(args.encrypt)?));
@@ -385,8 +385,8 @@ fn same_file(one: &Path, other: &Path) -> bool {
 }
 
 /// The member list. It holds only data addresses: each control port is the next port.
-fn list_text(founding: &Founding) -> String {
-    let host = |(place, member): (usize, &FoundingMember)| {
+fn list_text(founding: &Bootstrap) -> String {
+    let host = |(place, member): (usize, &BootstrapMember)| {
         let set = founding.settings.iter().rfind(|(key, _)| *key == member_key(place, "data"));
         let named = set.and_then(|(_, text)| text.parse::<Endpoint>().ok());
         let host = named.and_then(|named| named.host().map(str::to_owned));

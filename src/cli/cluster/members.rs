@@ -15,7 +15,7 @@ use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::admin::protocol::{self, MemberAction, Request, Route};
 use quorate::runtime::config::inherit::underived_keys;
-use quorate::runtime::config::{Layers, joining_file, priority, units};
+use quorate::runtime::config::{ConfigBuilder, joining_file, priority, units};
 use quorate::runtime::members::{Member, Members};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
@@ -191,7 +191,7 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     let template = match &args.change {
         Change::Add { dir: Some(dir), .. } if target.settings().is_none() => {
             let text = target.export(&Request::ExportConfiguration)?.unwrap_or_default();
-            let layers = Layers::new().text(target.address(), &text);
+            let layers = ConfigBuilder::new().text(target.address(), &text);
             Some((dir, layers))
         }
         Change::Add { dir: Some(dir), .. } => Some((dir, args.node.config.layers()?)),
@@ -297,7 +297,7 @@ fn transfer_leadership_from(
 
 /// Writes the configuration file of a node that has just been added.
 fn write_configuration(
-    like: &Layers,
+    like: &ConfigBuilder,
     dir: &Path,
     node: NodeId,
     members: &Value,
@@ -313,7 +313,7 @@ fn write_configuration(
     let file = OpenOptions::new().write(true).create_new(true).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| failed(&path, error))?;
-    for key in underived_keys(like, &Layers::new().text(&path, &text)) {
+    for key in underived_keys(like, &ConfigBuilder::new().text(&path, &text)) {
         complain(&format_args!("warning: set {key} for the new host in {}", escape::path(&path)));
     }
     Ok(path)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate::error::EXIT_DONE;
 use quorate::io::disk::ownership::Owner;
-use quorate::runtime::config::{Layers, Origin, Settings};
+use quorate::runtime::config::{ConfigBuilder, Origin, Settings};
 use quorate::runtime::node::readdress;
 use quorate::runtime::terminal::with_stdout;
 use quorate::text::counted;
@@ -72,7 +72,7 @@ fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, 
             counted(found, "member")
         ));
     }
-    let old: Layers = config.layers().map_err(|errors| errors.to_string())?;
+    let old: ConfigBuilder = config.layers().map_err(|errors| errors.to_string())?;
     let mut new = config.layers().map_err(|errors| errors.to_string())?;
     let mut file: Option<(PathBuf, Vec<String>)> = None;
     for (place, node) in nodes.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! `quorate recover --rebuild-state`: lets a node start again after its state has diverged.
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::io::net::peer::Peer;
 use quorate::runtime::config::Settings;
 use quorate::runtime::node::recovery::divergence;
@@ -19,7 +19,7 @@ pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
     std::fs::metadata(directory).map_err(failed)?;
     // A node that was stopped before the verdict has no marker.
     let agreed = divergence::recorded(directory).map_err(failed)?.unwrap_or_default();
-    let disk = HostDisk::open(directory).map_err(Failure::failed)?;
+    let disk = FileDisk::open(directory).map_err(Failure::failed)?;
     let base = Base::choose(settings, &disk, agreed).map_err(failed)?;
     let entry = base.entry;
     let done = confirm(args, &settings.own().name, |out| {

@@ -11,7 +11,9 @@ use quorate::runtime::admin::protocol::response::OfferedPlan;
 use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate::runtime::config::{Settings, units};
-use quorate::runtime::node::survivor::{Survey, SurvivorError, force_stopped, survey_assuming};
+use quorate::runtime::node::survivor::{
+    ForcedRecoveryError, Survey, force_stopped, survey_assuming,
+};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use serde_json::json;
@@ -132,10 +134,10 @@ fn report(args: &Args, plan: &Plan, opened: Option<&str>, next: &str) -> u8 {
     })
 }
 
-impl From<SurvivorError> for Failure {
-    fn from(error: SurvivorError) -> Self {
+impl From<ForcedRecoveryError> for Failure {
+    fn from(error: ForcedRecoveryError) -> Self {
         match &error {
-            SurvivorError::Node(cause) => match &**cause {
+            ForcedRecoveryError::Node(cause) => match &**cause {
                 NodeError::Disk(DiskError::InUse { .. }) => Self::usage(error),
                 _ => Self::failed(error),
             },

@@ -11,7 +11,7 @@ use crossbeam_channel::RecvTimeoutError;
 use crate::client::ClientConfig;
 use crate::io::process::panic_shield::Shield;
 use crate::io::process::unread::unread_bytes;
-use crate::link::{Inlet, Outlet, ServiceEvent, outlet};
+use crate::link::{EventReceiver, EventSender, ServiceEvent, outlet};
 use crate::runtime::terminal::complain;
 use crate::service::{MessageKind, Service};
 use crate::text::escape;
@@ -32,15 +32,15 @@ pub(crate) type NewHandler = Box<dyn FnOnce(ClientConfig) -> io::Result<Handler>
 pub(super) fn start(
     service: impl Service + 'static,
     handler: Option<Handler>,
-) -> io::Result<Outlet> {
-    let (outlet, inlet) = outlet();
+) -> io::Result<EventSender> {
+    let (outlet, event_receiver) = outlet();
     let thread = std::thread::Builder::new().name("service-events".to_owned());
     if let Some(handler) = handler {
         let shield = Shield::new()?;
-        thread.spawn(move || handle(handler, shield, &inlet))?;
+        thread.spawn(move || handle(handler, shield, &event_receiver))?;
     } else {
         thread.spawn(move || {
-            if let Err(error) = print(&service, &inlet) {
+            if let Err(error) = print(&service, &event_receiver) {
                 complain(&format!(
                     "cannot write service events to stdout: {error}; they stay queued"
                 ));
@@ -51,19 +51,19 @@ pub(super) fn start(
 }
 
 /// Calls the handler for each event until it succeeds, here or on a later leader.
-fn handle(mut handler: Handler, mut shield: Shield, inlet: &Inlet) {
+fn handle(mut handler: Handler, mut shield: Shield, event_receiver: &EventReceiver) {
     loop {
-        let (delivery, event) = match inlet.receive(IDLE) {
+        let (delivery, event) = match event_receiver.receive(IDLE) {
             Ok(received) => received,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let mut delay = RETRY.0;
-        while inlet.is_open(delivery) {
+        while event_receiver.is_open(delivery) {
             let mut result = Ok(());
             let ran = shield.run(&mut || result = handler(&event));
             match ran.map_err(|cause| format!("panicked: {cause}")).and(result) {
-                Ok(()) => inlet.acknowledge(delivery),
+                Ok(()) => event_receiver.acknowledge(delivery),
                 Err(why) => {
                     let (number, why) = (event.number(), escape::text(&why));
                     complain(&format!("cannot handle service event {number}: {why}; retrying"));
@@ -76,14 +76,14 @@ fn handle(mut handler: Handler, mut shield: Shield, inlet: &Inlet) {
 }
 
 /// Prints each event as `NUMBER TEXT`, and acknowledges it once the whole line has been read.
-fn print(service: &dyn Service, inlet: &Inlet) -> io::Result<()> {
+fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()> {
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     // The end of each unread line. The capacity of the pipe bounds their number.
     let (mut written, mut unread) = (0_u64, VecDeque::new());
     loop {
         let mut timeout = if unread.is_empty() { IDLE } else { READ_CHECK };
         for _ in 0..LINES_MAX {
-            let (delivery, event) = match inlet.receive(std::mem::take(&mut timeout)) {
+            let (delivery, event) = match event_receiver.receive(std::mem::take(&mut timeout)) {
                 Ok(received) => received,
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -103,6 +103,6 @@ fn print(service: &dyn Service, inlet: &Inlet) -> io::Result<()> {
         io::stdout().flush()?;
         let read = written.saturating_sub(unread_bytes(&out)?);
         let lines = unread.partition_point(|(end, _)| *end <= read);
-        unread.drain(..lines).for_each(|(_, delivery)| inlet.acknowledge(delivery));
+        unread.drain(..lines).for_each(|(_, delivery)| event_receiver.acknowledge(delivery));
     }
 }

@@ -9,7 +9,7 @@ use quorate::runtime::UpgradeState;
 use quorate::runtime::admin::channel::AdminChannel;
 use quorate::runtime::admin::client::decode;
 use quorate::runtime::admin::protocol::{Request, Route};
-use quorate::runtime::counters::{Trouble, show};
+use quorate::runtime::counters::{CountersError, show};
 use quorate::runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
 use quorate::runtime::terminal::with_stdout;
 use quorate::text::counted;
@@ -88,11 +88,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }))
 }
 
-fn sample(target: &Target) -> Result<Map<String, Value>, Trouble> {
+fn sample(target: &Target) -> Result<Map<String, Value>, CountersError> {
     let socket = target.address();
-    let failed = |error: Unanswered| Trouble { text: error.text(socket), code: error.code() };
+    let failed = |error: Unanswered| CountersError { text: error.text(socket), code: error.code() };
     let reply = target.admin().0.ask(&Request::Status, Route::Direct);
-    let answer = reply.map_err(|error| failed(error.into()))?.map_err(|refusal| Trouble {
+    let answer = reply.map_err(|error| failed(error.into()))?.map_err(|refusal| CountersError {
         text: escape::text(&refusal.to_string()).into_owned(),
         code: EXIT_FINDINGS,
     })?;

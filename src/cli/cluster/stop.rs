@@ -134,20 +134,20 @@ fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
 
 #[cfg(test)]
 mod tests {
-    use quorate::io::disk::files::HostDisk;
+    use quorate::io::disk::files::FileDisk;
 
     use super::*;
 
     #[test]
     fn the_data_directory_is_free_after_the_wait() {
         let directory = tempfile::tempdir().unwrap();
-        let disk = HostDisk::open(directory.path()).unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
         let node = std::thread::spawn(move || {
             std::thread::sleep(Duration::from_millis(200));
             drop(disk);
         });
         wait_for_unlock(directory.path(), UNLOCK_TIMEOUT);
-        HostDisk::open(directory.path()).unwrap();
+        FileDisk::open(directory.path()).unwrap();
         node.join().unwrap();
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::link::{CoreRole, Shared, SharedWords};
 use quorate::runtime::Node;
 use quorate::runtime::liveness::{STALL_NS, core_problem};
@@ -92,7 +92,7 @@ fn run(socket: &OsStr, phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
 
 /// Whether the core and control threads run, and the text for `systemctl status`.
 fn judge(words: &SharedWords) -> (bool, &'static str) {
-    let (now, control_at) = (HostClock.now(), words.clock.load(Ordering::Relaxed));
+    let (now, control_at) = (SystemClock.now(), words.clock.load(Ordering::Relaxed));
     if control_at == 0 || words.core_clock.load(Ordering::Relaxed) == 0 {
         return (false, "recovering");
     }
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_stalled_core_or_control_thread_starves_the_watchdog() {
-        let now = HostClock.now().0;
+        let now = SystemClock.now().0;
         let old = now - STALL_NS;
         for (core, control, is_alive) in
             [(now, now, true), (0, 0, false), (old, now, false), (now, old, false)]

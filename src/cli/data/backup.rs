@@ -15,7 +15,7 @@ use quorate::journal::Disk;
 use quorate::journal::backup::{BackupError, Context, Flaw, Taken, Taking, take_with};
 use quorate::journal::output::OUTPUT_FOLDER;
 use quorate::journal::snapshot::SnapshotReader;
-use quorate::journal::state::divergence::Parting;
+use quorate::journal::state::divergence::DivergencePoint;
 use quorate::journal::state::service_name;
 use quorate::runtime::config::{Settings, units};
 use quorate::runtime::node::description;
@@ -91,7 +91,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
             &"warning: this node's state has diverged (Q-1105 or Q-1106); its snapshots may be wrong",
         );
     }
-    if matches!(Parting::noted(&from), Ok(Some(_))) {
+    if matches!(DivergencePoint::noted(&from), Ok(Some(_))) {
         complain(
             &"warning: this node has diverged (Q-1182); the backup has its history, not the group's",
         );

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use quorate::client::{ClientConfig, ClientState, ConnectError};
 use quorate::limits::COMMAND_BYTES_MAX;
-use quorate::runtime::config::{GroupSettings, Layers, Settings};
-use quorate::runtime::{ConnectOptions, HostClient, HostReader};
+use quorate::runtime::config::{ConfigBuilder, GroupSettings, Settings};
+use quorate::runtime::{ConnectOptions, UdpClient, UdpReader};
 use quorate::text::escape;
 use quorate::types::{Nanos, NodeId};
 
@@ -69,7 +69,7 @@ impl ClientFlags {
                 "with --client, --set takes only group.service, not {key}"
             )));
         }
-        let layers = Layers::new().set("group.service", client.service.name());
+        let layers = ConfigBuilder::new().set("group.service", client.service.name());
         let layers = REQUIRED_KEYS.iter().fold(layers, |layers, (key, text)| layers.set(key, text));
         // The session learns the group's limit from the leader.
         Ok(GroupSettings {
@@ -90,14 +90,14 @@ impl Connection {
         name: &str,
         timeout_ns: u64,
         adjust: impl FnOnce(&mut ConnectOptions),
-    ) -> Result<HostClient, Failure> {
+    ) -> Result<UdpClient, Failure> {
         let credential = self.credential.load()?;
         let mut client = match &self.source {
             Source::Client(file) => file.polled_client_with(adjust).map_err(Failure::failed)?,
             Source::Node(settings) => {
                 let mut options = options(settings, name);
                 adjust(&mut options);
-                let mut client = HostClient::new(options).map_err(Failure::failed)?;
+                let mut client = UdpClient::new(options).map_err(Failure::failed)?;
                 client.configure(settings);
                 client
             }
@@ -119,15 +119,15 @@ impl Connection {
     }
 
     /// A reader, and the nodes to try in turn unless the user names one.
-    pub(super) fn reader(&self) -> Result<(HostReader, Vec<NodeId>), Failure> {
+    pub(super) fn reader(&self) -> Result<(UdpReader, Vec<NodeId>), Failure> {
         match &self.source {
             Source::Client(file) => {
                 let (reader, members) = file.reader().map_err(Failure::failed)?;
                 Ok((reader, members.into_iter().map(|(node, _)| node).collect()))
             }
             Source::Node(settings) => {
-                let mut reader = HostReader::new(&options(settings, "quorate query"))
-                    .map_err(Failure::failed)?;
+                let mut reader =
+                    UdpReader::new(&options(settings, "quorate query")).map_err(Failure::failed)?;
                 reader.configure(settings);
                 Ok((reader, vec![settings.node.id]))
             }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate::runtime::AdminError;
 use quorate::runtime::config::Settings;
-use quorate::runtime::status::Standing;
+use quorate::runtime::status::VoterStatus;
 
 use crate::cli::admin::Admin;
 
@@ -35,7 +35,7 @@ pub(super) fn staleness(settings: &Settings) -> Option<Stale> {
             Err(_) => return None,
         };
         let health = status.health.filter(|health| !health.ready)?;
-        let has_diverged = status.standing == Standing::Diverged;
+        let has_diverged = status.standing == VoterStatus::Diverged;
         if has_diverged || Instant::now() >= end {
             return Some(Stale { has_diverged, reason: health.problems.join("; ") });
         }

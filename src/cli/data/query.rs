@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use quorate::client::{Demand, Lag, ReadOutcome};
+use quorate::client::{Lag, ReadConsistency, ReadOutcome};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::limits::LOCAL_QUESTION_BYTES_MAX;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{HostReader, Read, ReadError};
+use quorate::runtime::{Read, ReadError, UdpReader};
 use quorate::service::{MessageKind, Rejection};
 use quorate::types::{Nanos, NodeId, Sequence};
 
@@ -54,10 +54,10 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    fn demand(&self) -> Demand {
+    fn demand(&self) -> ReadConsistency {
         let ns = |ms: u64| ms.saturating_mul(Nanos::MILLISECOND);
-        Demand {
-            within_ns: self.within_ms.map_or(Demand::default().within_ns, ns),
+        ReadConsistency {
+            within_ns: self.within_ms.map_or(ReadConsistency::default().within_ns, ns),
             at_least: Sequence(self.at_least),
             wait_ns: ns(self.wait_ms),
         }
@@ -152,10 +152,10 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
 
 /// Asks the nodes in turn until one has not failed. That node is first afterwards.
 fn ask(
-    reader: &mut HostReader,
+    reader: &mut UdpReader,
     nodes: &mut [NodeId],
     query: &[u8],
-    demand: Demand,
+    demand: ReadConsistency,
     payload: &mut Vec<u8>,
 ) -> Result<Read, ReadError> {
     for _ in 1..nodes.len() {

@@ -83,8 +83,8 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let from = snapshot.as_ref().map_or_else(|| Place::genesis(group.id), Place::of);
     // A record beyond `end` can skip an entry before it. Damage on the way to `end` is reported below.
     let _ = log.find_skipped(from, end_position(directory, None)?, state.skipped_mut());
-    let reached = log.apply(from, end, u64::MAX, &mut state).map_err(|trouble| {
-        Failure::file(directory, format_args!("cannot replay the log: {trouble}"))
+    let reached = log.apply(from, end, u64::MAX, &mut state).map_err(|failure| {
+        Failure::file(directory, format_args!("cannot replay the log: {failure}"))
     })?;
 
     let mut buffer = vec![0; REPLY_BYTES_MAX];
@@ -127,7 +127,7 @@ fn end_position(directory: &Path, to: Option<u64>) -> Result<Position, Failure> 
             "retention has deleted entry {to}; the log starts at entry {first}"
         )));
     }
-    let unreadable = |trouble| Failure::file(directory, trouble);
+    let unreadable = |failure| Failure::file(directory, failure);
     let found = reader.seek_sequence(Sequence(to)).map_err(unreadable)?
         && reader.next_frame().map_err(unreadable)?.is_some();
     if !found {

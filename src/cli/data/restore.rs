@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use quorate::frame::members::MemberRole;
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::io::disk::read_only::BesideDisk;
 use quorate::journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
 use quorate::runtime::admin::members::Member;
@@ -56,7 +56,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         segment_bytes: settings.group.segment_bytes,
         as_new_group: args.as_new_group.is_some(),
     };
-    let disk = HostDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed)?;
+    let disk = FileDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed)?;
     let from = BesideDisk::new(&args.from);
     let fits = super::restore_check::check(&from, &settings, program.service(&settings.group));
     fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))?;

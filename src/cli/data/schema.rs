@@ -1,8 +1,8 @@
 //! `quorate schema`, and how `send`, `query` and `subscribe` learn or check the cluster's schema.
 
-use quorate::client::{Demand, Outcome as Answered, ReadOutcome, Refusal};
+use quorate::client::{Outcome as Answered, ReadConsistency, ReadOutcome, Refusal};
 use quorate::runtime::terminal::complain;
-use quorate::runtime::{HostClient, HostReader, ReadError};
+use quorate::runtime::{ReadError, UdpClient, UdpReader};
 use quorate::service::Rejection;
 use quorate::text::escape;
 use quorate::typed::Schema;
@@ -48,7 +48,7 @@ fn of_new_session(connection: &Connection) -> Result<Option<Schema>, Failure> {
 
 /// The leader's schema, and how many queries it took.
 pub(super) fn of_leader(
-    client: &mut HostClient,
+    client: &mut UdpClient,
     timeout_ns: u64,
 ) -> Result<(Option<Schema>, u64), Failure> {
     let Some(answer) = fetch(client, timeout_ns)? else { return Ok((None, 0)) };
@@ -58,7 +58,7 @@ pub(super) fn of_leader(
 /// Like [`of_leader`], but prefers a local read, because a session can resume without a quorum.
 pub(super) fn of_resumed(
     connection: &Connection,
-    client: &mut HostClient,
+    client: &mut UdpClient,
     timeout_ns: u64,
 ) -> Result<(Option<Schema>, u64), Failure> {
     let (mut reader, mut nodes) = connection.reader()?;
@@ -80,30 +80,33 @@ pub(super) enum Learned {
 /// Asks the nodes in turn by local reads. The node that answered is first afterwards.
 pub(super) fn of_nodes(
     connection: &Connection,
-    reader: &mut HostReader,
+    reader: &mut UdpReader,
     nodes: &mut [NodeId],
     wait_ns: u64,
 ) -> Result<Learned, Failure> {
     for _ in 0..nodes.len() {
-        let schema =
-            match reader.ask(nodes[0], Schema::QUERY, Demand { wait_ns, ..Demand::default() }) {
-                Ok(read) => Schema::from_answer(&read.reply).map_err(Failure::failed)?,
-                Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _)) => {
-                    let is_large = Rejection(code) == Rejection::REPLY_TOO_LONG;
-                    if is_large { of_new_session(connection)? } else { None }
-                }
-                Err(_) => {
-                    nodes.rotate_left(1);
-                    continue;
-                }
-            };
+        let schema = match reader.ask(
+            nodes[0],
+            Schema::QUERY,
+            ReadConsistency { wait_ns, ..ReadConsistency::default() },
+        ) {
+            Ok(read) => Schema::from_answer(&read.reply).map_err(Failure::failed)?,
+            Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _)) => {
+                let is_large = Rejection(code) == Rejection::REPLY_TOO_LONG;
+                if is_large { of_new_session(connection)? } else { None }
+            }
+            Err(_) => {
+                nodes.rotate_left(1);
+                continue;
+            }
+        };
         return Ok(schema.map_or(Learned::Untyped, |schema| Learned::Typed(schema.into())));
     }
     Ok(Learned::Nothing)
 }
 
 /// The leader's answer to [`Schema::QUERY`], or `None` if requests cannot be that long.
-fn fetch(client: &mut HostClient, timeout_ns: u64) -> Result<Option<Vec<u8>>, Failure> {
+fn fetch(client: &mut UdpClient, timeout_ns: u64) -> Result<Option<Vec<u8>>, Failure> {
     let deadline = client.now().plus(timeout_ns);
     match client.call(deadline, |client| client.query(Schema::QUERY)) {
         Ok(Some((outcome, answer))) if outcome != Answered::Unknown => Ok(Some(answer.reply)),
@@ -117,7 +120,7 @@ fn fetch(client: &mut HostClient, timeout_ns: u64) -> Result<Option<Vec<u8>>, Fa
 
 /// Refuses a leader whose types differ from the program's. Returns how many queries that took.
 pub(super) fn check_leader(
-    client: &mut HostClient,
+    client: &mut UdpClient,
     service: Codec,
     timeout_ns: u64,
 ) -> Result<u64, Failure> {
@@ -128,12 +131,12 @@ pub(super) fn check_leader(
 
 /// Refuses a node whose types differ from the program's. Returns false if the node did not say.
 pub(super) fn check_node(
-    reader: &mut HostReader,
+    reader: &mut UdpReader,
     node: NodeId,
     service: Codec,
 ) -> Result<bool, Failure> {
     let Some(own) = service.schema() else { return Ok(true) };
-    match reader.ask(node, Schema::QUERY, Demand::default()) {
+    match reader.ask(node, Schema::QUERY, ReadConsistency::default()) {
         Ok(read) => own.check_answer(&read.reply).map(|()| true).map_err(Failure::failed),
         Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _)) => {
             if Rejection(code) == Rejection::REPLY_TOO_LONG {

@@ -12,7 +12,7 @@ use zerocopy::IntoBytes;
 
 use quorate::client::{Answer, Outcome, Refusal, Request};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::HostClient;
+use quorate::runtime::UdpClient;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::complain;
 use quorate::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS};
@@ -169,7 +169,7 @@ pub(super) fn run_with(
 
 /// Keeps an idle session alive while `work` runs.
 fn while_polling<T: Send>(
-    client: &mut HostClient,
+    client: &mut UdpClient,
     work: impl FnOnce() -> Result<T, Failure> + Send,
 ) -> Result<T, Failure> {
     thread::scope(|scope| {
@@ -186,7 +186,7 @@ fn while_polling<T: Send>(
 
 /// Submits requests, and keeps polling the session while the input or the output is slow.
 struct Sender {
-    client: HostClient,
+    client: UdpClient,
     replies: Replies,
     timeout_ns: u64,
     /// A signal has arrived, and the session must be saved.

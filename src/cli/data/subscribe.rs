@@ -8,7 +8,7 @@ use std::{mem, thread};
 use serde_json::json;
 
 use quorate::client::ClientConfig;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::runtime::client::background::nanoseconds;
 use quorate::runtime::client::schema;
 use quorate::runtime::terminal::complain;
@@ -121,7 +121,7 @@ fn ask_in_background(client: &ClientConfig) -> Result<Receiver<Attempt>, Failure
 }
 
 fn ask(client: &ClientConfig) -> Attempt {
-    let answer = schema::ask_once(client, HostClock.now().plus(nanoseconds(client.timeout)))?;
+    let answer = schema::ask_once(client, SystemClock.now().plus(nanoseconds(client.timeout)))?;
     Schema::from_answer(&answer).map_err(|error| error.to_string())
 }
 

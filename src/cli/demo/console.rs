@@ -11,7 +11,7 @@ use quorate::error::EXIT_DONE;
 use quorate::runtime::admin::operator_file::OperatorFile;
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::{ConnectOptions, HostClient};
+use quorate::runtime::{ConnectOptions, UdpClient};
 use quorate::types::Nanos;
 use serde_json::json;
 
@@ -134,7 +134,7 @@ fn send(
     stop: &AtomicBool,
 ) -> Result<(), Failure> {
     let connect = || {
-        let client = HostClient::new(ConnectOptions::of(settings, "quorate demo"));
+        let client = UdpClient::new(ConnectOptions::of(settings, "quorate demo"));
         client.map_err(Failure::failed)
     };
     let interval_ns = Nanos::SECOND.checked_div(rate).unwrap_or(0);

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::{Layers, Settings};
+use quorate::runtime::config::{ConfigBuilder, Settings};
 use quorate::text::escape;
 
 use super::{Args, check};
@@ -229,7 +229,7 @@ impl Group {
     fn start_node(&self, number: usize) -> Result<Node, Failure> {
         let file = self.folder.join(format!("node-{number}.toml"));
         let hot = self.hot.join(format!("node-{number}"));
-        let settings = Layers::new().file(&file).check().map_err(Failure::failed)?;
+        let settings = ConfigBuilder::new().file(&file).check().map_err(Failure::failed)?;
         let mut command = this_program()?;
         command.args(["node", "--quiet", "--config"]).arg(&file);
         command.args(["--set", &format!("node.hot_dir={}", hot.display())]);

@@ -12,10 +12,10 @@ use hdrhistogram::Histogram;
 
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate::error::EXIT_USAGE;
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::config::Settings;
-use quorate::runtime::{ConnectOptions, HostClient};
+use quorate::runtime::{ConnectOptions, UdpClient};
 use quorate::service::ServiceKind;
 use quorate::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
 use quorate::service::built_in::book::report::stale_dropped;
@@ -165,7 +165,7 @@ impl Load {
             options.in_flight_max = OUTSTANDING_MAX.min(options.in_flight_max);
         }
         let in_flight = options.in_flight_max;
-        let mut client = HostClient::new(options).map_err(Failure::failed)?;
+        let mut client = UdpClient::new(options).map_err(Failure::failed)?;
         let deadline = client.now().plus(CONNECT_NS);
         while client.client.state() != ClientState::Open {
             go_on(stop, progress)?;
@@ -320,7 +320,7 @@ impl Sending {
     /// Flushes the queued commands, then takes answers or waits a little for them.
     fn wait(
         &mut self,
-        client: &mut HostClient,
+        client: &mut UdpClient,
         progress: &Progress,
         stop: &AtomicBool,
     ) -> Result<(), Failure> {
@@ -329,7 +329,7 @@ impl Sending {
         let (mut recorded, mut arrival) = (Ok(()), None);
         client.turn_within(100 * Nanos::MICROSECOND, |answer| {
             if recorded.is_ok() {
-                let now = *arrival.get_or_insert_with(|| HostClock.now());
+                let now = *arrival.get_or_insert_with(|| SystemClock.now());
                 recorded = self.answered(now, kills, &answer);
             }
             progress.connect();

@@ -84,8 +84,8 @@ fn summarize(settings: &Settings, load: &mut Load) -> Result<LogSummary, Failure
             Ok(Some(found)) => found,
             Ok(None) => break,
             // Zeroes where the next frame would stand: the end of the log after a clean shutdown.
-            Err(trouble) if trouble.may_be_end() => break,
-            Err(trouble) => return Err(fail(&trouble)),
+            Err(failure) if failure.may_be_end() => break,
+            Err(failure) => return Err(fail(&failure)),
         };
         frames += 1;
         chain = found.header.chain().0;

@@ -4,7 +4,7 @@ use crate::cli::failure::{Failure, Outcome};
 use std::path::PathBuf;
 
 use quorate::error::EXIT_DONE;
-use quorate::runtime::{CrewOptions, run_crew};
+use quorate::runtime::{SupervisorOptions, run_crew};
 
 /// Supervise module processes for a node or an edge (internal)
 #[derive(clap::Args)]
@@ -22,6 +22,6 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: Args) -> Outcome {
     let Args { folder, drivers, guard_key } = args;
-    run_crew(CrewOptions { folder, drivers, guard_key }).map_err(Failure::failed)?;
+    run_crew(SupervisorOptions { folder, drivers, guard_key }).map_err(Failure::failed)?;
     Ok(EXIT_DONE)
 }

@@ -13,7 +13,7 @@ impl Session {
     pub(in crate::client) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         while self.is_open() && self.end.has_message() {
             match self.deliver_singles(now, handler) {
-                // The node breaks the protocol: another lane may do better.
+                // The node breaks the protocol: another channel may do better.
                 None => self.search(now.plus(self.scout.retry_ns()), None),
                 Some(Verdict::Final(_, Outcome::TooLong)) => {
                     self.end_with(CloseCause::TooLong, handler);

@@ -1,4 +1,4 @@
-//! Catch-up (the "lane"): a node copies another node's log over TCP, piece by piece.
+//! Catch-up: a node copies another node's log over TCP, piece by piece.
 //!
 //! The receiver drives the transfer and the source keeps no state for it. Lost pieces are requested again, and
 //! an interrupted transfer resumes at the end of the receiver's log. First the two cores find the divergence
@@ -29,7 +29,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub use self::protocol::{
-    LaneAnswer, LaneRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
+    CatchUpAnswer, CatchUpRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
 };
 pub use self::snapshot::Fetched;
 use self::snapshot::{Fetch, GoneSources};
@@ -37,9 +37,16 @@ use self::sources::Sources;
 use crate::control::event::{CatchUpFailure, Event};
 use crate::limits::{LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX};
 use crate::link::{
-    ControlToCore, LaneFact, LaneRefusal, LogChunk, MatchQuestion, MatchReply, Purpose, Recency,
+    ControlToCore, LogChunk, MatchQuestion, MatchReply, Purpose, Recency, TransferNotice,
+    TransferRefusal,
 };
 use crate::types::{Commit, Leadership, Nanos, NodeId, Position};
+
+#[doc(hidden)]
+pub use self::{
+    CatchUpAnswer as LaneAnswer, CatchUpInput as LaneInput, CatchUpMachine as Lane,
+    CatchUpOutput as LaneOutput, CatchUpRequest as LaneRequest,
+};
 
 /// Delay before a request is repeated after an empty answer or a broken connection, ns.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -75,7 +82,7 @@ const CATCH_UP_TIMEOUTS: Timeouts = Timeouts {
 
 /// An input to the catch-up state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LaneInput {
+pub enum CatchUpInput {
     /// Time passed.
     Tick,
     /// Start a log sync: make this node's log equal to that of `from`.
@@ -86,7 +93,7 @@ pub enum LaneInput {
         recency: Recency,
     },
     /// A notification from the core thread.
-    Core(LaneFact),
+    Core(TransferNotice),
     /// The core was fenced at this leadership.
     Fenced(Leadership),
     /// A peer searches for the divergence point. Requests for bytes go to the file reader instead.
@@ -101,7 +108,7 @@ pub enum LaneInput {
         /// The peer.
         from: NodeId,
         /// Its answer.
-        answer: LaneAnswer,
+        answer: CatchUpAnswer,
     },
     /// The connection to this node failed, so its outstanding requests are lost.
     Broken(NodeId),
@@ -118,22 +125,22 @@ pub enum LaneInput {
 
 /// An action that the caller must carry out.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LaneOutput {
+pub enum CatchUpOutput {
     /// Send a request to the core.
     ToCore(ControlToCore),
     /// Pass log bytes to the core. Outstanding chunks always fit its mailbox, so a full one means that the core is gone.
     Chunk(LogChunk),
     /// Send a request to a peer. It is repeated if lost.
-    Ask(NodeId, LaneRequest),
+    Ask(NodeId, CatchUpRequest),
     /// Send an answer to a peer. If it is lost, the peer asks again.
     Answer(NodeId, MatchAnswer),
     /// The log sync has ended. True if the log now ends where the source's did.
     Ended(bool),
-    /// Report any partial snapshot on disk with [`LaneInput::Fetched`], under this transfer number.
+    /// Report any partial snapshot on disk with [`CatchUpInput::Fetched`], under this transfer number.
     Resume(u64),
     /// Delete the received snapshot. If that fails, it is reported and discarded again later.
     Discard,
-    /// The snapshot at this position is complete: restart from it, or pass in [`LaneInput::NotInstalled`].
+    /// The snapshot at this position is complete: restart from it, or pass in [`CatchUpInput::NotInstalled`].
     Install(Position),
     /// Report an event to the operator.
     Event(Event),
@@ -158,7 +165,7 @@ pub struct Progress {
 
 /// The catch-up state machine of one node. It runs one transfer at a time and relays peers' divergence searches.
 #[derive(Clone, Debug)]
-pub struct Lane {
+pub struct CatchUpMachine {
     /// The number of the latest transfer.
     number: u64,
     pull: Option<Transfer>,
@@ -168,7 +175,7 @@ pub struct Lane {
     gone: GoneSources,
     /// Keeps chunks alive until the core has answered, so that the core thread never frees them.
     held: VecDeque<Arc<[u8]>>,
-    outputs: VecDeque<LaneOutput>,
+    outputs: VecDeque<CatchUpOutput>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -311,7 +318,7 @@ impl Piece {
     }
 }
 
-impl Lane {
+impl CatchUpMachine {
     /// Creates the state machine of `own` in a cluster of `nodes`. Transfer numbers follow `first`, which must
     /// differ between process instances.
     #[must_use]
@@ -332,27 +339,27 @@ impl Lane {
         (self.sources, self.gone) = (Sources::new(own, nodes), GoneSources::default());
     }
 
-    /// Handles one input. Drain [`Lane::poll`] afterwards.
-    pub fn handle(&mut self, now: Nanos, input: LaneInput) {
+    /// Handles one input. Drain [`CatchUpMachine::poll`] afterwards.
+    pub fn handle(&mut self, now: Nanos, input: CatchUpInput) {
         match input {
-            LaneInput::Tick => {}
-            LaneInput::Pull { from, recency } => self.start_sync(now, from, recency),
-            LaneInput::Core(fact) => self.on_core(now, fact),
-            LaneInput::Fenced(leadership) => self.on_fenced(leadership),
-            LaneInput::Asked { asker, question } => {
+            CatchUpInput::Tick => {}
+            CatchUpInput::Pull { from, recency } => self.start_sync(now, from, recency),
+            CatchUpInput::Core(notice) => self.on_core(now, notice),
+            CatchUpInput::Fenced(leadership) => self.on_fenced(leadership),
+            CatchUpInput::Asked { asker, question } => {
                 let order = ControlToCore::MatchQuestion { asker, question };
-                self.outputs.push_back(LaneOutput::ToCore(order));
+                self.outputs.push_back(CatchUpOutput::ToCore(order));
             }
-            LaneInput::Answered { from, answer } => self.on_answer(now, from, answer),
-            LaneInput::Broken(node) => self.on_broken(now, node),
-            LaneInput::Fetched { number, what } => self.on_fetched(now, number, what),
-            LaneInput::NotInstalled => self.not_installed(now),
+            CatchUpInput::Answered { from, answer } => self.on_answer(now, from, answer),
+            CatchUpInput::Broken(node) => self.on_broken(now, node),
+            CatchUpInput::Fetched { number, what } => self.on_fetched(now, number, what),
+            CatchUpInput::NotInstalled => self.not_installed(now),
         }
         self.advance(now);
     }
 
     /// The next output, if any.
-    pub fn poll(&mut self) -> Option<LaneOutput> {
+    pub fn poll(&mut self) -> Option<CatchUpOutput> {
         self.outputs.pop_front()
     }
 
@@ -437,19 +444,19 @@ impl Lane {
             reported: false,
         });
         let order = ControlToCore::TakeOver { number: self.number, last, purpose };
-        self.outputs.push_back(LaneOutput::ToCore(order));
+        self.outputs.push_back(CatchUpOutput::ToCore(order));
     }
 
-    fn on_core(&mut self, now: Nanos, fact: LaneFact) {
-        match fact {
-            LaneFact::Behind { leadership, leader, lowest, .. } => {
+    fn on_core(&mut self, now: Nanos, notice: TransferNotice) {
+        match notice {
+            TransferNotice::Behind { leadership, leader, lowest, .. } => {
                 self.on_fell_behind(now, leadership, leader, lowest);
             }
-            LaneFact::Answers { asker, number, reply, end } => {
+            TransferNotice::Answers { asker, number, reply, end } => {
                 let answer = MatchAnswer { number, reply, end };
-                self.outputs.push_back(LaneOutput::Answer(asker, answer));
+                self.outputs.push_back(CatchUpOutput::Answer(asker, answer));
             }
-            LaneFact::Asks(question) if question.number == self.number => {
+            TransferNotice::Asks(question) if question.number == self.number => {
                 if let Some(pull) = &mut self.pull {
                     // Only the first question names this log's last leadership. Later ones name older ones.
                     let own = Some(question.leadership).filter(|_| question.end > Position(0));
@@ -457,16 +464,18 @@ impl Lane {
                     (pull.step, pull.ask_at, pull.moved) = (Step::Match(question), now, now);
                 }
             }
-            LaneFact::Stands { number, tail, received } if number == self.number => {
+            TransferNotice::Stands { number, tail, received } if number == self.number => {
                 self.on_core_progress(now, tail, received);
             }
-            LaneFact::Refuses { number, why } if number == self.number => {
-                if why == LaneRefusal::Void {
+            TransferNotice::Refuses { number, why } if number == self.number => {
+                if why == TransferRefusal::Void {
                     self.behind = None; // the core reports again if it is still behind
                 }
                 self.fail(now, CatchUpFailure::Refused);
             }
-            LaneFact::Asks(_) | LaneFact::Stands { .. } | LaneFact::Refuses { .. } => {}
+            TransferNotice::Asks(_)
+            | TransferNotice::Stands { .. }
+            | TransferNotice::Refuses { .. } => {}
         }
     }
 
@@ -497,7 +506,7 @@ impl Lane {
             pull.purpose == Purpose::LeaderSync && matches!(pull.step, Step::Fetching(_))
         };
         if self.pull.take_if(snapshot).is_some() {
-            self.outputs.push_back(LaneOutput::Ended(false));
+            self.outputs.push_back(CatchUpOutput::Ended(false));
         }
     }
 
@@ -540,7 +549,7 @@ impl Lane {
             && receiving.again.is_none()
             && let Some(piece) = receiving.waiting.pop_front()
         {
-            self.outputs.push_back(LaneOutput::Chunk(chunk(self.number, &piece)));
+            self.outputs.push_back(CatchUpOutput::Chunk(chunk(self.number, &piece)));
             receiving.unanswered += 1;
             self.held.push_back(Arc::clone(&piece.bytes));
             receiving.given.push_back(piece);
@@ -563,14 +572,14 @@ impl Lane {
             receiving.tail.0.saturating_sub(pull.began.map_or(receiving.tail.0, |began| began.0));
         let (from, position) = (pull.from, receiving.tail);
         let passed_ms = now.since(pull.since) / Nanos::MILLISECOND;
-        self.outputs.push_back(LaneOutput::Event(Event::CaughtUp {
+        self.outputs.push_back(CatchUpOutput::Event(Event::CaughtUp {
             from,
             position,
             bytes,
             passed_ms,
         }));
         let order = ControlToCore::Rejoin { number: self.number };
-        self.outputs.push_back(LaneOutput::ToCore(order));
+        self.outputs.push_back(CatchUpOutput::ToCore(order));
         if bytes == 0 {
             self.sources.failed(from); // if still behind, try another source, the leader last
         } else {
@@ -580,17 +589,19 @@ impl Lane {
         (self.pull, self.behind) = (None, None); // the core reports again if it is still behind
     }
 
-    fn on_answer(&mut self, now: Nanos, from: NodeId, answer: LaneAnswer) {
+    fn on_answer(&mut self, now: Nanos, from: NodeId, answer: CatchUpAnswer) {
         let own = self.number;
         let Some(pull) = self.pull.as_mut().filter(|pull| pull.from == from) else { return };
         match answer {
-            LaneAnswer::Match(MatchAnswer { number, reply: MatchReply::Gone(first), .. })
-            | LaneAnswer::Gone { number, first }
+            CatchUpAnswer::Match(MatchAnswer {
+                number, reply: MatchReply::Gone(first), ..
+            })
+            | CatchUpAnswer::Gone { number, first }
                 if number == own =>
             {
                 self.on_gone(now, from, first);
             }
-            LaneAnswer::Match(MatchAnswer { number, reply, end }) if number == own => {
+            CatchUpAnswer::Match(MatchAnswer { number, reply, end }) if number == own => {
                 if !matches!(pull.step, Step::Match(_)) {
                     return; // a late answer
                 }
@@ -603,15 +614,15 @@ impl Lane {
                     pull.goal = end;
                 }
                 let order = ControlToCore::MatchReply { number, reply, end };
-                self.outputs.push_back(LaneOutput::ToCore(order));
+                self.outputs.push_back(CatchUpOutput::ToCore(order));
             }
-            LaneAnswer::Bytes { number, from, end, committed, bytes } if number == own => {
+            CatchUpAnswer::Bytes { number, from, end, committed, bytes } if number == own => {
                 self.on_bytes(now, from, end, committed, bytes);
             }
-            LaneAnswer::Match(_)
-            | LaneAnswer::Bytes { .. }
-            | LaneAnswer::Gone { .. }
-            | LaneAnswer::Part { .. } => {}
+            CatchUpAnswer::Match(_)
+            | CatchUpAnswer::Bytes { .. }
+            | CatchUpAnswer::Gone { .. }
+            | CatchUpAnswer::Part { .. } => {}
         }
     }
 
@@ -652,7 +663,7 @@ impl Lane {
         if !core::mem::replace(&mut pull.reported, true) && pull.purpose != Purpose::LeaderSync {
             let (from, position, goal) = (pull.from, receiving.tail, pull.goal);
             let event = Event::CatchUpStarted { from, position, goal };
-            self.outputs.push_back(LaneOutput::Event(event));
+            self.outputs.push_back(CatchUpOutput::Event(event));
         }
         self.continue_transfer(now);
     }
@@ -684,14 +695,15 @@ impl Lane {
             Step::Core => {}
             Step::Fetching(fetch) => {
                 while let Some(request) = fetch.ask(now, number, silence_ns) {
-                    self.outputs.push_back(LaneOutput::Ask(from, LaneRequest::Snapshot(request)));
+                    self.outputs
+                        .push_back(CatchUpOutput::Ask(from, CatchUpRequest::Snapshot(request)));
                 }
             }
             Step::Match(question) => {
                 if now >= pull.ask_at {
                     pull.ask_at = now.plus(silence_ns);
-                    let request = LaneRequest::Match(*question);
-                    self.outputs.push_back(LaneOutput::Ask(from, request));
+                    let request = CatchUpRequest::Match(*question);
+                    self.outputs.push_back(CatchUpOutput::Ask(from, request));
                 }
             }
             Step::Receiving(receiving) => {
@@ -699,7 +711,7 @@ impl Lane {
                     receiving.again = None;
                     receiving.unanswered = receiving.given.len();
                     for piece in &receiving.given {
-                        self.outputs.push_back(LaneOutput::Chunk(chunk(number, piece)));
+                        self.outputs.push_back(CatchUpOutput::Chunk(chunk(number, piece)));
                     }
                 }
                 if !receiving.asks.is_empty() && now >= receiving.lost_at {
@@ -710,7 +722,7 @@ impl Lane {
                     let to = receiving.asked.plus(LANE_PIECE_BYTES).min(pull.goal);
                     let (purpose, first) = (pull.purpose, receiving.asked);
                     let range = RangeRequest { number, purpose, from: first, to };
-                    self.outputs.push_back(LaneOutput::Ask(from, LaneRequest::Range(range)));
+                    self.outputs.push_back(CatchUpOutput::Ask(from, CatchUpRequest::Range(range)));
                     if receiving.asks.is_empty() {
                         receiving.lost_at = now.plus(silence_ns);
                     }
@@ -745,7 +757,7 @@ impl Lane {
         behind.retry_at = now.plus(self.sources.failed(pull.from));
         if self.sources.is_new_failure(pull.from, why) || pull.reported {
             let from = pull.from;
-            self.outputs.push_back(LaneOutput::Event(Event::CatchUpFailed { from, why }));
+            self.outputs.push_back(CatchUpOutput::Event(Event::CatchUpFailed { from, why }));
         }
     }
 
@@ -759,15 +771,15 @@ impl Lane {
             }
             if self.sources.is_new_failure(pull.from, why) {
                 let from = pull.from;
-                self.outputs.push_back(LaneOutput::Event(Event::CatchUpFailed { from, why }));
+                self.outputs.push_back(CatchUpOutput::Event(Event::CatchUpFailed { from, why }));
             }
         }
-        self.outputs.push_back(LaneOutput::Ended(false));
+        self.outputs.push_back(CatchUpOutput::Ended(false));
     }
 
     fn end_sync(&mut self, whole: bool) {
         self.pull = None;
-        self.outputs.push_back(LaneOutput::Ended(whole));
+        self.outputs.push_back(CatchUpOutput::Ended(whole));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::types::{Commit, Leadership, Position};
 
 /// A catch-up request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LaneRequest {
+pub enum CatchUpRequest {
     /// A step of the divergence search.
     Match(MatchQuestion),
     /// Bytes of the log.
@@ -18,7 +18,7 @@ pub enum LaneRequest {
     Snapshot(SnapshotRequest),
 }
 
-/// See [`LaneRequest::Snapshot`].
+/// See [`CatchUpRequest::Snapshot`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SnapshotRequest {
     /// The transfer number.
@@ -29,7 +29,7 @@ pub struct SnapshotRequest {
     pub from: u64,
 }
 
-/// See [`LaneRequest::Range`].
+/// See [`CatchUpRequest::Range`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RangeRequest {
     /// The transfer number.
@@ -44,10 +44,10 @@ pub struct RangeRequest {
 
 /// The answer to a catch-up request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LaneAnswer {
-    /// Answers [`LaneRequest::Match`].
+pub enum CatchUpAnswer {
+    /// Answers [`CatchUpRequest::Match`].
     Match(MatchAnswer),
-    /// Answers [`LaneRequest::Range`] with the prefix that is synced and may be served. It can be empty.
+    /// Answers [`CatchUpRequest::Range`] with the prefix that is synced and may be served. It can be empty.
     Bytes {
         /// The transfer number.
         number: u64,
@@ -60,15 +60,15 @@ pub enum LaneAnswer {
         /// The log bytes.
         bytes: Arc<[u8]>,
     },
-    /// Answers [`LaneRequest::Range`] if the range is purged.
+    /// Answers [`CatchUpRequest::Range`] if the range is purged.
     Gone {
         /// The transfer number.
         number: u64,
         /// The start of the source's log.
         first: Position,
     },
-    /// Answers [`LaneRequest::Snapshot`]. The caller stores the piece and reports the result with
-    /// [`LaneInput::Fetched`](super::LaneInput::Fetched).
+    /// Answers [`CatchUpRequest::Snapshot`]. The caller stores the piece and reports the result with
+    /// [`CatchUpInput::Fetched`](super::CatchUpInput::Fetched).
     Part {
         /// The transfer number.
         number: u64,
@@ -77,7 +77,7 @@ pub enum LaneAnswer {
     },
 }
 
-/// See [`LaneAnswer::Match`].
+/// See [`CatchUpAnswer::Match`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct MatchAnswer {
     /// The transfer number.

@@ -15,7 +15,8 @@ use std::collections::VecDeque;
 
 use super::sources::Sources;
 use super::{
-    CATCH_UP_TIMEOUTS, Lane, LaneOutput, Progress, RESEND_NS, SnapshotRequest, Step, Transfer,
+    CATCH_UP_TIMEOUTS, CatchUpMachine, CatchUpOutput, Progress, RESEND_NS, SnapshotRequest, Step,
+    Transfer,
 };
 use crate::control::event::{CatchUpFailure, Event};
 use crate::limits::{LANE_PIECE_BYTES, LANE_PIECES_MAX};
@@ -287,7 +288,7 @@ impl Fetch {
     }
 }
 
-impl Lane {
+impl CatchUpMachine {
     /// The source has purged the needed log.
     ///
     /// A snapshot replaces the whole log, and a newer generation must not silently discard entries. So the transfer
@@ -322,7 +323,7 @@ impl Lane {
             began: None,
             reported: false,
         });
-        self.outputs.push_back(LaneOutput::Resume(self.number));
+        self.outputs.push_back(CatchUpOutput::Resume(self.number));
     }
 
     pub(super) fn on_fetched(&mut self, now: Nanos, number: u64, what: Fetched) {
@@ -356,7 +357,7 @@ impl Lane {
                 (fetch.whole, pull.moved) = (true, now);
                 fetch.asks.clear();
                 self.report_fetched(from, position);
-                self.outputs.push_back(LaneOutput::Install(position));
+                self.outputs.push_back(CatchUpOutput::Install(position));
             }
             Fetched::Whole(position) | Fetched::Damaged(position) => {
                 self.discard();
@@ -386,7 +387,7 @@ impl Lane {
 
     /// Deletes the received snapshot, which every later attempt would otherwise find again.
     fn discard(&mut self) {
-        self.outputs.push_back(LaneOutput::Discard);
+        self.outputs.push_back(CatchUpOutput::Discard);
     }
 
     /// Reports the fetch, once per transfer.
@@ -394,7 +395,7 @@ impl Lane {
         let Some(pull) = &mut self.pull else { return };
         if !core::mem::replace(&mut pull.reported, true) {
             let event = Event::SnapshotFetched { from, position };
-            self.outputs.push_back(LaneOutput::Event(event));
+            self.outputs.push_back(CatchUpOutput::Event(event));
         }
     }
 

@@ -9,11 +9,20 @@ use std::sync::Arc;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{LaneAnswer, LaneRequest, MatchAnswer, RangeRequest, SnapshotRequest};
+use super::{CatchUpAnswer, CatchUpRequest, MatchAnswer, RangeRequest, SnapshotRequest};
 use crate::frame::crc::crc32c;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECE_BYTES};
 use crate::link::{MatchQuestion, MatchReply, Purpose, SnapshotPiece as Piece};
 use crate::types::{Chain, Commit, Generation, GroupId, Leadership, NodeId, Position, Term};
+
+#[doc(hidden)]
+pub use self::{
+    BytesBody as LaneBytesBody, CatchUpError as LaneError, CatchUpFrame as LaneFrame,
+    CatchUpMessage as LaneMessage, CatchUpNodes as LaneNodes, GoneBody as LaneGoneBody,
+    MatchBody as LaneMatchBody, MatchedBody as LaneMatchedBody, PartBody as LanePartBody,
+    RangeBody as LaneRangeBody, ReadingEnd as LaneEnd, SnapshotBody as LaneSnapshotBody,
+    WirePurpose as LanePurpose,
+};
 
 /// First two bytes of every frame: "Ql".
 pub const LANE_MAGIC: u16 = u16::from_le_bytes(*b"Ql");
@@ -80,7 +89,7 @@ pub struct CatchUpHeader {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneMatchBody {
+pub struct MatchBody {
     /// The generation of those entries.
     pub generation: U64,
     /// Their end position.
@@ -92,7 +101,7 @@ pub struct LaneMatchBody {
     /// The term of the entries after them.
     pub next_term: U32,
     /// The purpose of the transfer.
-    pub purpose: LanePurpose,
+    pub purpose: WirePurpose,
 }
 
 /// Body of a range request.
@@ -100,13 +109,13 @@ pub struct LaneMatchBody {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneRangeBody {
+pub struct RangeBody {
     /// The start of the range.
     pub from: U64,
     /// The end of the range, exclusive.
     pub to: U64,
     /// The purpose of the transfer.
-    pub purpose: LanePurpose,
+    pub purpose: WirePurpose,
 }
 
 /// The encoded purpose of a transfer.
@@ -114,7 +123,7 @@ pub struct LaneRangeBody {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LanePurpose {
+pub struct WirePurpose {
     /// For a catch-up, the generation of the leader that is followed; otherwise 0.
     pub generation: U64,
     /// For a catch-up, the term of that leader; otherwise 0.
@@ -130,7 +139,7 @@ pub struct LanePurpose {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneMatchedBody {
+pub struct MatchedBody {
     /// Agreed: the lower of the two ends. Gone: where the log begins.
     pub position: U64,
     /// Ask lower: generation to ask at or below.
@@ -152,7 +161,7 @@ pub struct LaneMatchedBody {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneBytesBody {
+pub struct BytesBody {
     /// The position of the first byte.
     pub from: U64,
     /// The end of the log that the source can serve.
@@ -166,7 +175,7 @@ pub struct LaneBytesBody {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneGoneBody {
+pub struct GoneBody {
     /// The start of the source's log.
     pub first: U64,
 }
@@ -176,7 +185,7 @@ pub struct LaneGoneBody {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneSnapshotBody {
+pub struct SnapshotBody {
     /// Requests the newest snapshot at or below this position.
     pub at_most: U64,
     /// The offset of the first requested byte.
@@ -188,7 +197,7 @@ pub struct LaneSnapshotBody {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LanePartBody {
+pub struct PartBody {
     /// Position of the snapshot; 0: there is none.
     pub position: U64,
     /// The total size in bytes.
@@ -197,24 +206,24 @@ pub struct LanePartBody {
     pub from: U64,
 }
 
-const _: () = assert!(size_of::<LaneGoneBody>() == 8 && size_of::<LaneSnapshotBody>() == 16);
-const _: () = assert!(size_of::<LanePartBody>() == size_of::<LaneBytesBody>());
+const _: () = assert!(size_of::<GoneBody>() == 8 && size_of::<SnapshotBody>() == 16);
+const _: () = assert!(size_of::<PartBody>() == size_of::<BytesBody>());
 const _: () = assert!(size_of::<CatchUpHeader>() == LANE_HEADER_BYTES);
-const _: () = assert!(size_of::<LaneMatchBody>() == 48 && size_of::<LaneRangeBody>() == 32);
-const _: () = assert!(size_of::<LaneMatchedBody>() == 40 && size_of::<LaneBytesBody>() == 24);
+const _: () = assert!(size_of::<MatchBody>() == 48 && size_of::<RangeBody>() == 32);
+const _: () = assert!(size_of::<MatchedBody>() == 40 && size_of::<BytesBody>() == 24);
 
 /// The size of the largest body.
-pub const LANE_BODY_BYTES_MAX: usize = size_of::<LaneBytesBody>() + LANE_PIECE_BYTES as usize;
+pub const LANE_BODY_BYTES_MAX: usize = size_of::<BytesBody>() + LANE_PIECE_BYTES as usize;
 /// The size of the largest catch-up request body.
-pub const LANE_REQUEST_BYTES_MAX: usize = size_of::<LaneMatchBody>();
+pub const LANE_REQUEST_BYTES_MAX: usize = size_of::<MatchBody>();
 
 /// One frame's contents.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LaneMessage {
+pub enum CatchUpMessage {
     /// A catch-up request.
-    Request(LaneRequest),
+    Request(CatchUpRequest),
     /// The source's answer.
-    Answer(LaneAnswer),
+    Answer(CatchUpAnswer),
     /// An admin command, forwarded to the leader. It belongs to no transfer.
     Order {
         /// An id chosen by the forwarding node.
@@ -236,7 +245,7 @@ pub enum LaneMessage {
         /// The request, which the output store encodes.
         body: Vec<u8>,
     },
-    /// The answer to [`LaneMessage::OutputRequest`].
+    /// The answer to [`CatchUpMessage::OutputRequest`].
     OutputAnswer {
         /// The request's id.
         number: u64,
@@ -247,7 +256,7 @@ pub enum LaneMessage {
 
 /// The end of a connection that is reading. It decides which kinds of frame are valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LaneEnd {
+pub enum ReadingEnd {
     /// The accepting end, which receives requests.
     Source,
     /// The connecting end, which receives answers.
@@ -256,7 +265,7 @@ pub enum LaneEnd {
 
 /// This node's identity, which is written into frames and checked against them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LaneNodes {
+pub struct CatchUpNodes {
     /// The cluster's group id.
     pub group: GroupId,
     /// This node.
@@ -268,7 +277,7 @@ pub struct LaneNodes {
 /// Why a frame is rejected. Its connection is then closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum LaneError {
+pub enum CatchUpError {
     /// The magic number, kind, length or a field is invalid.
     #[error("not a catch-up message")]
     Garbage,
@@ -294,11 +303,11 @@ pub enum LaneError {
 
 /// A decoded frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LaneFrame {
+pub struct CatchUpFrame {
     /// The sender.
     pub from: NodeId,
     /// The payload.
-    pub message: LaneMessage,
+    pub message: CatchUpMessage,
     /// The encoded size, including the header.
     pub bytes: usize,
 }
@@ -306,68 +315,64 @@ pub struct LaneFrame {
 /// Decodes the frame at the start of `bytes`. Returns `None` if it is incomplete.
 ///
 /// # Errors
-/// [`LaneError`], possibly before the frame is complete. The rest of the stream is then unreadable.
+/// [`CatchUpError`], possibly before the frame is complete. The rest of the stream is then unreadable.
 pub fn decode(
     bytes: &[u8],
-    end: LaneEnd,
-    nodes: &LaneNodes,
-) -> Result<Option<LaneFrame>, LaneError> {
+    end: ReadingEnd,
+    nodes: &CatchUpNodes,
+) -> Result<Option<CatchUpFrame>, CatchUpError> {
     let Ok((header, rest)) = CatchUpHeader::read_from_prefix(bytes) else { return Ok(None) };
     if header.magic.get() != LANE_MAGIC {
-        return Err(LaneError::Garbage);
+        return Err(CatchUpError::Garbage);
     }
     if header.version != LANE_VERSION {
-        return Err(LaneError::Version(header.version));
+        return Err(CatchUpError::Version(header.version));
     }
-    let (least, most) = bounds(header.kind, end).ok_or(LaneError::Garbage)?;
+    let (least, most) = bounds(header.kind, end).ok_or(CatchUpError::Garbage)?;
     let length = header.length.get() as usize;
     if length > most {
-        return Err(LaneError::Oversize);
+        return Err(CatchUpError::Oversize);
     }
     if length < least {
-        return Err(LaneError::Garbage);
+        return Err(CatchUpError::Garbage);
     }
     let Some(body) = rest.get(..length) else { return Ok(None) };
     if checksum(&header, &[body]) != header.checksum.get() {
-        return Err(LaneError::Checksum);
+        return Err(CatchUpError::Checksum);
     }
     if header.group.get() != nodes.group.0 {
-        return Err(LaneError::Group(GroupId(header.group.get())));
+        return Err(CatchUpError::Group(GroupId(header.group.get())));
     }
     if header.to.get() != nodes.own.0 {
-        return Err(LaneError::Misdirected(NodeId(header.to.get())));
+        return Err(CatchUpError::Misdirected(NodeId(header.to.get())));
     }
     let generation = Generation::from_u64(header.generation.get());
     if generation != nodes.generation {
-        return Err(LaneError::Generation(generation));
+        return Err(CatchUpError::Generation(generation));
     }
     let message = passed_on(&header, body).or_else(|| message(&header, body));
-    let message = message.ok_or(LaneError::Garbage)?;
+    let message = message.ok_or(CatchUpError::Garbage)?;
     let from = NodeId(header.from.get());
-    Ok(Some(LaneFrame { from, message, bytes: LANE_HEADER_BYTES + length }))
+    Ok(Some(CatchUpFrame { from, message, bytes: LANE_HEADER_BYTES + length }))
 }
 
 /// The smallest and largest body of `kind`, or `None` if this end does not accept that kind.
-const fn bounds(kind: u8, end: LaneEnd) -> Option<(usize, usize)> {
+const fn bounds(kind: u8, end: ReadingEnd) -> Option<(usize, usize)> {
     match (end, kind) {
-        (LaneEnd::Source, KIND_MATCH) => {
-            Some((size_of::<LaneMatchBody>(), size_of::<LaneMatchBody>()))
+        (ReadingEnd::Source, KIND_MATCH) => Some((size_of::<MatchBody>(), size_of::<MatchBody>())),
+        (ReadingEnd::Source, KIND_RANGE) => Some((size_of::<RangeBody>(), size_of::<RangeBody>())),
+        (ReadingEnd::Asker, KIND_MATCHED) => {
+            Some((size_of::<MatchedBody>(), size_of::<MatchedBody>()))
         }
-        (LaneEnd::Source, KIND_RANGE) => {
-            Some((size_of::<LaneRangeBody>(), size_of::<LaneRangeBody>()))
+        (ReadingEnd::Asker, KIND_BYTES) => Some((size_of::<BytesBody>(), LANE_BODY_BYTES_MAX)),
+        (ReadingEnd::Source, KIND_SNAPSHOT) => {
+            Some((size_of::<SnapshotBody>(), size_of::<SnapshotBody>()))
         }
-        (LaneEnd::Asker, KIND_MATCHED) => {
-            Some((size_of::<LaneMatchedBody>(), size_of::<LaneMatchedBody>()))
-        }
-        (LaneEnd::Asker, KIND_BYTES) => Some((size_of::<LaneBytesBody>(), LANE_BODY_BYTES_MAX)),
-        (LaneEnd::Source, KIND_SNAPSHOT) => {
-            Some((size_of::<LaneSnapshotBody>(), size_of::<LaneSnapshotBody>()))
-        }
-        (LaneEnd::Asker, KIND_GONE) => Some((size_of::<LaneGoneBody>(), size_of::<LaneGoneBody>())),
-        (LaneEnd::Asker, KIND_PART) => Some((size_of::<LanePartBody>(), LANE_BODY_BYTES_MAX)),
-        (LaneEnd::Source, KIND_ORDER) => Some((1, LANE_ORDER_BYTES_MAX)),
-        (LaneEnd::Source, KIND_OUTPUT_REQUEST) => Some((1, LANE_REQUEST_BYTES_MAX)),
-        (LaneEnd::Asker, KIND_SAID | KIND_OUTPUT_ANSWER) => Some((1, LANE_BODY_BYTES_MAX)),
+        (ReadingEnd::Asker, KIND_GONE) => Some((size_of::<GoneBody>(), size_of::<GoneBody>())),
+        (ReadingEnd::Asker, KIND_PART) => Some((size_of::<PartBody>(), LANE_BODY_BYTES_MAX)),
+        (ReadingEnd::Source, KIND_ORDER) => Some((1, LANE_ORDER_BYTES_MAX)),
+        (ReadingEnd::Source, KIND_OUTPUT_REQUEST) => Some((1, LANE_REQUEST_BYTES_MAX)),
+        (ReadingEnd::Asker, KIND_SAID | KIND_OUTPUT_ANSWER) => Some((1, LANE_BODY_BYTES_MAX)),
         _ => None,
     }
 }
@@ -378,23 +383,23 @@ fn checksum(header: &CatchUpHeader, body: &[&[u8]]) -> u32 {
 }
 
 /// Decodes a forwarded admin command or its result.
-fn passed_on(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
+fn passed_on(header: &CatchUpHeader, body: &[u8]) -> Option<CatchUpMessage> {
     let (number, text) = (header.number.get(), || String::from_utf8(body.to_vec()).ok());
     match header.kind {
-        KIND_ORDER => Some(LaneMessage::Order { number, text: text()? }),
-        KIND_SAID => Some(LaneMessage::Said { number, text: text()? }),
+        KIND_ORDER => Some(CatchUpMessage::Order { number, text: text()? }),
+        KIND_SAID => Some(CatchUpMessage::Said { number, text: text()? }),
         _ => None,
     }
 }
 
-fn message(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
+fn message(header: &CatchUpHeader, body: &[u8]) -> Option<CatchUpMessage> {
     let number = header.number.get();
     Some(match header.kind {
-        KIND_OUTPUT_REQUEST => LaneMessage::OutputRequest { number, body: body.to_vec() },
-        KIND_OUTPUT_ANSWER => LaneMessage::OutputAnswer { number, body: body.to_vec() },
+        KIND_OUTPUT_REQUEST => CatchUpMessage::OutputRequest { number, body: body.to_vec() },
+        KIND_OUTPUT_ANSWER => CatchUpMessage::OutputAnswer { number, body: body.to_vec() },
         KIND_MATCH => {
-            let body = LaneMatchBody::read_from_bytes(body).ok()?;
-            LaneMessage::Request(LaneRequest::Match(MatchQuestion {
+            let body = MatchBody::read_from_bytes(body).ok()?;
+            CatchUpMessage::Request(CatchUpRequest::Match(MatchQuestion {
                 number,
                 purpose: body.purpose.read()?,
                 leadership: leadership(body.generation, body.term),
@@ -404,17 +409,17 @@ fn message(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
             }))
         }
         KIND_RANGE => {
-            let body = LaneRangeBody::read_from_bytes(body).ok()?;
+            let body = RangeBody::read_from_bytes(body).ok()?;
             let (from, to) = (Position(body.from.get()), Position(body.to.get()));
             let purpose = body.purpose.read()?;
             if from > to {
                 return None;
             }
             let range = RangeRequest { number, purpose, from, to };
-            LaneMessage::Request(LaneRequest::Range(range))
+            CatchUpMessage::Request(CatchUpRequest::Range(range))
         }
         KIND_MATCHED => {
-            let body = LaneMatchedBody::read_from_bytes(body).ok()?;
+            let body = MatchedBody::read_from_bytes(body).ok()?;
             let reply = match body.reply {
                 REPLY_ASK_LOWER => MatchReply::AskBelow(leadership(body.generation, body.term)),
                 REPLY_AGREED => MatchReply::Agreed {
@@ -426,13 +431,13 @@ fn message(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
                 _ => return None,
             };
             let end = Position(body.end.get());
-            LaneMessage::Answer(LaneAnswer::Match(MatchAnswer { number, reply, end }))
+            CatchUpMessage::Answer(CatchUpAnswer::Match(MatchAnswer { number, reply, end }))
         }
         KIND_BYTES => {
-            let (head, bytes) = LaneBytesBody::read_from_prefix(body).ok()?;
+            let (head, bytes) = BytesBody::read_from_prefix(body).ok()?;
             let from = Position(head.from.get());
             from.0.checked_add(bytes.len() as u64)?; // no log is that long
-            LaneMessage::Answer(LaneAnswer::Bytes {
+            CatchUpMessage::Answer(CatchUpAnswer::Bytes {
                 number,
                 from,
                 end: Position(head.end.get()),
@@ -441,16 +446,23 @@ fn message(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
             })
         }
         KIND_GONE => {
-            let body = LaneGoneBody::read_from_bytes(body).ok()?;
-            LaneMessage::Answer(LaneAnswer::Gone { number, first: Position(body.first.get()) })
+            let body = GoneBody::read_from_bytes(body).ok()?;
+            CatchUpMessage::Answer(CatchUpAnswer::Gone {
+                number,
+                first: Position(body.first.get()),
+            })
         }
         KIND_SNAPSHOT => {
-            let body = LaneSnapshotBody::read_from_bytes(body).ok()?;
+            let body = SnapshotBody::read_from_bytes(body).ok()?;
             let (at_most, from) = (Position(body.at_most.get()), body.from.get());
-            LaneMessage::Request(LaneRequest::Snapshot(SnapshotRequest { number, at_most, from }))
+            CatchUpMessage::Request(CatchUpRequest::Snapshot(SnapshotRequest {
+                number,
+                at_most,
+                from,
+            }))
         }
         KIND_PART => {
-            let (head, bytes) = LanePartBody::read_from_prefix(body).ok()?;
+            let (head, bytes) = PartBody::read_from_prefix(body).ok()?;
             let (total, from) = (head.total.get(), head.from.get());
             let end = from.checked_add(bytes.len() as u64)?;
             if end > total {
@@ -461,7 +473,7 @@ fn message(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
                 return None;
             }
             let piece = Piece { position, total, from, bytes: bytes.to_vec() };
-            LaneMessage::Answer(LaneAnswer::Part { number, piece })
+            CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece })
         }
         _ => return None,
     })
@@ -471,7 +483,7 @@ fn leadership(generation: U64, term: U32) -> Leadership {
     Leadership { generation: Generation::from_u64(generation.get()), term: Term(term.get()) }
 }
 
-impl LanePurpose {
+impl WirePurpose {
     fn of(purpose: Purpose) -> Self {
         let (kind, of) = match purpose {
             Purpose::LeaderSync => (PURPOSE_LEADER_SYNC, Leadership::default()),
@@ -497,75 +509,73 @@ impl LanePurpose {
 }
 
 /// Appends the frame of `message` to `out`, from this node to `to`.
-pub fn encode(out: &mut Vec<u8>, message: &LaneMessage, to: NodeId, nodes: &LaneNodes) {
+pub fn encode(out: &mut Vec<u8>, message: &CatchUpMessage, to: NodeId, nodes: &CatchUpNodes) {
     match message {
-        LaneMessage::Request(LaneRequest::Match(question)) => {
+        CatchUpMessage::Request(CatchUpRequest::Match(question)) => {
             let next = question.next.unwrap_or_default();
-            let body = LaneMatchBody {
+            let body = MatchBody {
                 generation: U64::new(question.leadership.generation.to_u64()),
                 end: U64::new(question.end.0),
                 next_generation: U64::new(next.generation.to_u64()),
                 term: U32::new(question.leadership.term.0),
                 next_term: U32::new(next.term.0),
-                purpose: LanePurpose::of(question.purpose),
+                purpose: WirePurpose::of(question.purpose),
             };
             frame(out, KIND_MATCH, question.number, to, nodes, &[body.as_bytes()]);
         }
-        LaneMessage::Request(LaneRequest::Range(range)) => {
-            let body = LaneRangeBody {
+        CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
+            let body = RangeBody {
                 from: U64::new(range.from.0),
                 to: U64::new(range.to.0),
-                purpose: LanePurpose::of(range.purpose),
+                purpose: WirePurpose::of(range.purpose),
             };
             frame(out, KIND_RANGE, range.number, to, nodes, &[body.as_bytes()]);
         }
-        LaneMessage::Answer(LaneAnswer::Match(answer)) => {
+        CatchUpMessage::Answer(CatchUpAnswer::Match(answer)) => {
             let body = matched(answer);
             frame(out, KIND_MATCHED, answer.number, to, nodes, &[body.as_bytes()]);
         }
-        LaneMessage::Answer(LaneAnswer::Bytes { number, from, end, committed, bytes }) => {
-            let head = LaneBytesBody {
+        CatchUpMessage::Answer(CatchUpAnswer::Bytes { number, from, end, committed, bytes }) => {
+            let head = BytesBody {
                 from: U64::new(from.0),
                 end: U64::new(end.0),
                 committed: U64::new(committed.0.0),
             };
             frame(out, KIND_BYTES, *number, to, nodes, &[head.as_bytes(), bytes]);
         }
-        LaneMessage::Order { number, text } => {
+        CatchUpMessage::Order { number, text } => {
             frame(out, KIND_ORDER, *number, to, nodes, &[text.as_bytes()]);
         }
-        LaneMessage::OutputRequest { number, body } => {
+        CatchUpMessage::OutputRequest { number, body } => {
             frame(out, KIND_OUTPUT_REQUEST, *number, to, nodes, &[body]);
         }
-        LaneMessage::OutputAnswer { number, body } => {
+        CatchUpMessage::OutputAnswer { number, body } => {
             frame(out, KIND_OUTPUT_ANSWER, *number, to, nodes, &[body]);
         }
-        LaneMessage::Said { number, text } => {
+        CatchUpMessage::Said { number, text } => {
             frame(out, KIND_SAID, *number, to, nodes, &[text.as_bytes()]);
         }
-        LaneMessage::Request(LaneRequest::Snapshot(_))
-        | LaneMessage::Answer(LaneAnswer::Gone { .. } | LaneAnswer::Part { .. }) => {
+        CatchUpMessage::Request(CatchUpRequest::Snapshot(_))
+        | CatchUpMessage::Answer(CatchUpAnswer::Gone { .. } | CatchUpAnswer::Part { .. }) => {
             encode_gone(out, message, to, nodes);
         }
     }
 }
 
 /// Encodes the frames about purged ranges and snapshots.
-fn encode_gone(out: &mut Vec<u8>, message: &LaneMessage, to: NodeId, nodes: &LaneNodes) {
+fn encode_gone(out: &mut Vec<u8>, message: &CatchUpMessage, to: NodeId, nodes: &CatchUpNodes) {
     match message {
-        LaneMessage::Request(LaneRequest::Snapshot(request)) => {
-            let body = LaneSnapshotBody {
-                at_most: U64::new(request.at_most.0),
-                from: U64::new(request.from),
-            };
+        CatchUpMessage::Request(CatchUpRequest::Snapshot(request)) => {
+            let body =
+                SnapshotBody { at_most: U64::new(request.at_most.0), from: U64::new(request.from) };
             frame(out, KIND_SNAPSHOT, request.number, to, nodes, &[body.as_bytes()]);
         }
-        LaneMessage::Answer(LaneAnswer::Gone { number, first }) => {
-            let body = LaneGoneBody { first: U64::new(first.0) };
+        CatchUpMessage::Answer(CatchUpAnswer::Gone { number, first }) => {
+            let body = GoneBody { first: U64::new(first.0) };
             frame(out, KIND_GONE, *number, to, nodes, &[body.as_bytes()]);
         }
-        LaneMessage::Answer(LaneAnswer::Part { number, piece }) => {
-            let head = LanePartBody {
+        CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece }) => {
+            let head = PartBody {
                 position: U64::new(piece.position.0),
                 total: U64::new(piece.total),
                 from: U64::new(piece.from),
@@ -576,8 +586,8 @@ fn encode_gone(out: &mut Vec<u8>, message: &LaneMessage, to: NodeId, nodes: &Lan
     }
 }
 
-fn matched(answer: &MatchAnswer) -> LaneMatchedBody {
-    let mut body = LaneMatchedBody { end: U64::new(answer.end.0), ..LaneMatchedBody::new_zeroed() };
+fn matched(answer: &MatchAnswer) -> MatchedBody {
+    let mut body = MatchedBody { end: U64::new(answer.end.0), ..MatchedBody::new_zeroed() };
     body.reply = match answer.reply {
         MatchReply::AskBelow(below) => {
             body.generation = U64::new(below.generation.to_u64());
@@ -604,7 +614,14 @@ fn matched(answer: &MatchAnswer) -> LaneMatchedBody {
     body
 }
 
-fn frame(out: &mut Vec<u8>, kind: u8, number: u64, to: NodeId, nodes: &LaneNodes, body: &[&[u8]]) {
+fn frame(
+    out: &mut Vec<u8>,
+    kind: u8,
+    number: u64,
+    to: NodeId,
+    nodes: &CatchUpNodes,
+    body: &[&[u8]],
+) {
     let length: usize = body.iter().map(|part| part.len()).sum();
     assert!(length <= LANE_BODY_BYTES_MAX, "a body of {length} bytes");
     let mut header = CatchUpHeader {
@@ -631,12 +648,12 @@ fn frame(out: &mut Vec<u8>, kind: u8, number: u64, to: NodeId, nodes: &LaneNodes
 mod tests {
     use super::*;
 
-    fn nodes(own: u16) -> LaneNodes {
+    fn nodes(own: u16) -> CatchUpNodes {
         let generation = Generation { counter: 1, random: 7 };
-        LaneNodes { group: GroupId(0xabc), own: NodeId(own), generation }
+        CatchUpNodes { group: GroupId(0xabc), own: NodeId(own), generation }
     }
 
-    fn messages() -> Vec<(LaneEnd, LaneMessage)> {
+    fn messages() -> Vec<(ReadingEnd, CatchUpMessage)> {
         let leadership =
             Leadership { generation: Generation { counter: 1, random: 7 }, term: Term(3) };
         let catch_up = Purpose::CatchUp(leadership);
@@ -645,9 +662,10 @@ mod tests {
             let end = position;
             MatchQuestion { number, purpose, leadership, end, next }
         };
-        let answer = |reply| LaneAnswer::Match(MatchAnswer { number, reply, end: Position(8192) });
+        let answer =
+            |reply| CatchUpAnswer::Match(MatchAnswer { number, reply, end: Position(8192) });
         let range = RangeRequest { number, purpose: catch_up, from: position, to: Position(9000) };
-        let bytes = |bytes: &[u8]| LaneAnswer::Bytes {
+        let bytes = |bytes: &[u8]| CatchUpAnswer::Bytes {
             number,
             from: position,
             end: Position(8192),
@@ -655,39 +673,40 @@ mod tests {
             bytes: bytes.into(),
         };
         let requests = [
-            LaneRequest::Match(question(Purpose::LeaderSync, None)),
-            LaneRequest::Match(question(catch_up, Some(leadership))),
-            LaneRequest::Range(range),
-            LaneRequest::Snapshot(SnapshotRequest { number, at_most: position, from: 77 }),
+            CatchUpRequest::Match(question(Purpose::LeaderSync, None)),
+            CatchUpRequest::Match(question(catch_up, Some(leadership))),
+            CatchUpRequest::Range(range),
+            CatchUpRequest::Snapshot(SnapshotRequest { number, at_most: position, from: 77 }),
         ];
         let answers = [
             answer(MatchReply::Agreed { position, chain: Chain(8) }),
             answer(MatchReply::AskBelow(leadership)),
             answer(MatchReply::Unknown),
             answer(MatchReply::Gone(position)),
-            LaneAnswer::Gone { number, first: position },
-            LaneAnswer::Part {
+            CatchUpAnswer::Gone { number, first: position },
+            CatchUpAnswer::Part {
                 number,
                 piece: Piece { position, total: 9000, from: 5, bytes: vec![3; 700] },
             },
             bytes(&[]),
             bytes(&[7; 3000]),
         ];
-        let requests = requests.map(|request| (LaneEnd::Source, LaneMessage::Request(request)));
-        let answers = answers.map(|answer| (LaneEnd::Asker, LaneMessage::Answer(answer)));
+        let requests =
+            requests.map(|request| (ReadingEnd::Source, CatchUpMessage::Request(request)));
+        let answers = answers.map(|answer| (ReadingEnd::Asker, CatchUpMessage::Answer(answer)));
         let text = "Zoë\nset takeover automatic".to_owned();
         let persons = [
-            (LaneEnd::Source, LaneMessage::Order { number, text }),
-            (LaneEnd::Asker, LaneMessage::Said { number, text: "{}".to_owned() }),
-            (LaneEnd::Source, LaneMessage::OutputRequest { number, body: vec![1; 44] }),
-            (LaneEnd::Asker, LaneMessage::OutputAnswer { number, body: vec![2; 90] }),
+            (ReadingEnd::Source, CatchUpMessage::Order { number, text }),
+            (ReadingEnd::Asker, CatchUpMessage::Said { number, text: "{}".to_owned() }),
+            (ReadingEnd::Source, CatchUpMessage::OutputRequest { number, body: vec![1; 44] }),
+            (ReadingEnd::Asker, CatchUpMessage::OutputAnswer { number, body: vec![2; 90] }),
         ];
         requests.into_iter().chain(answers).chain(persons).collect()
     }
 
     #[test]
     fn frames_round_trip_when_fed_byte_by_byte() {
-        for end in [LaneEnd::Source, LaneEnd::Asker] {
+        for end in [ReadingEnd::Source, ReadingEnd::Asker] {
             let sent: Vec<_> = messages().into_iter().filter(|(of, _)| *of == end).collect();
             let mut stream = Vec::new();
             for (_, message) in &sent {
@@ -718,16 +737,17 @@ mod tests {
                 let judged = decode(&changed, end, &nodes(2));
                 assert!(!matches!(judged, Ok(Some(_))), "bit {bit} of {message:?}");
             }
-            let other = LaneNodes { group: GroupId(1), ..nodes(2) };
-            assert_eq!(decode(&good, end, &other), Err(LaneError::Group(GroupId(0xabc))));
-            let to = Err(LaneError::Misdirected(NodeId(2)));
+            let other = CatchUpNodes { group: GroupId(1), ..nodes(2) };
+            assert_eq!(decode(&good, end, &other), Err(CatchUpError::Group(GroupId(0xabc))));
+            let to = Err(CatchUpError::Misdirected(NodeId(2)));
             assert_eq!(decode(&good, end, &nodes(3)), to);
             let generation = Generation { counter: 2, random: 1 };
-            let other = LaneNodes { generation, ..nodes(2) };
-            let reported = Err(LaneError::Generation(nodes(1).generation));
+            let other = CatchUpNodes { generation, ..nodes(2) };
+            let reported = Err(CatchUpError::Generation(nodes(1).generation));
             assert_eq!(decode(&good, end, &other), reported);
-            let wrong_way = if end == LaneEnd::Source { LaneEnd::Asker } else { LaneEnd::Source };
-            assert_eq!(decode(&good, wrong_way, &nodes(2)), Err(LaneError::Garbage));
+            let wrong_way =
+                if end == ReadingEnd::Source { ReadingEnd::Asker } else { ReadingEnd::Source };
+            assert_eq!(decode(&good, wrong_way, &nodes(2)), Err(CatchUpError::Garbage));
         }
     }
 
@@ -735,14 +755,14 @@ mod tests {
     fn a_snapshot_at_a_position_that_no_log_comes_to_is_refused() {
         let judged = |position| {
             let piece = Piece { position: Position(position), total: 9, from: 0, bytes: vec![1] };
-            let message = LaneMessage::Answer(LaneAnswer::Part { number: 1, piece });
+            let message = CatchUpMessage::Answer(CatchUpAnswer::Part { number: 1, piece });
             let mut frame = Vec::new();
             encode(&mut frame, &message, NodeId(2), &nodes(1));
-            decode(&frame, LaneEnd::Asker, &nodes(2))
+            decode(&frame, ReadingEnd::Asker, &nodes(2))
         };
         assert!(matches!(judged(1 << 63), Ok(Some(_))));
         for position in [(1 << 63) + 1, u64::MAX - 4096, u64::MAX] {
-            assert_eq!(judged(position), Err(LaneError::Garbage), "{position}");
+            assert_eq!(judged(position), Err(CatchUpError::Garbage), "{position}");
         }
     }
 
@@ -753,7 +773,7 @@ mod tests {
             encode(&mut frame, &message, NodeId(2), &nodes(1));
             frame[4..8].copy_from_slice(&(LANE_BODY_BYTES_MAX as u32 + 1).to_le_bytes());
             let head = &frame[..LANE_HEADER_BYTES];
-            assert_eq!(decode(head, end, &nodes(2)), Err(LaneError::Oversize));
+            assert_eq!(decode(head, end, &nodes(2)), Err(CatchUpError::Oversize));
         }
     }
 }

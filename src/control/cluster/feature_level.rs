@@ -18,7 +18,7 @@
 
 use crate::control::datagram::Release;
 use crate::control::election::Election;
-use crate::control::message::{Announce, Message, Standing};
+use crate::control::message::{Announce, Message, VoterStatus};
 use crate::control::output::{Output, Outputs, Record, Report};
 use crate::frame::levels::{AUTOMATIC_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL, switched_level};
 use crate::frame::members::{ListedMember, MemberList};
@@ -208,7 +208,7 @@ impl FeatureLevels {
         let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return };
         match *message {
             Message::Announce(Announce { standing, instance, .. }) => {
-                (peer.announced, peer.recovering) = (instance, standing != Standing::Clean);
+                (peer.announced, peer.recovering) = (instance, standing != VoterStatus::Clean);
                 peer.announced_at = now;
                 let early = peer.unannounced.take_if(|early| *early == instance);
                 peer.following = early.or(peer.following);
@@ -395,14 +395,14 @@ mod tests {
             })
         };
         for (message, is_withheld) in [
-            (announce(Standing::Clean, 1), true),
+            (announce(VoterStatus::Clean, 1), true),
             (Message::Following { instance: 1 }, true),
-            (announce(Standing::Provisional, 3), true),
+            (announce(VoterStatus::Provisional, 3), true),
             (Message::Following { instance: 3 }, false),
             (Message::Following { instance: 5 }, true),
-            (announce(Standing::Provisional, 3), false),
+            (announce(VoterStatus::Provisional, 3), false),
             (Message::Following { instance: 7 }, true),
-            (announce(Standing::Provisional, 7), false),
+            (announce(VoterStatus::Provisional, 7), false),
         ] {
             levels.record_instance(Nanos(0), node, &message);
             assert_eq!(
@@ -426,7 +426,7 @@ mod tests {
                 levels.withholds(Nanos(0), node, &Message::Stand)
                     && !levels.withholds(Nanos(0), NodeId(1), &Message::Stand)
             );
-            let (standing, holds, disk) = (Standing::Clean, Position(0), DiskState::Good);
+            let (standing, holds, disk) = (VoterStatus::Clean, Position(0), DiskState::Good);
             let announce = Message::Announce(Announce { standing, instance: 1, holds, disk });
             let withheld =
                 [SILENT_NS - 1, SILENT_NS].map(|at| levels.withholds(Nanos(at), node, &announce));

@@ -1,7 +1,7 @@
 //! The names of the cluster settings, and the parsing and formatting of their values.
 
 use crate::frame::controls::GroupControl;
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 
 /// The largest value of `start-wait`, ms.
 const START_WAIT_MS_MAX: u64 = 600_000;
@@ -58,7 +58,8 @@ impl GroupControl {
         let value = match self {
             Self::Durability => {
                 let (leader, follower) = text.split_once('/').unwrap_or((text, text));
-                let rungs = Rung::of_name(leader).zip(Rung::of_name(follower));
+                let rungs =
+                    DurabilityLevel::of_name(leader).zip(DurabilityLevel::of_name(follower));
                 rungs.map(|(leader, follower)| Durability { leader, follower }.value())
             }
             Self::Takeover => TAKEOVER.iter().position(|word| *word == text).map(|n| n as u64),

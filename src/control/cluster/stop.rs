@@ -63,8 +63,8 @@ impl Closing {
     }
 
     /// Records the stop entry if the core reports one.
-    pub const fn on_core(&mut self, fact: &CoreToControl) {
-        if let CoreToControl::GroupStops { position, sequence, leads } = *fact {
+    pub const fn on_core(&mut self, notice: &CoreToControl) {
+        if let CoreToControl::GroupStops { position, sequence, leads } = *notice {
             self.last = Some(Last { end: position, sequence, all_have_it: leads, since: None });
         }
     }

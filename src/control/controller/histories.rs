@@ -2,10 +2,10 @@
 //! history has lost.
 
 use super::Controller;
-use crate::control::election::Glance;
+use crate::control::election::CoreStatus;
 use crate::control::forced_recovery::online::{Conflict, Order, Refusal};
 use crate::control::forced_recovery::precedence::{HistoryNotice, Listener, Weight};
-use crate::control::message::{Envelope, Standing};
+use crate::control::message::{Envelope, VoterStatus};
 use crate::control::monitor::histories::Superseded;
 use crate::mutants::Mutant;
 use crate::types::{Generation, Nanos, NodeId};
@@ -66,7 +66,7 @@ impl Controller {
             return;
         }
         let is_whole = self.election.is_voter()
-            && self.election.standing() == Standing::Clean
+            && self.election.standing() == VoterStatus::Clean
             && self.log_generation() == generation
             && !self.mutants.has(Mutant::KeepSecondBootstrap);
         let weight = is_whole.then(|| self.weight());
@@ -93,6 +93,6 @@ impl Controller {
     }
 
     fn log_generation(&self) -> Generation {
-        Glance::of(self.shared.words()).recency.last.generation
+        CoreStatus::of(self.shared.words()).recency.last.generation
     }
 }

@@ -39,24 +39,24 @@ pub(crate) use self::peers::Admission;
 pub(crate) use self::requests::{ClusterStopRefusal, Resolved};
 
 use self::peers::Addresses;
-use crate::control::admission::{Door, GroupConstants};
-use crate::control::catch_up::{Lane, LaneInput, LaneOutput};
+use crate::control::admission::{GroupConstants, PeerValidator};
+use crate::control::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
 use crate::control::cluster::feature_level::FeatureLevels;
 use crate::control::cluster::service_version::VersionReports;
 use crate::control::cluster::skips::Skips;
 use crate::control::cluster::stop::{Closing, Ending, Surroundings};
 use crate::control::datagram::Datagram;
-use crate::control::election::{self, Election, ElectionSettings, Glance};
+use crate::control::election::{self, CoreStatus, Election, ElectionSettings};
 use crate::control::forced_recovery::former_voters;
 use crate::control::forced_recovery::online::Order;
 use crate::control::forced_recovery::overwrite::{Modes, Overwrite};
 use crate::control::forced_recovery::survivor::Recovery;
 use crate::control::membership::changes::{ChangeOutput, Changes};
-use crate::control::message::{Envelope, Standing};
-use crate::control::monitor::disk::{DiskFacts, DiskSettings, DiskWatch};
+use crate::control::message::{Envelope, VoterStatus};
+use crate::control::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
 use crate::control::monitor::histories::Histories;
 use crate::control::monitor::intake::IntakeLimiter;
-use crate::control::monitor::peer_progress::Holdings;
+use crate::control::monitor::peer_progress::PeerProgress;
 use crate::control::monitor::view::View;
 use crate::control::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::control::sites::progress::Progress;
@@ -100,9 +100,9 @@ pub(crate) enum Input<'a> {
     /// The members with the addresses that are in use, if these differ from the listed ones.
     Addresses(&'a MemberList),
     /// A cycle begins, with this sample of the core's status.
-    Sample(Glance),
+    Sample(CoreStatus),
     Core(CoreToControl),
-    CatchUp(LaneInput),
+    CatchUp(CatchUpInput),
     /// The log rate that this node's snapshots can keep up with, while they are behind.
     Backlog(Option<u64>),
     /// The service has applied a command of this feature level.
@@ -124,10 +124,10 @@ pub(crate) struct Controller {
     /// The time of the last input.
     now: Nanos,
     election: Election,
-    catch_up: Lane,
+    catch_up: CatchUpMachine,
     members: Changes,
     addresses: Addresses,
-    validator: Door,
+    validator: PeerValidator,
     levels: FeatureLevels,
     service_versions: VersionRange,
     service_version: u32,
@@ -171,10 +171,10 @@ impl Controller {
             shared,
             now,
             election,
-            catch_up: Lane::new(seed, own, nodes),
+            catch_up: CatchUpMachine::new(seed, own, nodes),
             addresses: Addresses::new(settings.members.list()),
             members: settings.members,
-            validator: Door::new(settings.constants),
+            validator: PeerValidator::new(settings.constants),
             levels: settings.levels,
             service_versions: settings.service_versions,
             service_version: settings.service_version,
@@ -245,7 +245,7 @@ impl Controller {
                     Stop::Restart(Restart::Snapshot(at))
                         if self.commit().0.max(self.tail()) >= at =>
                     {
-                        self.catch_up.handle(self.now, LaneInput::NotInstalled);
+                        self.catch_up.handle(self.now, CatchUpInput::NotInstalled);
                     }
                     stop => return Some(Output::Stop(stop)),
                 }
@@ -279,8 +279,8 @@ impl Controller {
         self.election.set_members(now, &self.overwrite.electorate(self.members.members()));
     }
 
-    fn sample(&mut self, now: Nanos, status: Glance) {
-        self.disk.look(now, DiskFacts::of(self.shared.words()));
+    fn sample(&mut self, now: Nanos, status: CoreStatus) {
+        self.disk.look(now, DiskSample::of(self.shared.words()));
         self.election.set_disk(now, self.disk.state());
         while let Some(event) = self.disk.poll() {
             self.outputs.report(Report::Event(event));
@@ -304,9 +304,11 @@ impl Controller {
             CoreToControl::Weighed(progress) => {
                 self.members.weighed(&progress, |node| self.election.is_present(node));
             }
-            CoreToControl::Lane(progress) => self.catch_up.handle(now, LaneInput::Core(progress)),
+            CoreToControl::Lane(progress) => {
+                self.catch_up.handle(now, CatchUpInput::Core(progress))
+            }
             CoreToControl::Fenced { leadership, .. } => {
-                self.catch_up.handle(now, LaneInput::Fenced(leadership));
+                self.catch_up.handle(now, CatchUpInput::Fenced(leadership));
             }
             CoreToControl::ServiceVersion { to, entry, .. } => {
                 self.service_version = to;
@@ -327,7 +329,7 @@ impl Controller {
         self.tick_cluster_stop(now);
         self.levels.store_markers(now, &mut self.outputs);
         self.levels.switch(now, &self.election, self.members.list(), &mut self.outputs);
-        self.catch_up.handle(now, LaneInput::Tick);
+        self.catch_up.handle(now, CatchUpInput::Tick);
         for (node, message) in self.skips.tick(now, self.members.list(), &mut self.outputs) {
             self.send(node, &Datagram::Skip(self.own, message));
         }
@@ -477,10 +479,10 @@ impl Controller {
                 if self.levels.withholds(self.now, to, &envelope.message) => {}
             election::Output::Send(to, envelope) => {
                 let durable = Durable(position(&self.shared.words().durable));
-                self.send_envelope(to, Holdings::fill_in(envelope, durable));
+                self.send_envelope(to, PeerProgress::fill_in(envelope, durable));
             }
             election::Output::Pull { from, recency } => {
-                self.catch_up.handle(self.now, LaneInput::Pull { from, recency });
+                self.catch_up.handle(self.now, CatchUpInput::Pull { from, recency });
             }
             election::Output::Event(event) => self.outputs.report(Report::Event(event)),
             election::Output::Renew => self.request_stop(Stop::Restart(Restart::NewGeneration)),
@@ -489,22 +491,22 @@ impl Controller {
         }
     }
 
-    fn on_catch_up_output(&mut self, output: LaneOutput) {
+    fn on_catch_up_output(&mut self, output: CatchUpOutput) {
         match output {
-            LaneOutput::ToCore(request) => self.outputs.push(Output::ToCore(request)),
-            LaneOutput::Chunk(chunk) => self.outputs.push(Output::Chunk(chunk)),
-            LaneOutput::Ask(to, request) => self.outputs.push(Output::Ask(to, request)),
-            LaneOutput::Answer(to, answer) => self.outputs.push(Output::Answer(to, answer)),
-            LaneOutput::Resume(number) => self.outputs.push(Output::ResumeSnapshot(number)),
-            LaneOutput::Discard => self.outputs.push(Output::DiscardSnapshot),
-            LaneOutput::Install(at) => self.request_stop(Stop::Restart(Restart::Snapshot(at))),
-            LaneOutput::Ended(complete) => {
+            CatchUpOutput::ToCore(request) => self.outputs.push(Output::ToCore(request)),
+            CatchUpOutput::Chunk(chunk) => self.outputs.push(Output::Chunk(chunk)),
+            CatchUpOutput::Ask(to, request) => self.outputs.push(Output::Ask(to, request)),
+            CatchUpOutput::Answer(to, answer) => self.outputs.push(Output::Answer(to, answer)),
+            CatchUpOutput::Resume(number) => self.outputs.push(Output::ResumeSnapshot(number)),
+            CatchUpOutput::Discard => self.outputs.push(Output::DiscardSnapshot),
+            CatchUpOutput::Install(at) => self.request_stop(Stop::Restart(Restart::Snapshot(at))),
+            CatchUpOutput::Ended(complete) => {
                 if complete {
                     self.outputs.report(Report::LogSynced);
                 }
                 self.election.handle(self.now, election::Input::Pulled(complete));
             }
-            LaneOutput::Event(event) => {
+            CatchUpOutput::Event(event) => {
                 self.overwrite.on_catch_up(&event);
                 self.histories.on_catch_up(&event);
                 self.outputs.report(Report::Event(event));
@@ -543,7 +545,7 @@ impl Controller {
         &self.election
     }
 
-    pub(crate) const fn catch_up(&self) -> &Lane {
+    pub(crate) const fn catch_up(&self) -> &CatchUpMachine {
         &self.catch_up
     }
 
@@ -601,7 +603,7 @@ impl Controller {
     /// The end of the log, once the log has every entry that this node can have applied before it
     /// lost data. An observer answers no commands, so it need not wait.
     pub(crate) fn recovered_tail(&self) -> Option<Position> {
-        let recovered = self.election.standing() == Standing::Clean || !self.election.is_voter();
+        let recovered = self.election.standing() == VoterStatus::Clean || !self.election.is_voter();
         recovered.then(|| self.tail())
     }
 

@@ -13,10 +13,10 @@ use core::net::SocketAddr;
 
 use super::Controller;
 use crate::control::datagram::{Datagram, Release, Sender};
-use crate::control::election::{Glance, Input};
+use crate::control::election::{CoreStatus, Input};
 use crate::control::forced_recovery::online::{Notice, Order, Reaction};
 use crate::control::forced_recovery::overwrite::Situation;
-use crate::control::message::{Envelope, Message, Opinion, Standing};
+use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use crate::control::output::{Output, Record, Report};
 use crate::frame::levels::OUTPUT_LEVEL;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
@@ -177,12 +177,12 @@ impl Controller {
             && self.addresses.listed(envelope.from).is_none()
             && self.histories.rival().is_some_and(|rival| rival.node == envelope.from)
         {
-            let message = Message::Opinion(Opinion {
+            let message = Message::Opinion(PreVoteReply {
                 round: 0,
                 hears: true,
                 seen_leader: true,
-                standing: Standing::Provisional,
-                recency: Glance::of(self.shared.words()).recency,
+                standing: VoterStatus::Provisional,
+                recency: CoreStatus::of(self.shared.words()).recency,
                 disk: self.election.disk(),
             });
             self.send_envelope(envelope.from, Envelope { from: self.own, leadership, message });
@@ -221,7 +221,7 @@ impl Controller {
             list: self.members.list(),
             election: &self.election,
             view: &self.view,
-            log: Glance::of(self.shared.words()).recency.last.generation,
+            log: CoreStatus::of(self.shared.words()).recency.last.generation,
             has_order: self.order.is_some(),
         };
         let (leader, generation) = (envelope.from, envelope.leadership.generation);

@@ -5,12 +5,12 @@ use super::Controller;
 use crate::control::cluster::feature_level::Obstacle;
 use crate::control::cluster::service_version::VersionRefusal;
 use crate::control::cluster::skip::SkipRefusal;
-use crate::control::election::{Glance, NotLeading, TransferRefusal};
+use crate::control::election::{CoreStatus, NotLeading, TransferRefusal};
 use crate::control::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
 use crate::control::forced_recovery::rules::as_survivor;
 use crate::control::forced_recovery::survivor::Plan;
-use crate::control::membership::changes::{Changes, Wish};
-use crate::control::message::Opinion;
+use crate::control::membership::changes::{Changes, MembershipChange};
+use crate::control::message::PreVoteReply;
 use crate::control::output::Output;
 use crate::frame::controls::{GroupControl, Who};
 use crate::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
@@ -76,11 +76,13 @@ impl Controller {
     }
 
     /// A process that never leads, but would have to after this change.
-    pub(crate) fn follower_needed_as_leader(&self, wish: &Wish) -> Option<NodeId> {
+    pub(crate) fn follower_needed_as_leader(&self, request: &MembershipChange) -> Option<NodeId> {
         let never_leads = |node: &NodeId| self.overwrite.never_leads(*node);
-        match *wish {
-            Wish::Solo { node, after_s: Some(_) } => Some(node).filter(never_leads),
-            Wish::Rank { node, priority: 0 } | Wish::Demote(node) | Wish::Remove(node) => {
+        match *request {
+            MembershipChange::Solo { node, after_s: Some(_) } => Some(node).filter(never_leads),
+            MembershipChange::Rank { node, priority: 0 }
+            | MembershipChange::Demote(node)
+            | MembershipChange::Remove(node) => {
                 let mut rest = self.members.members();
                 rest.retain(|member| member.is_electable() && member.node != node);
                 let first = rest.first()?.node;
@@ -184,12 +186,12 @@ impl Controller {
             self.recovery.cancel_poll();
         }
         self.may_recover()?;
-        let recency = Glance::of(self.shared.words()).recency;
+        let recency = CoreStatus::of(self.shared.words()).recency;
         let standing = as_survivor(self.election.standing(), recency.tail.0);
         let disk = self.election.disk();
         let survivor = Survivor {
             node: self.own,
-            opinion: Opinion {
+            pre_vote: PreVoteReply {
                 round: 0,
                 hears: false,
                 seen_leader: false,

@@ -4,7 +4,7 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use super::Controller;
 use crate::control::datagram::Datagram;
-use crate::control::election::Glance;
+use crate::control::election::CoreStatus;
 use crate::control::forced_recovery::online::{Refusal, Request};
 use crate::control::forced_recovery::rules::OverrideRefusal;
 use crate::control::forced_recovery::survivor::Plan;
@@ -113,8 +113,8 @@ impl Controller {
         });
         match step {
             None => {}
-            Some(Step::Change(wish, edit)) => {
-                self.members.request_automatically(now, wish);
+            Some(Step::Change(request, edit)) => {
+                self.members.request_automatically(now, request);
                 self.members.set_site_edit(edit);
             }
             Some(Step::Transfer(to)) => {
@@ -128,7 +128,7 @@ impl Controller {
     fn report_progress(&mut self, now: Nanos) {
         let words = self.shared.words();
         let own = ProgressReport {
-            generation: Glance::of(words).recency.last.generation,
+            generation: CoreStatus::of(words).recency.last.generation,
             applied: words.applied_sequence.load(Relaxed),
             follows: self.view.quorum() && !self.histories.has_diverged(),
             cannot_write: self.disk.state() >= DiskState::Full,

@@ -2,7 +2,7 @@
 
 use super::{Election, LEADER_ANNOUNCE_NS, Mutant, Output, Phase};
 use crate::control::event::Event;
-use crate::control::message::{Announce, Message, Standing};
+use crate::control::message::{Announce, Message, VoterStatus};
 use crate::control::monitor::state_hashes::Comparison;
 use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
@@ -66,7 +66,7 @@ impl Election {
         if before != announce.instance || leadership < current {
             known.following = None;
         }
-        if announce.standing == Standing::Clean {
+        if announce.standing == VoterStatus::Clean {
             known.readmit = None;
         }
     }

@@ -7,9 +7,9 @@
 
 use super::{Election, ElectionSettings, Mutant, Output, Phase};
 use crate::control::event::Event;
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::frame::controls::{GroupControl, InForce, Who};
-use crate::link::{ControlToCore, Durability, Promise, Rung};
+use crate::link::{ControlToCore, Durability, DurabilityLevel, HardState};
 use crate::types::Nanos;
 
 /// Only the leader can change a cluster setting.
@@ -55,21 +55,21 @@ impl Election {
     pub(super) fn on_control(&mut self, control: GroupControl, before: u64, now: InForce) {
         self.settings.take(control, now.value);
         self.event(Event::Updated { control, before, now });
-        if let (GroupControl::Durability, Some(rung)) = (control, self.durability_level()) {
-            self.may_ack(rung);
+        if let (GroupControl::Durability, Some(level)) = (control, self.durability_level()) {
+            self.may_ack(level);
         }
     }
 
     /// Tells the core whether it may acknowledge unsynced entries.
-    pub(super) fn may_ack(&mut self, rung: Rung) {
-        let clean = self.voter_status == Standing::Clean;
+    pub(super) fn may_ack(&mut self, level: DurabilityLevel) {
+        let clean = self.voter_status == VoterStatus::Clean;
         let recorded = self.may_ack_memory || self.has(Mutant::AckMemoryUnrecorded);
-        let may = rung == Rung::Memory && clean && recorded;
+        let may = level == DurabilityLevel::Memory && clean && recorded;
         self.outputs.push_back(Output::ToCore(ControlToCore::MayAckMemory(may)));
     }
 
     /// The durability level of this node's role, if it has one.
-    fn durability_level(&self) -> Option<Rung> {
+    fn durability_level(&self) -> Option<DurabilityLevel> {
         match self.phase {
             Phase::Leading(_) => Some(self.settings.durability.leader),
             Phase::Following { .. } => Some(self.settings.durability.follower),
@@ -80,15 +80,15 @@ impl Election {
     /// Writes `may_ack_memory` if the current role needs it, as after a policy change from disk to memory.
     /// Until that write is durable, the core acknowledges only synced entries.
     pub(super) fn allow_memory(&mut self) {
-        let wanted = self.durability_level() == Some(Rung::Memory)
-            && self.voter_status == Standing::Clean
+        let wanted = self.durability_level() == Some(DurabilityLevel::Memory)
+            && self.voter_status == VoterStatus::Clean
             && !self.may_ack_memory
             && !self.has(Mutant::AckMemoryUnrecorded);
         if !wanted || self.is_busy() {
             return;
         }
         self.allowing = true;
-        self.outputs.push_back(Output::Persist(Promise {
+        self.outputs.push_back(Output::Persist(HardState {
             leadership: self.current_term,
             vote: self.vote,
             may_ack_memory: true,
@@ -102,8 +102,8 @@ impl Election {
     /// `may_ack_memory` is durable.
     pub(super) fn allowed(&mut self) {
         self.may_ack_memory = true;
-        if let Some(rung) = self.durability_level() {
-            self.may_ack(rung);
+        if let Some(level) = self.durability_level() {
+            self.may_ack(level);
         }
     }
 }
@@ -116,8 +116,10 @@ mod tests {
     use crate::link::CoreToControl;
     use crate::types::Nanos;
 
-    const STRICT: Durability = Durability { leader: Rung::Disk, follower: Rung::Disk };
-    const LOOSE: Durability = Durability { leader: Rung::Memory, follower: Rung::Memory };
+    const STRICT: Durability =
+        Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk };
+    const LOOSE: Durability =
+        Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Memory };
 
     /// A cluster in which no node has acknowledged from memory, and the index of its leader.
     fn strict() -> (Rig, usize) {

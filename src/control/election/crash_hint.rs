@@ -6,7 +6,7 @@
 //! that timeout, so the solo wait and every other user of it keep their timing.
 
 use super::{Election, Mutant, Phase, Reason, Target};
-use crate::control::message::{Message, Opinion};
+use crate::control::message::{Message, PreVoteReply};
 use crate::types::Leadership;
 use crate::types::{Nanos, NodeId};
 
@@ -136,7 +136,7 @@ impl Election {
         if hint.is_some() || self.is_led_by(from) {
             self.leader_message_at = now;
         }
-        if let Message::Opinion(Opinion { hears: true, round, .. }) = message
+        if let Message::Opinion(PreVoteReply { hears: true, round, .. }) = message
             && hint.is_some_and(|hint| (hint.round..=self.round).contains(&round))
         {
             self.refute_hint();

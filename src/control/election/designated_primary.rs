@@ -7,8 +7,8 @@
 //! * Only the designated node continues alone, and only while it is clean and has no leader.
 
 use super::{Election, Output, Phase, Reason};
-use crate::control::message::{Message, Standing};
-use crate::frame::members::Pact;
+use crate::control::message::{Message, VoterStatus};
+use crate::frame::members::DesignatedPrimary;
 use crate::link::ControlToCore;
 use crate::types::{Leadership, Nanos, NodeId};
 
@@ -18,7 +18,7 @@ const WAIT_TIMEOUTS_MIN: u64 = 4;
 /// The designation, as this node knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Agreement {
-    pact: Option<Pact>,
+    primary: Option<DesignatedPrimary>,
     /// How long there must have been no leader, ns.
     wait_ns: u64,
     /// This process has requested the restart. The next process decides from its log.
@@ -27,18 +27,19 @@ pub(super) struct Agreement {
 
 impl Election {
     /// Sets the designation from the member list. The designated node continues alone after `wait_ns` without a leader.
-    pub fn agree(&mut self, pact: Option<Pact>, wait_ns: u64) {
+    pub fn agree(&mut self, primary: Option<DesignatedPrimary>, wait_ns: u64) {
         let least_ns = WAIT_TIMEOUTS_MIN * self.settings.leader_timeout_ns;
-        (self.solo.pact, self.solo.wait_ns) = (pact, wait_ns.max(least_ns));
+        (self.solo.primary, self.solo.wait_ns) = (primary, wait_ns.max(least_ns));
     }
 
     /// Requests the restart to continue alone, once all conditions hold.
     pub(super) fn continue_as_primary(&mut self, now: Nanos) {
-        let Agreement { pact, wait_ns, asked } = self.solo;
-        let may = pact.is_some_and(|pact| pact.alone == self.settings.node && !pact.parted);
+        let Agreement { primary, wait_ns, asked } = self.solo;
+        let may =
+            primary.is_some_and(|primary| primary.alone == self.settings.node && !primary.parted);
         // A node that is not clean may lack committed entries.
         let able =
-            self.voter_status == Standing::Clean && self.is_electable() && !self.is_outlived();
+            self.voter_status == VoterStatus::Clean && self.is_electable() && !self.is_outlived();
         let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;
@@ -61,7 +62,9 @@ impl Election {
     /// again, because it may have followed one that was sent before the designation was known as committed.
     pub(super) fn covers(&self, node: NodeId) -> bool {
         let own = self.settings.node;
-        self.solo.pact.is_some_and(|pact| pact.parted && pact.alone == own && pact.other == node)
+        self.solo
+            .primary
+            .is_some_and(|primary| primary.parted && primary.alone == own && primary.other == node)
     }
 
     /// Tells the core that the leader of `by` has every committed entry.

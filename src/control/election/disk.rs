@@ -6,7 +6,7 @@ use super::{Election, Member, Output, Phase, Reason};
 use crate::control::event::{Event, TransferFailure};
 use crate::control::message::Message;
 use crate::control::monitor::disk::DiskState;
-use crate::link::{ControlToCore, Rung};
+use crate::link::{ControlToCore, DurabilityLevel};
 use crate::types::Nanos;
 
 /// How often a leader with an unhealthy disk looks for a better follower, ns.
@@ -42,7 +42,8 @@ impl Election {
     /// Whether the disk is a reason to change leader. A stall is one only if commits wait for the leader's
     /// disk, or the log is out of segments.
     pub(super) fn has_disk_problem(&self) -> bool {
-        let waits = self.settings.durability.leader == Rung::Disk || self.out_of_segments;
+        let waits =
+            self.settings.durability.leader == DurabilityLevel::Disk || self.out_of_segments;
         match self.disk {
             DiskState::Good => false,
             DiskState::Low | DiskState::Full => true,

@@ -4,8 +4,8 @@
 //! bug is planted, because the checkers of the simulator and the models must find that bug.
 
 use super::{Election, Phase, Target};
-use crate::control::message::Standing;
-use crate::link::Promise;
+use crate::control::message::VoterStatus;
+use crate::link::HardState;
 use crate::types::{Leadership, NodeId};
 
 impl Election {
@@ -20,7 +20,7 @@ impl Election {
             }
             Phase::Leading(leader_state) => {
                 self.assert_voted(leader_state.leadership(), self.settings.node);
-                assert_eq!(self.voter_status, Standing::Clean, "a leader is a clean voter");
+                assert_eq!(self.voter_status, VoterStatus::Clean, "a leader is a clean voter");
             }
             Phase::Following { target: Target { leadership, leader }, .. } => {
                 assert_ne!(*leader, self.settings.node, "a node does not follow itself");
@@ -45,7 +45,7 @@ impl Election {
     }
 
     /// Checks the hard state that answers a vote request, before it is written.
-    pub(super) fn assert_single_vote(&self, promise: &Promise) {
+    pub(super) fn assert_single_vote(&self, promise: &HardState) {
         if !self.settings.mutants.asserts() {
             return;
         }

@@ -4,7 +4,7 @@ use super::members::PeerState;
 use super::transfer::Transfer;
 use super::{Election, Intent, LEADER_ANNOUNCE_NS, Mutant, Output, Phase, Reason, Target};
 use crate::control::event::{Event, TransferFailure};
-use crate::control::message::{Message, Standing};
+use crate::control::message::{Message, VoterStatus};
 use crate::link::ControlToCore;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
 
@@ -241,7 +241,7 @@ impl Election {
         incarnation: Incarnation,
         needed: Position,
     ) {
-        if self.voter_status == Standing::Clean {
+        if self.voter_status == VoterStatus::Clean {
             return self.announce_to(by.leader); // the leader resends until it sees the new status
         }
         let this_life = incarnation == self.settings.incarnation;

@@ -1,7 +1,7 @@
 //! The election's settings, member list and per-peer state.
 
 use super::{Election, Mutants};
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::control::monitor::disk::DiskState;
 use crate::control::monitor::state_hashes::StateHashes;
 use crate::limits::NODES_MAX;
@@ -40,7 +40,7 @@ pub struct ElectionSettings {
     /// The stored vote in that term.
     pub vote: Option<NodeId>,
     /// This node's voter status.
-    pub standing: Standing,
+    pub standing: VoterStatus,
     /// This node won the bootstrap election in `promised`.
     pub won_founding: bool,
     /// This node has changed generation and is not admitted yet, so its member list may not name the real voters.

@@ -79,12 +79,17 @@ use self::transition::Reason;
 use self::vote::Candidacy;
 use crate::control::event::{Event, TransferFailure};
 use crate::control::forced_recovery::rules::next_generation;
-use crate::control::message::{Envelope, Message, Standing};
+use crate::control::message::{Envelope, Message, VoterStatus};
 use crate::control::monitor::disk::DiskState;
 use crate::control::monitor::state_hashes::StateHashes;
 use crate::limits::scaled_wait_ns;
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise, Recency, Rung, SharedWords};
+use crate::link::{
+    ControlToCore, CoreEvent, CoreToControl, DurabilityLevel, HardState, Recency, SharedWords,
+};
 use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
+
+#[doc(hidden)]
+pub use self::CoreStatus as Glance;
 
 /// Interval between announcements of a leader or of a node without a role, at the default leader timeout.
 const LEADER_ANNOUNCE_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -99,7 +104,7 @@ pub enum Input {
     /// A notification from the core thread.
     Core(CoreToControl),
     /// A fresh sample of the core's status.
-    Glance(Glance),
+    Glance(CoreStatus),
     /// A message from a peer.
     Message(Envelope),
     /// The peer validator rejected this peer, so its recorded state is discarded.
@@ -112,14 +117,14 @@ pub enum Input {
 
 /// A sample of the core's status. It may be stale, so it drives timers and pre-votes but never a vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Glance {
+pub struct CoreStatus {
     /// When the core last received a message from its leader.
     pub heard: Nanos,
     /// The last log position.
     pub recency: Recency,
 }
 
-impl Glance {
+impl CoreStatus {
     /// Samples the shared counters. Each is read separately, so the result is not an atomic snapshot.
     #[must_use]
     pub fn of(words: &SharedWords) -> Self {
@@ -137,7 +142,7 @@ pub enum Output {
     /// Send a request to the core thread.
     ToCore(ControlToCore),
     /// Make this hard state durable, then pass in [`Input::Persisted`].
-    Persist(Promise),
+    Persist(HardState),
     /// Send a message to a peer.
     Send(NodeId, Envelope),
     /// Log sync: make this node's log equal to that of `from`, then pass in [`Input::Pulled`]. The
@@ -175,7 +180,7 @@ enum Phase {
     /// Waits for the core to confirm a fence.
     Fencing(Intent),
     /// Waits for the hard state to become durable.
-    Persisting { intent: Intent, promise: Promise, recency: Recency },
+    Persisting { intent: Intent, promise: HardState, recency: Recency },
     /// Candidate: requests votes.
     Candidate(Candidacy),
     /// Copies a newer log (log sync) before it campaigns.
@@ -208,14 +213,14 @@ pub struct Election {
     allowing: bool,
     /// A vote reservation is being written. The node keeps its role and starts no other write.
     reserving: Option<Reservation>,
-    voter_status: Standing,
+    voter_status: VoterStatus,
     /// Acknowledgements from memory are allowed by the durable node state.
     may_ack_memory: bool,
     /// The newest leadership at which this process's core has confirmed a fence; at first, `current_term`.
     fenced: Leadership,
     /// The newest leadership seen in any message. The next term is above it.
     highest: Leadership,
-    core_status: Glance,
+    core_status: CoreStatus,
     started: Option<Nanos>,
     /// When this node last had a leader (possibly itself), or else when it started.
     led_at: Nanos,
@@ -270,7 +275,7 @@ impl Election {
     #[must_use]
     pub fn new(settings: ElectionSettings) -> Self {
         let own = settings.index_of(settings.node).expect("a node is on its own member list");
-        let won = settings.won_founding && settings.standing == Standing::Clean;
+        let won = settings.won_founding && settings.standing == VoterStatus::Clean;
         let known = vec![PeerState::default(); settings.members.len()];
         let hashes = settings.hashes();
         Self {
@@ -287,7 +292,7 @@ impl Election {
             may_ack_memory: settings.may_ack_memory,
             fenced: settings.promised,
             highest: settings.promised,
-            core_status: Glance::default(),
+            core_status: CoreStatus::default(),
             started: None,
             led_at: Nanos(0),
             seen_leader: false,
@@ -329,7 +334,7 @@ impl Election {
         let begins = self.started.replace(self.started.unwrap_or(now)).is_none();
         if begins {
             self.notify_bootstrap_voters();
-            if let Input::Glance(Glance { recency, .. }) = input
+            if let Input::Glance(CoreStatus { recency, .. }) = input
                 && recency.last.generation < self.current_term.generation
             {
                 self.left_with = Some(recency);
@@ -339,10 +344,12 @@ impl Election {
             self.led_at = now;
         }
         match input {
-            Input::Glance(glance) if !self.keeps_old_positions() => self.core_status = glance,
+            Input::Glance(core_status) if !self.keeps_old_positions() => {
+                self.core_status = core_status
+            }
             Input::Glance(_) => {}
             Input::Tick => self.check_hint(now),
-            Input::Core(fact) => self.on_core(now, fact),
+            Input::Core(notice) => self.on_core(now, notice),
             Input::Message(envelope) => self.on_message(now, envelope),
             Input::Refused(node) => self.forget(node),
             Input::Persisted => self.on_persisted(now),
@@ -397,7 +404,7 @@ impl Election {
 
     /// This node's voter status.
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> VoterStatus {
         self.voter_status
     }
 
@@ -438,7 +445,7 @@ impl Election {
     }
 
     fn is_electable(&self) -> bool {
-        let left = self.settings.left && self.voter_status != Standing::Clean;
+        let left = self.settings.left && self.voter_status != VoterStatus::Clean;
         !left && !self.has_abandoned() && self.settings.members[self.own].is_electable()
     }
 
@@ -451,7 +458,7 @@ impl Election {
     /// Whether this node belongs to a bootstrapped cluster. An observer is never admitted, so any stored term counts.
     fn is_founded(&self) -> bool {
         let followed = !self.is_voter() && self.current_term != Leadership::default();
-        self.voter_status != Standing::Stateless || followed
+        self.voter_status != VoterStatus::Stateless || followed
     }
 
     /// When a follower's leader times out. A jitter gives each node a different time.
@@ -491,8 +498,8 @@ impl Election {
         }
     }
 
-    fn on_core(&mut self, now: Nanos, fact: CoreToControl) {
-        match fact {
+    fn on_core(&mut self, now: Nanos, notice: CoreToControl) {
+        match notice {
             CoreToControl::Fenced { leadership, recency, .. } => {
                 self.on_fenced(now, leadership, recency);
             }
@@ -573,10 +580,10 @@ impl Election {
             _ => intent.leadership(),
         };
         let durability = self.settings.durability;
-        let memory = |rung: Rung| rung == Rung::Memory;
-        let clean = self.voter_status == Standing::Clean;
+        let memory = |level: DurabilityLevel| level == DurabilityLevel::Memory;
+        let clean = self.voter_status == VoterStatus::Clean;
         let kept = (leadership == self.current_term).then_some(self.vote).flatten();
-        let mut promise = Promise {
+        let mut promise = HardState {
             leadership,
             vote: kept,
             may_ack_memory: false,
@@ -646,7 +653,7 @@ impl Election {
         self.current_term = promise.leadership;
         self.may_ack_memory |= promise.may_ack_memory;
         if promise.admitted || promise.readmitted.is_some() {
-            self.voter_status = Standing::Clean;
+            self.voter_status = VoterStatus::Clean;
             self.outputs.push_back(Output::ToCore(ControlToCore::Admitted));
         }
         // Forget terms of other generations that were seen before this node joined a cluster.
@@ -739,8 +746,8 @@ impl Election {
         if self.fenced < target.leadership {
             return self.fence(intent);
         }
-        let clean = self.voter_status == Standing::Clean;
-        let memory = self.settings.durability.follower == Rung::Memory;
+        let clean = self.voter_status == VoterStatus::Clean;
+        let memory = self.settings.durability.follower == DurabilityLevel::Memory;
         if self.current_term < target.leadership
             || founder
             || (clean && memory && !self.may_ack_memory)
@@ -821,7 +828,7 @@ impl Election {
                 }
             }
             Message::Canvass { round } => self.on_pre_vote_request(now, index, round),
-            Message::Opinion(opinion) => self.on_pre_vote_response(index, opinion),
+            Message::Opinion(pre_vote) => self.on_pre_vote_response(index, pre_vote),
             // A stateless node ignores a request addressed to another process instance. That instance may
             // have voted in the bootstrap election, before the disk was wiped.
             Message::VoteRequest { asked, .. }

@@ -10,7 +10,7 @@
 use super::members::PeerState;
 use super::{Election, Intent, Mutant, Output, Phase, Reason, Target};
 use crate::control::event::{Event, IntruderReason, TransferFailure};
-use crate::control::message::{Envelope, Message, Standing};
+use crate::control::message::{Envelope, Message, VoterStatus};
 use crate::types::{Generation, Leadership, Nanos, NodeId, Term};
 
 impl Election {
@@ -51,8 +51,8 @@ impl Election {
 
     /// Answers a pre-vote request without acting on it.
     pub(super) fn answer_poll(&mut self, now: Nanos, from: NodeId, round: u64) {
-        let opinion = self.own_pre_vote_response(now, round);
-        self.send(from, self.current_term, Message::Opinion(opinion));
+        let pre_vote = self.own_pre_vote_response(now, round);
+        self.send(from, self.current_term, Message::Opinion(pre_vote));
     }
 
     /// Makes this node leave its generation for `successor`. A voter without state has no history to
@@ -86,9 +86,9 @@ impl Election {
     pub(crate) fn superseded_by(&self) -> Option<Generation> {
         let (log, own) = (self.core_status.recency, self.current_term.generation);
         let has_left = match self.voter_status {
-            Standing::Clean => false,
-            Standing::Provisional => self.settings.left,
-            Standing::Stateless => !self.is_voter(),
+            VoterStatus::Clean => false,
+            VoterStatus::Provisional => self.settings.left,
+            VoterStatus::Stateless => !self.is_voter(),
         };
         let has_old_log = self.left_with == Some(log) && log.last.generation.counter > 0;
         (self.has_abandoned() || (has_left && has_old_log)).then_some(own)
@@ -102,14 +102,14 @@ impl Election {
     /// Whether entering `leadership` ends this node's clean status. The voters of another generation are listed
     /// in that generation's log, which this node does not have yet.
     pub(super) fn leaves(&self, leadership: Leadership) -> bool {
-        self.voter_status == Standing::Clean
+        self.voter_status == VoterStatus::Clean
             && leadership.generation != self.current_term.generation
     }
 
     /// Handles a change of generation once `leadership` is durable. Returns whether the node must restart.
     pub(super) fn leave(&mut self, leadership: Leadership) -> bool {
         let (from, to) = (self.current_term.generation, leadership.generation);
-        if from != to && self.voter_status != Standing::Stateless {
+        if from != to && self.voter_status != VoterStatus::Stateless {
             if to != Generation::ABANDONED {
                 self.event(Event::GenerationLeft { from, to });
             }
@@ -118,7 +118,7 @@ impl Election {
         let ends = self.leaves(leadership);
         if ends {
             (self.current_term, self.vote, self.voter_status) =
-                (leadership, None, Standing::Provisional);
+                (leadership, None, VoterStatus::Provisional);
             self.transition(Phase::Waiting { until: Nanos(u64::MAX) }, Reason::GenerationLeft);
             self.outputs.push_back(Output::Renew);
         }
@@ -141,9 +141,9 @@ impl Election {
     ) -> Option<IntruderReason> {
         // Generations never mix. A stateless node has none yet.
         let stateless = match message {
-            Message::Announce(announce) => announce.standing == Standing::Stateless,
-            Message::Opinion(opinion) => opinion.standing == Standing::Stateless,
-            Message::Vote { standing, .. } => standing == Standing::Stateless,
+            Message::Announce(announce) => announce.standing == VoterStatus::Stateless,
+            Message::Opinion(pre_vote) => pre_vote.standing == VoterStatus::Stateless,
+            Message::Vote { standing, .. } => standing == VoterStatus::Stateless,
             Message::Canvass { .. } => true, // a pre-vote binds no one
             _ => false,
         };

@@ -6,7 +6,7 @@
 use super::vote::CAMPAIGN_SPREAD_PARTS;
 use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason};
 use crate::control::event::Event;
-use crate::control::message::{Envelope, Message, Opinion, Standing};
+use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use crate::link::Recency;
 use crate::types::{Generation, Nanos, NodeId};
 
@@ -25,7 +25,7 @@ pub(super) struct PreCandidate {
     ask_at: Nanos,
     ask_ns: u64,
     /// Pre-vote responses by member index. `evaluate_pre_vote` fills in this node's own.
-    responses: Vec<Option<Opinion>>,
+    responses: Vec<Option<PreVoteReply>>,
     /// When this node campaigns, and its rank.
     campaign_at: Option<(Nanos, usize)>,
     /// The previous leader, whose response is not awaited.
@@ -53,12 +53,12 @@ pub(super) enum Advice {
 }
 
 /// Whether the responder knows of a bootstrapped cluster.
-fn is_of_group(opinion: &Opinion) -> bool {
-    opinion.standing != Standing::Stateless || opinion.seen_leader
+fn is_of_group(pre_vote: &PreVoteReply) -> bool {
+    pre_vote.standing != VoterStatus::Stateless || pre_vote.seen_leader
 }
 
 /// Whether an observer has a newer log than every voter. Before a bootstrap, that is a restored backup.
-fn observer_is_ahead(members: &[Member], responses: &[Option<Opinion>]) -> bool {
+fn observer_is_ahead(members: &[Member], responses: &[Option<PreVoteReply>]) -> bool {
     let newest = |voter| {
         let side = members.iter().zip(responses).filter(|(member, _)| member.voter == voter);
         side.filter_map(|(_, of)| Some((*of)?.recency)).max()
@@ -73,25 +73,27 @@ fn observer_is_ahead(members: &[Member], responses: &[Option<Opinion>]) -> bool 
 pub(super) fn advise(
     members: &[Member],
     own: usize,
-    responses: &[Option<Opinion>],
+    responses: &[Option<PreVoteReply>],
     mutants: Mutants,
 ) -> Advice {
     let priority_first = mutants.has(Mutant::PriorityBeatsRecency);
     let willing = |index: usize| {
-        let mut opinion = responses[index].filter(|opinion| !opinion.hears)?;
-        if opinion.standing == Standing::Provisional && mutants.has(Mutant::ProvisionalVotesCount) {
-            opinion.standing = Standing::Clean;
+        let mut pre_vote = responses[index].filter(|pre_vote| !pre_vote.hears)?;
+        if pre_vote.standing == VoterStatus::Provisional
+            && mutants.has(Mutant::ProvisionalVotesCount)
+        {
+            pre_vote.standing = VoterStatus::Clean;
         }
-        Some(opinion)
+        Some(pre_vote)
     };
     let voters = || (0..members.len()).filter(|&index| members[index].voter);
     let is = |index: usize, standing| {
-        willing(index).is_some_and(|opinion: Opinion| opinion.standing == standing)
+        willing(index).is_some_and(|pre_vote: PreVoteReply| pre_vote.standing == standing)
     };
-    let clean = voters().filter(|&index| is(index, Standing::Clean)).count();
-    let stateless = voters().filter(|&index| is(index, Standing::Stateless)).count();
+    let clean = voters().filter(|&index| is(index, VoterStatus::Clean)).count();
+    let stateless = voters().filter(|&index| is(index, VoterStatus::Stateless)).count();
     let count = voters().count();
-    let clean_leads = voters().any(|n| is(n, Standing::Clean) && members[n].is_electable());
+    let clean_leads = voters().any(|n| is(n, VoterStatus::Clean) && members[n].is_electable());
     let by_quorum = clean > count / 2 && clean_leads;
     // The configured member list may be out of date. A listed observer that knows the cluster prevents a bootstrap.
     let founded = (0..members.len())
@@ -104,7 +106,7 @@ pub(super) fn advise(
         return Advice::Wait;
     }
     let takes_part = |index: usize| {
-        willing(index).filter(|opinion| !by_quorum || opinion.standing == Standing::Clean)
+        willing(index).filter(|pre_vote| !by_quorum || pre_vote.standing == VoterStatus::Clean)
     };
     // Among the nodes whose logs would get enough votes, a healthier disk ranks first.
     let needed = if by_quorum { count / 2 + 1 } else { count };
@@ -113,11 +115,11 @@ pub(super) fn advise(
         voters().filter(grants).count() >= needed
     };
     let rank = |index: usize| {
-        let opinion = takes_part(index)?;
+        let pre_vote = takes_part(index)?;
         let member = members[index];
         let place = core::cmp::Reverse(index);
-        let recency = opinion.recency;
-        let disk = can_win(recency).then_some(core::cmp::Reverse(opinion.disk));
+        let recency = pre_vote.recency;
+        let disk = can_win(recency).then_some(core::cmp::Reverse(pre_vote.disk));
         member.is_electable().then_some(if priority_first {
             (disk, Recency::default(), member.priority, Some(recency), place)
         } else {
@@ -130,7 +132,7 @@ pub(super) fn advise(
         return if stands { Advice::Campaign { place } } else { Advice::Wait };
     };
     let place = (0..members.len()).filter(|&i| rank(i).is_some_and(|r| r > mine)).count();
-    let own_recency = responses[own].map_or_else(Recency::default, |opinion| opinion.recency);
+    let own_recency = responses[own].map_or_else(Recency::default, |pre_vote| pre_vote.recency);
     let ahead = (0..members.len())
         .filter(|&index| !members[index].is_electable())
         .filter_map(|index| Some((takes_part(index)?.recency, index)))
@@ -146,19 +148,21 @@ pub(super) fn advise(
 /// voters as provisional then makes [`advise`] wait for all of them, and rank all their logs.
 fn discount_founders(
     members: &[Member],
-    responses: &[Option<Opinion>],
+    responses: &[Option<PreVoteReply>],
     generation: Generation,
-) -> Vec<Option<Opinion>> {
+) -> Vec<Option<PreVoteReply>> {
     let mut voters =
         members.iter().zip(responses).filter_map(|(member, of)| of.filter(|_| member.voter));
     let needs_all = voters.all(|of| match of.standing {
-        Standing::Clean => of.recency.last.generation < generation,
-        Standing::Provisional => true,
+        VoterStatus::Clean => of.recency.last.generation < generation,
+        VoterStatus::Provisional => true,
         // Only a clean majority can win beside a stateless voter.
-        Standing::Stateless => false,
+        VoterStatus::Stateless => false,
     });
-    let discount = |of: Opinion| match of.standing {
-        Standing::Clean if needs_all => Opinion { standing: Standing::Provisional, ..of },
+    let discount = |of: PreVoteReply| match of.standing {
+        VoterStatus::Clean if needs_all => {
+            PreVoteReply { standing: VoterStatus::Provisional, ..of }
+        }
         _ => of,
     };
     responses.iter().map(|of| of.map(discount)).collect()
@@ -167,19 +171,19 @@ fn discount_founders(
 /// Whether a provisional node campaigns after all others, because its log is the newest and no clean
 /// voter's is as new. The clean voters may use another member list, by which they need this node's vote
 /// and can never get it. This node can win only unanimously.
-fn is_last_resort(members: &[Member], own: usize, responses: &[Option<Opinion>]) -> bool {
+fn is_last_resort(members: &[Member], own: usize, responses: &[Option<PreVoteReply>]) -> bool {
     let Some(mine) = responses[own].filter(|_| members[own].is_electable()) else { return false };
     let mut voters =
         members.iter().zip(responses).filter_map(|(member, of)| of.filter(|_| member.voter));
     voters.all(|of| {
         of.recency < mine.recency
-            || of.recency == mine.recency && of.standing == Standing::Provisional
+            || of.recency == mine.recency && of.standing == VoterStatus::Provisional
     })
 }
 
 /// Whether the nodes that responded could elect a leader. `responses` is indexed like `members`.
 #[must_use]
-pub fn can_elect(members: &[Member], responses: &[Option<Opinion>]) -> bool {
+pub fn can_elect(members: &[Member], responses: &[Option<PreVoteReply>]) -> bool {
     let advice = |own| advise(members, own, responses, Mutants::NONE);
     (0..members.len()).any(|own| advice(own) != Advice::Wait)
 }
@@ -204,14 +208,14 @@ impl Election {
         self.evaluate_pre_vote(now);
     }
 
-    pub(super) fn own_pre_vote_response(&self, now: Nanos, round: u64) -> Opinion {
+    pub(super) fn own_pre_vote_response(&self, now: Nanos, round: u64) -> PreVoteReply {
         // A voter that has left its history elects nobody, and an abandoned log is worth nothing.
         let is_out = self.is_voter() && self.superseded_by().is_some();
-        Opinion {
+        PreVoteReply {
             round,
             hears: self.backs_leader(now),
             seen_leader: self.seen_leader,
-            standing: if is_out { Standing::Stateless } else { self.voter_status },
+            standing: if is_out { VoterStatus::Stateless } else { self.voter_status },
             recency: if self.has_abandoned() {
                 Recency::default()
             } else {
@@ -223,11 +227,11 @@ impl Election {
 
     /// Answers a peer's pre-vote request.
     pub(super) fn on_pre_vote_request(&mut self, now: Nanos, from: usize, round: u64) {
-        let opinion = self.own_pre_vote_response(now, round);
+        let pre_vote = self.own_pre_vote_response(now, round);
         // The sender does not follow, whatever a late message claimed. A leader must announce itself again.
         self.known[from].following = None;
         let node = self.settings.members[from].node;
-        self.send(node, self.current_term, Message::Opinion(opinion));
+        self.send(node, self.current_term, Message::Opinion(pre_vote));
         // The sender backed a leader when it last answered, but has given that leader up since.
         if let Phase::PreCandidate(pre_candidate) = &mut self.phase
             && pre_candidate.responses[from].take_if(|theirs| theirs.hears).is_some()
@@ -235,19 +239,19 @@ impl Election {
             let round = pre_candidate.round;
             self.send(node, self.current_term, Message::Canvass { round });
         }
-        if matches!(self.phase, Phase::Following { .. }) && !opinion.hears && self.is_electable() {
+        if matches!(self.phase, Phase::Following { .. }) && !pre_vote.hears && self.is_electable() {
             // The sender timed out slightly earlier. Join now, so that the best candidate is not late.
             self.start_pre_vote(now, Reason::LeaderSilent);
         }
     }
 
-    pub(super) fn on_pre_vote_response(&mut self, from: usize, opinion: Opinion) {
+    pub(super) fn on_pre_vote_response(&mut self, from: usize, pre_vote: PreVoteReply) {
         if let Phase::PreCandidate(pre_candidate) = &mut self.phase
-            && pre_candidate.round == opinion.round
+            && pre_candidate.round == pre_vote.round
         {
-            pre_candidate.responses[from] = Some(opinion);
+            pre_candidate.responses[from] = Some(pre_vote);
         }
-        self.known[from].disk = opinion.disk;
+        self.known[from].disk = pre_vote.disk;
     }
 
     /// How long to wait for missing responses. A sole voter waits longer: no vote can reveal what it missed.
@@ -274,15 +278,15 @@ impl Election {
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may
         // know that the cluster has continued.
         let (collect_ns, election_ns) = (self.collect_ns(), self.election_ns());
-        let asks_all = self.voter_status == Standing::Stateless || self.waits_for_observers();
+        let asks_all = self.voter_status == VoterStatus::Stateless || self.waits_for_observers();
         // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
         let stands_by = self.has_sites && !self.is_electable();
         let Phase::PreCandidate(pre_candidate) = &mut self.phase else { return };
         pre_candidate.responses[self.own] = Some(own);
         let members = &self.settings.members;
-        let everybody = members.iter().zip(&pre_candidate.responses).all(|(member, opinion)| {
+        let everybody = members.iter().zip(&pre_candidate.responses).all(|(member, pre_vote)| {
             let needed = member.voter || asks_all;
-            opinion.is_some() || !needed || pre_candidate.lost == Some(member.node)
+            pre_vote.is_some() || !needed || pre_candidate.lost == Some(member.node)
         });
         pre_candidate.collected |= everybody || now.since(pre_candidate.since) >= collect_ns;
         if !pre_candidate.collected || starting || outlived || stands_by || now < self.not_before {
@@ -313,7 +317,7 @@ impl Election {
         };
         pre_candidate.campaign_at = Some((at, place));
         if now >= at {
-            if pre_candidate.responses.iter().flatten().any(|opinion| opinion.seen_leader) {
+            if pre_candidate.responses.iter().flatten().any(|pre_vote| pre_vote.seen_leader) {
                 self.predecessor_until = now.plus(self.settings.leader_timeout_ns);
             }
             let leadership = self.next_leadership();
@@ -329,7 +333,7 @@ impl Election {
 
     /// Reports, once, that this node's voter status keeps it from campaigning.
     fn report_cannot_campaign(&mut self, others_have_state: bool) {
-        let may = self.voter_status == Standing::Clean || !others_have_state;
+        let may = self.voter_status == VoterStatus::Clean || !others_have_state;
         if !may && !core::mem::replace(&mut self.may_not_lead_reported, true) {
             self.event(Event::MayNotLead { stateless: !self.is_founded() });
         }
@@ -366,7 +370,7 @@ impl Election {
             .filter(|(index, member)| member.voter && *index != self.own)
             .all(|(index, _)| pre_candidate.responses[index].is_some());
         !all && !self.seen_leader
-            && !others.any(|opinion| opinion.seen_leader)
+            && !others.any(|pre_vote| pre_vote.seen_leader)
             && now.since(started) < self.settings.start_wait_ns
     }
 
@@ -454,21 +458,21 @@ mod tests {
         priorities.iter().enumerate().map(member).collect()
     }
 
-    fn opinion(term: u32, tail: u64) -> Opinion {
+    fn pre_vote(term: u32, tail: u64) -> PreVoteReply {
         let generation = Generation { counter: 1, random: 1 };
         let last = Leadership { generation, term: Term(term) };
-        Opinion {
+        PreVoteReply {
             round: 1,
             hears: false,
             seen_leader: true,
-            standing: Standing::Clean,
+            standing: VoterStatus::Clean,
             recency: Recency { last, tail: Tail(Position(tail)) },
             disk: DiskState::Good,
         }
     }
 
     /// Each member's advice for the same responses.
-    fn all(members: &[Member], responses: &[Option<Opinion>]) -> Vec<Advice> {
+    fn all(members: &[Member], responses: &[Option<PreVoteReply>]) -> Vec<Advice> {
         (0..members.len()).map(|own| advise(members, own, responses, Mutants::NONE)).collect()
     }
 
@@ -479,19 +483,19 @@ mod tests {
     #[test]
     fn candidates_rank_by_log_then_priority_then_list_order() {
         let group = members(&[1, 2, 1]);
-        let equal = [Some(opinion(3, 64)); 3];
+        let equal = [Some(pre_vote(3, 64)); 3];
         assert_eq!(all(&group, &equal), [start_campaign(1), start_campaign(0), start_campaign(2)]);
-        let longer = [Some(opinion(3, 64)), Some(opinion(3, 64)), Some(opinion(3, 96))];
+        let longer = [Some(pre_vote(3, 64)), Some(pre_vote(3, 64)), Some(pre_vote(3, 96))];
         assert_eq!(all(&group, &longer), [start_campaign(2), start_campaign(1), start_campaign(0)]);
-        let newer = [Some(opinion(4, 32)), Some(opinion(3, 64)), Some(opinion(3, 96))];
+        let newer = [Some(pre_vote(4, 32)), Some(pre_vote(3, 64)), Some(pre_vote(3, 96))];
         assert_eq!(all(&group, &newer), [start_campaign(0), start_campaign(2), start_campaign(1)]);
     }
 
     #[test]
     fn unelectable_clean_majority_needs_a_unanimous_election() {
         let group = members(&[0, 2, 0]);
-        let mut responses = [Some(opinion(1, 96)), Some(opinion(1, 64)), Some(opinion(1, 96))];
-        responses[1].as_mut().unwrap().standing = Standing::Provisional;
+        let mut responses = [Some(pre_vote(1, 96)), Some(pre_vote(1, 64)), Some(pre_vote(1, 96))];
+        responses[1].as_mut().unwrap().standing = VoterStatus::Provisional;
         let ahead = responses[0].unwrap();
         assert_eq!(all(&group, &responses)[1], Advice::SyncLog { from: 0, recency: ahead.recency });
         responses[1].as_mut().unwrap().recency = ahead.recency;
@@ -502,34 +506,34 @@ mod tests {
 
     #[test]
     fn first_member_ranks_first_among_equal_logs() {
-        assert_eq!(all(&members(&[1; 3]), &[Some(opinion(1, 64)); 3])[0], start_campaign(0));
+        assert_eq!(all(&members(&[1; 3]), &[Some(pre_vote(1, 64)); 3])[0], start_campaign(0));
     }
 
     #[test]
     fn priorities_1_1_0_elect_somebody() {
         let group = members(&[1, 1, 0]);
-        let reported = all(&group, &[Some(opinion(1, 64)); 3]);
+        let reported = all(&group, &[Some(pre_vote(1, 64)); 3]);
         assert_eq!(reported, [start_campaign(0), start_campaign(1), Advice::Wait], "0 never leads");
     }
 
     #[test]
     fn the_log_of_a_node_that_never_leads_is_pulled_by_the_best_of_the_others() {
         let group = members(&[1, 2, 0]);
-        let ahead = opinion(2, 96);
-        let reported = all(&group, &[Some(opinion(2, 64)), Some(opinion(2, 64)), Some(ahead)]);
+        let ahead = pre_vote(2, 96);
+        let reported = all(&group, &[Some(pre_vote(2, 64)), Some(pre_vote(2, 64)), Some(ahead)]);
         let pull = Advice::SyncLog { from: 2, recency: ahead.recency };
         assert_eq!(reported, [start_campaign(1), pull, Advice::Wait]);
         // An observer's log is copied too, although it has no vote.
         let mut group = members(&[1, 1, 1]);
         group[2].voter = false;
-        let reported = all(&group, &[Some(opinion(2, 64)), Some(opinion(2, 64)), Some(ahead)]);
+        let reported = all(&group, &[Some(pre_vote(2, 64)), Some(pre_vote(2, 64)), Some(ahead)]);
         assert_eq!(reported, [pull, start_campaign(1), Advice::Wait]);
     }
 
     #[test]
     fn nobody_disturbs_a_leader_that_a_quorum_hears() {
-        let hears = Some(Opinion { hears: true, ..opinion(1, 64) });
-        let lone = Some(opinion(1, 64));
+        let hears = Some(PreVoteReply { hears: true, ..pre_vote(1, 64) });
+        let lone = Some(pre_vote(1, 64));
         assert_eq!(all(&members(&[1; 3]), &[lone, hears, hears]), [Advice::Wait; 3]);
         assert_eq!(all(&members(&[1; 3]), &[lone, hears, None]), [Advice::Wait; 3]);
         assert_eq!(all(&members(&[1; 3]), &[lone, lone, hears])[0], start_campaign(0));
@@ -537,24 +541,25 @@ mod tests {
 
     #[test]
     fn a_lagging_and_a_blank_node_elect_nobody() {
-        let blank = Some(Opinion { standing: Standing::Stateless, ..opinion(0, 0) });
+        let blank = Some(PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0, 0) });
         let group = members(&[1; 3]);
-        assert_eq!(all(&group, &[None, Some(opinion(1, 32)), blank]), [Advice::Wait; 3]);
-        let reported = all(&group, &[Some(opinion(1, 64)), Some(opinion(1, 32)), blank]);
+        assert_eq!(all(&group, &[None, Some(pre_vote(1, 32)), blank]), [Advice::Wait; 3]);
+        let reported = all(&group, &[Some(pre_vote(1, 64)), Some(pre_vote(1, 32)), blank]);
         assert_eq!(
             reported,
             [start_campaign(0), start_campaign(1), Advice::Wait],
             "a clean quorum needs no witness"
         );
-        let provisional = Some(Opinion { standing: Standing::Provisional, ..opinion(1, 64) });
-        let reported = all(&group, &[provisional, Some(opinion(1, 32)), blank]);
+        let provisional =
+            Some(PreVoteReply { standing: VoterStatus::Provisional, ..pre_vote(1, 64) });
+        let reported = all(&group, &[provisional, Some(pre_vote(1, 32)), blank]);
         assert_eq!(reported, [Advice::Wait; 3], "one without state is no witness");
     }
 
     #[test]
     fn provisional_nodes_elect_the_most_recent_when_every_voter_answers_and_not_before() {
         let provisional =
-            |tail| Some(Opinion { standing: Standing::Provisional, ..opinion(1, tail) });
+            |tail| Some(PreVoteReply { standing: VoterStatus::Provisional, ..pre_vote(1, tail) });
         let group = members(&[1; 3]);
         let some = [provisional(64), provisional(96), None];
         assert_eq!(all(&group, &some), [Advice::Wait; 3]);
@@ -565,25 +570,25 @@ mod tests {
     #[test]
     fn a_provisional_node_stands_by_all_votes_where_no_clean_one_may_lead_and_pulls_their_log() {
         let group = members(&[0, 2, 0]);
-        let lost = Some(Opinion { standing: Standing::Provisional, ..opinion(1, 64) });
-        let ahead = opinion(1, 96);
+        let lost = Some(PreVoteReply { standing: VoterStatus::Provisional, ..pre_vote(1, 64) });
+        let ahead = pre_vote(1, 96);
         let reported = all(&group, &[Some(ahead), lost, Some(ahead)]);
         let pull = Advice::SyncLog { from: 0, recency: ahead.recency };
         assert_eq!(reported, [Advice::Wait, pull, Advice::Wait]);
-        let level = Some(Opinion { standing: Standing::Provisional, ..ahead });
+        let level = Some(PreVoteReply { standing: VoterStatus::Provisional, ..ahead });
         assert_eq!(all(&group, &[Some(ahead), level, Some(ahead)])[1], start_campaign(0));
         assert_eq!(all(&group, &[Some(ahead), level, None]), [Advice::Wait; 3], "not by a quorum");
     }
 
     #[test]
     fn a_provisional_node_with_the_most_recent_log_stands_last_and_only_where_all_answer() {
-        let newest = Some(Opinion { standing: Standing::Provisional, ..opinion(6, 64) });
-        let (behind, group) = (Some(opinion(5, 96)), members(&[1; 3]));
+        let newest = Some(PreVoteReply { standing: VoterStatus::Provisional, ..pre_vote(6, 64) });
+        let (behind, group) = (Some(pre_vote(5, 96)), members(&[1; 3]));
         assert_eq!(
             all(&group, &[behind, newest, behind]),
             [start_campaign(0), start_campaign(2), start_campaign(1)]
         );
-        assert_eq!(all(&group, &[behind, newest, Some(opinion(6, 64))])[1], Advice::Wait);
+        assert_eq!(all(&group, &[behind, newest, Some(pre_vote(6, 64))])[1], Advice::Wait);
         assert_eq!(
             all(&members(&[1; 5]), &[behind, newest, behind, behind, None])[1],
             Advice::Wait
@@ -592,7 +597,7 @@ mod tests {
 
     #[test]
     fn a_group_is_founded_by_every_voter_or_not_at_all() {
-        let blank = Some(Opinion { standing: Standing::Stateless, ..opinion(0, 0) });
+        let blank = Some(PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0, 0) });
         let group = members(&[1; 3]);
         assert_eq!(all(&group, &[blank, blank, None]), [Advice::Wait; 3]);
         assert_eq!(
@@ -603,9 +608,10 @@ mod tests {
 
     #[test]
     fn nobody_bootstraps_without_the_backup_that_an_observer_has() {
-        let new = |of| Some(Opinion { standing: Standing::Stateless, seen_leader: false, ..of });
-        let blank = new(Opinion { recency: Recency::default(), ..opinion(0, 0) });
-        let (restored, mut group) = (opinion(3, 500), members(&[1; 3]));
+        let new =
+            |of| Some(PreVoteReply { standing: VoterStatus::Stateless, seen_leader: false, ..of });
+        let blank = new(PreVoteReply { recency: Recency::default(), ..pre_vote(0, 0) });
+        let (restored, mut group) = (pre_vote(3, 500), members(&[1; 3]));
         group[2].voter = false;
         assert_eq!(all(&group, &[blank, blank, new(restored)]), [Advice::Wait; 3]);
         assert_eq!(all(&group, &[new(restored), blank, new(restored)])[0], start_campaign(0));
@@ -614,7 +620,7 @@ mod tests {
     #[test]
     fn observer_that_knows_a_cluster_prevents_bootstrap() {
         let of = |seen_leader| {
-            Some(Opinion { standing: Standing::Stateless, seen_leader, ..opinion(0, 0) })
+            Some(PreVoteReply { standing: VoterStatus::Stateless, seen_leader, ..pre_vote(0, 0) })
         };
         let (blank, seen) = (of(false), of(true));
         let mut group = members(&[1; 2]);
@@ -623,11 +629,11 @@ mod tests {
             (None, start_campaign(0)),
             (blank, start_campaign(0)),
             (seen, Advice::Wait),
-            (Some(opinion(3, 500)), Advice::Wait),
+            (Some(pre_vote(3, 500)), Advice::Wait),
         ] {
             assert_eq!(all(&group, &[blank, observer])[0], advice);
         }
-        let known = Some(opinion(3, 500));
+        let known = Some(pre_vote(3, 500));
         assert_eq!(
             all(&group, &[known, known])[0],
             start_campaign(0),

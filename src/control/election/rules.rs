@@ -12,9 +12,9 @@
 //! * A node votes for at most one candidate in a leadership, unless it loses its disk.
 //! * A node votes only for a log that is at least as up to date as its own.
 //! * A winner has the votes of all voters, or is clean and has clean votes from a majority of all
-//!   voters. A *clean* node has lost nothing that it acknowledged (see [`Standing`]).
+//!   voters. A *clean* node has lost nothing that it acknowledged (see [`VoterStatus`]).
 
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::link::Recency;
 use crate::types::{Leadership, NodeId};
 
@@ -88,7 +88,7 @@ pub(super) fn is_up_to_date(candidate: Recency, own: Recency) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tally {
     /// The candidate's voter status.
-    pub(super) own: Standing,
+    pub(super) own: VoterStatus,
     /// Voters on the candidate's member list.
     pub(super) voters: usize,
     /// A majority of `voters`.
@@ -129,7 +129,7 @@ impl Tally {
         // That does not hold for a restored backup, which may be on only one voter. A candidate has
         // all of it if it has a later entry, or if every voter has compared logs.
         let has_backup = self.has_generation || self.granted == self.voters;
-        if self.own == Standing::Clean && self.clean >= self.quorum && has_backup {
+        if self.own == VoterStatus::Clean && self.clean >= self.quorum && has_backup {
             return Outcome::Majority;
         }
         // Any other voter may have lost entries that it acknowledged, so a majority proves nothing:

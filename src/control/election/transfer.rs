@@ -13,8 +13,8 @@
 //! * A reservation is not a vote. It is granted only after a fence and a log comparison.
 
 use super::{Election, ElectionSettings, Intent, Mutant, Output, Phase, Target};
-use crate::control::message::{Message, Standing};
-use crate::link::{ControlToCore, Promise, Rung};
+use crate::control::message::{Message, VoterStatus};
+use crate::link::{ControlToCore, DurabilityLevel, HardState};
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// Interval between resends during a transfer, ns.
@@ -47,7 +47,7 @@ enum Step {
 /// A vote reservation that is being written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reservation {
-    promise: Promise,
+    promise: HardState,
     /// The leader that requested it.
     by: Target,
 }
@@ -103,8 +103,8 @@ impl Election {
     }
 
     /// Whether the stored hard state already covers `promise`, as it does after a reservation.
-    pub(super) fn is_durable(&self, promise: &Promise) -> bool {
-        let Promise { leadership, vote, may_ack_memory, admitted, readmitted, .. } = *promise;
+    pub(super) fn is_durable(&self, promise: &HardState) -> bool {
+        let HardState { leadership, vote, may_ack_memory, admitted, readmitted, .. } = *promise;
         (leadership, vote) == (self.current_term, self.vote)
             && (self.may_ack_memory || !may_ack_memory)
             && !admitted
@@ -112,7 +112,7 @@ impl Election {
     }
 
     /// Adopts the vote that has become durable.
-    pub(super) fn takes_vote(&mut self, intent: &Intent, promise: &Promise) {
+    pub(super) fn takes_vote(&mut self, intent: &Intent, promise: &HardState) {
         let same = promise.leadership == self.current_term;
         let decided = match intent {
             Intent::Vote { granted, .. } => *granted,
@@ -210,11 +210,11 @@ impl Election {
         }
         let durability = self.settings.durability;
         let leads = candidate == self.settings.node;
-        let rung = if leads { durability.leader } else { durability.follower };
-        let promise = Promise {
+        let level = if leads { durability.leader } else { durability.follower };
+        let promise = HardState {
             leadership: next,
             vote: Some(candidate),
-            may_ack_memory: rung == Rung::Memory,
+            may_ack_memory: level == DurabilityLevel::Memory,
             admitted: false,
             founding: false,
             readmitted: None,
@@ -230,7 +230,10 @@ impl Election {
         let members = &self.settings.members;
         let leads = |index: usize| members[index].is_electable();
         let may_lead = self.settings.index_of(candidate).is_some_and(leads);
-        if !follows || !may_lead || !members[self.own].voter || self.voter_status != Standing::Clean
+        if !follows
+            || !may_lead
+            || !members[self.own].voter
+            || self.voter_status != VoterStatus::Clean
         {
             return;
         }
@@ -275,7 +278,7 @@ impl Election {
     pub(super) fn on_campaign_request(&mut self, now: Nanos, from: NodeId, leadership: Leadership) {
         let by = Target { leadership, leader: from };
         let follows = matches!(self.phase, Phase::Following { target, .. } if target == by);
-        if follows && self.is_electable() && self.voter_status == Standing::Clean {
+        if follows && self.is_electable() && self.voter_status == VoterStatus::Clean {
             let kept = self.current_term > leadership
                 && self.current_term >= self.highest
                 && self.vote == Some(self.settings.node);

@@ -9,7 +9,7 @@
 
 use super::rules::{Outcome, Request, Screening, Tally};
 use super::{Election, Intent, Mutant, Phase, Reason};
-use crate::control::message::{Message, Standing};
+use crate::control::message::{Message, VoterStatus};
 use crate::link::{ControlToCore, Recency};
 use crate::types::{Incarnation, Leadership, Nanos, NodeId};
 
@@ -27,7 +27,7 @@ const BOOTSTRAP_VOTES_MAX: usize = 8;
 /// A granted vote, with the voter's status and incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Ballot {
-    pub(super) standing: Standing,
+    pub(super) standing: VoterStatus,
     pub(super) incarnation: Incarnation,
 }
 
@@ -171,7 +171,7 @@ impl Election {
         if !founding && tally.may_lack_committed() {
             self.outputs.push_back(super::Output::ToCore(ControlToCore::MayLackCommitted));
         }
-        if self.voter_status == Standing::Clean {
+        if self.voter_status == VoterStatus::Clean {
             self.become_leader(now, leadership, false);
         } else {
             // Winning makes this node clean, which must be durable before it leads.
@@ -186,9 +186,9 @@ impl Election {
             let of_voters = ballots.filter_map(|(member, ballot)| ballot.filter(|_| member.voter));
             of_voters.filter(|ballot| ballot.standing == standing).count()
         };
-        let clean = with(Standing::Clean);
-        let provisional = with(Standing::Provisional);
-        let stateless = with(Standing::Stateless);
+        let clean = with(VoterStatus::Clean);
+        let provisional = with(VoterStatus::Provisional);
+        let stateless = with(VoterStatus::Stateless);
         let mut tally = Tally {
             own: self.voter_status,
             voters: self.settings.voters(),
@@ -201,10 +201,10 @@ impl Election {
 
         let bootstrap = stateless == tally.voters;
         if self.has(Mutant::ProvisionalVotesCount) {
-            (tally.own, tally.clean) = (Standing::Clean, tally.clean + provisional);
+            (tally.own, tally.clean) = (VoterStatus::Clean, tally.clean + provisional);
         }
         if self.has(Mutant::StatelessVotesCount) {
-            (tally.own, tally.clean) = (Standing::Clean, tally.clean + stateless);
+            (tally.own, tally.clean) = (VoterStatus::Clean, tally.clean + stateless);
             tally.has_generation = true;
         }
         if self.has(Mutant::StatelessIsWitness) && !bootstrap {

@@ -4,7 +4,7 @@
 use zerocopy::FromBytes;
 
 use crate::control::forced_recovery::rules::{OverrideRefusal, alone, is_needed};
-use crate::control::message::{ControlDatagram, Message, Opinion};
+use crate::control::message::{ControlDatagram, Message, PreVoteReply};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::types::{Generation, NodeId, Position};
 
@@ -38,7 +38,7 @@ pub(crate) enum Order {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Survivor {
     pub(crate) node: NodeId,
-    pub(crate) opinion: Opinion,
+    pub(crate) pre_vote: PreVoteReply,
     /// An earlier recovery was interrupted here.
     pub(crate) astray: bool,
     pub(crate) always_follower: bool,
@@ -87,20 +87,20 @@ impl Refusal {
 pub(crate) fn recovery_list(
     list: &MemberList,
     survivor: &Survivor,
-    said: &[(NodeId, Opinion)],
+    said: &[(NodeId, PreVoteReply)],
     request: Request,
 ) -> Result<MemberList, Refusal> {
-    let Survivor { node, opinion, astray, .. } = *survivor;
+    let Survivor { node, pre_vote, astray, .. } = *survivor;
     let answers = |member: NodeId| said.iter().any(|(from, _)| *from == member);
-    if opinion.hears {
+    if pre_vote.hears {
         return Err(Refusal::Led(node));
     }
-    match is_needed(list, (node, opinion), said, astray) {
+    match is_needed(list, (node, pre_vote), said, astray) {
         Err(OverrideRefusal::Led(by)) => return Err(Refusal::Led(by)),
         Err(OverrideRefusal::Electable | OverrideRefusal::Alone(_)) => {
             // Such a member no longer votes by this node's member list.
-            let generation = |opinion: &Opinion| opinion.recency.last.generation.counter;
-            let later = said.iter().find(|(_, theirs)| generation(theirs) > generation(&opinion));
+            let generation = |pre_vote: &PreVoteReply| pre_vote.recency.last.generation.counter;
+            let later = said.iter().find(|(_, theirs)| generation(theirs) > generation(&pre_vote));
             return Err(later.map_or(Refusal::Quorum, |(from, _)| Refusal::LaterGeneration(*from)));
         }
         Err(OverrideRefusal::Agreed(primary)) if answers(primary) => return Err(Refusal::Quorum),

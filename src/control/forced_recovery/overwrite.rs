@@ -11,7 +11,7 @@ use crate::control::event::{CatchUpFailure, Event};
 use crate::control::forced_recovery::online::{
     Conflict, Encounter, Notice, Reaction, is_only_voter,
 };
-use crate::control::message::{Envelope, Message, Standing};
+use crate::control::message::{Envelope, Message, VoterStatus};
 use crate::control::monitor::view::View;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::limits::NODES_MAX;
@@ -149,7 +149,7 @@ impl Overwrite {
         let Situation { now, list, election, view, log, has_order } = *situation;
         let (from, theirs) = (envelope.from, envelope.leadership.generation);
         let leaderless = !view.quorum() && view.age_ns(now) >= self.settle_ns;
-        let has_history = election.standing() != Standing::Stateless;
+        let has_history = election.standing() != VoterStatus::Stateless;
         let encounter = Encounter {
             own: election.promised().generation,
             log,

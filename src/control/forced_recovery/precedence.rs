@@ -115,8 +115,8 @@ impl HistoryNotice {
             Message::Lead { .. } => {
                 Self { established: true, weight: weight(flag), abandoned: None }
             }
-            Message::Opinion(opinion) => Self {
-                established: opinion.hears || opinion.recency.last.generation == generation,
+            Message::Opinion(pre_vote) => Self {
+                established: pre_vote.hears || pre_vote.recency.last.generation == generation,
                 ..Self::default()
             },
             _ => Self::default(),
@@ -156,7 +156,7 @@ mod tests {
 
     use super::*;
     use crate::control::admission::GroupConstants;
-    use crate::control::message::{Announce, Standing};
+    use crate::control::message::{Announce, VoterStatus};
     use crate::control::monitor::disk::DiskState;
     use crate::types::{GroupId, Leadership, Term};
 
@@ -172,7 +172,7 @@ mod tests {
     }
 
     fn announce(end: u64) -> Message {
-        let (standing, disk) = (Standing::Clean, DiskState::Good);
+        let (standing, disk) = (VoterStatus::Clean, DiskState::Good);
         Message::Announce(Announce { standing, instance: 1, holds: Position(end), disk })
     }
 

@@ -12,7 +12,7 @@
 
 use crate::control::election::{Member, can_elect};
 use crate::control::membership::changes::members;
-use crate::control::message::{Opinion, Standing};
+use crate::control::message::{PreVoteReply, VoterStatus};
 use crate::control::sites::edit::taken_over;
 use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use crate::types::{Generation, NodeId, Position, Tail};
@@ -155,9 +155,9 @@ pub fn alone(list: &MemberList, own: NodeId) -> Result<MemberList, OverrideRefus
 /// A node's voter status for a forced recovery. An observer is never admitted and so stays stateless, but
 /// its log is the cluster's. A stateless node with a log therefore counts as provisional.
 #[must_use]
-pub fn as_survivor(standing: Standing, tail: Position) -> Standing {
-    let observed = standing == Standing::Stateless && tail > Position(0);
-    if observed { Standing::Provisional } else { standing }
+pub fn as_survivor(standing: VoterStatus, tail: Position) -> VoterStatus {
+    let observed = standing == VoterStatus::Stateless && tail > Position(0);
+    if observed { VoterStatus::Provisional } else { standing }
 }
 
 /// Checks that this node's log may overwrite the others', whatever they contain. To avoid two clusters, no
@@ -167,13 +167,13 @@ pub fn as_survivor(standing: Standing, tail: Position) -> Standing {
 /// This node is stateless, or the peers have or can elect a leader.
 pub fn may_overwrite(
     list: &MemberList,
-    (node, standing): (NodeId, Standing),
-    said: &[(NodeId, Opinion)],
+    (node, standing): (NodeId, VoterStatus),
+    said: &[(NodeId, PreVoteReply)],
 ) -> Result<(), OverrideRefusal> {
-    if standing == Standing::Stateless {
+    if standing == VoterStatus::Stateless {
         return Err(OverrideRefusal::Stateless(node));
     }
-    if let Some((led, _)) = said.iter().find(|(_, opinion)| opinion.hears) {
+    if let Some((led, _)) = said.iter().find(|(_, pre_vote)| pre_vote.hears) {
         return Err(OverrideRefusal::Leads(*led));
     }
     let members = members(list);
@@ -186,8 +186,8 @@ pub fn may_overwrite(
 ///
 /// # Errors
 /// No peer has a leader.
-pub fn may_give_up(said: &[(NodeId, Opinion)]) -> Result<NodeId, OverrideRefusal> {
-    let led = said.iter().find(|(_, opinion)| opinion.hears);
+pub fn may_give_up(said: &[(NodeId, PreVoteReply)]) -> Result<NodeId, OverrideRefusal> {
+    let led = said.iter().find(|(_, pre_vote)| pre_vote.hears);
     led.map(|(node, _)| *node).ok_or(OverrideRefusal::Leaderless)
 }
 
@@ -198,24 +198,24 @@ pub fn may_give_up(said: &[(NodeId, Opinion)]) -> Result<NodeId, OverrideRefusal
 /// The cluster can continue without a recovery, or another node is better suited to it.
 pub fn is_needed(
     list: &MemberList,
-    own: (NodeId, Opinion),
-    said: &[(NodeId, Opinion)],
+    own: (NodeId, PreVoteReply),
+    said: &[(NodeId, PreVoteReply)],
     astray: bool,
 ) -> Result<(), OverrideRefusal> {
-    let (node, opinion) = own;
-    if opinion.standing == Standing::Stateless {
+    let (node, pre_vote) = own;
+    if pre_vote.standing == VoterStatus::Stateless {
         return Err(OverrideRefusal::Stateless(node));
     }
     let members = members(list);
     if members.iter().all(|member| !member.voter || member.node == node) {
         return Err(OverrideRefusal::Alone(node));
     }
-    if let Some((led, _)) = said.iter().find(|(_, opinion)| opinion.hears) {
+    if let Some((led, _)) = said.iter().find(|(_, pre_vote)| pre_vote.hears) {
         let why = if astray { OverrideRefusal::Astray } else { OverrideRefusal::Led };
         return Err(why(*led));
     }
-    if let Some(pact) = list.pact().filter(|pact| pact.other == node) {
-        return Err(OverrideRefusal::Agreed(pact.alone));
+    if let Some(primary) = list.pact().filter(|primary| primary.other == node) {
+        return Err(OverrideRefusal::Agreed(primary.alone));
     }
     let all = || said.iter().chain((!astray).then_some(&own));
     let of = |member: &Member| all().find(|(from, _)| *from == member.node).map(|(_, said)| *said);
@@ -223,8 +223,8 @@ pub fn is_needed(
     if can_elect(&members, &opinions) {
         return Err(if astray { OverrideRefusal::Others } else { OverrideRefusal::Electable });
     }
-    match said.iter().max_by_key(|(_, opinion)| opinion.recency) {
-        Some((node, best)) if best.recency > opinion.recency => {
+    match said.iter().max_by_key(|(_, pre_vote)| pre_vote.recency) {
+        Some((node, best)) if best.recency > pre_vote.recency => {
             Err(OverrideRefusal::Behind { node: *node, tail: best.recency.tail })
         }
         _ => Ok(()),
@@ -267,44 +267,48 @@ mod tests {
     }
 
     /// The refusal on node 0, whose log ends at 64 in term 2.
-    fn judged(voters: u16, standing: Standing, said: &[(u16, Opinion)]) -> Option<OverrideRefusal> {
+    fn judged(
+        voters: u16,
+        standing: VoterStatus,
+        said: &[(u16, PreVoteReply)],
+    ) -> Option<OverrideRefusal> {
         judged_astray(voters, standing, said, false)
     }
 
     fn judged_astray(
         voters: u16,
-        standing: Standing,
-        said: &[(u16, Opinion)],
+        standing: VoterStatus,
+        said: &[(u16, PreVoteReply)],
         astray: bool,
     ) -> Option<OverrideRefusal> {
         let said: Vec<_> = said.iter().map(|(node, said)| (NodeId(*node), *said)).collect();
-        is_needed(&list(voters), (NodeId(0), opinion(standing, 2, 64)), &said, astray).err()
+        is_needed(&list(voters), (NodeId(0), pre_vote(standing, 2, 64)), &said, astray).err()
     }
 
-    fn opinion(standing: Standing, term: u32, tail: u64) -> Opinion {
+    fn pre_vote(standing: VoterStatus, term: u32, tail: u64) -> PreVoteReply {
         let (hears, seen_leader, disk) = (false, true, DiskState::Good);
-        Opinion { round: 1, hears, seen_leader, standing, recency: recency(term, tail), disk }
+        PreVoteReply { round: 1, hears, seen_leader, standing, recency: recency(term, tail), disk }
     }
 
     #[test]
     fn a_generation_is_opened_only_where_nobody_else_could_go_on() {
-        let (clean, lost) = (Standing::Clean, Standing::Provisional);
+        let (clean, lost) = (VoterStatus::Clean, VoterStatus::Provisional);
         assert_eq!(judged(3, clean, &[]), None);
-        let other = (1, opinion(clean, 2, 32));
+        let other = (1, pre_vote(clean, 2, 32));
         assert_eq!(judged(3, clean, &[other]), Some(OverrideRefusal::Electable));
         assert_eq!(judged(3, lost, &[other]), None, "one of them forgot");
-        let all = [other, (2, opinion(lost, 2, 32))];
+        let all = [other, (2, pre_vote(lost, 2, 32))];
         assert_eq!(judged(3, lost, &all), Some(OverrideRefusal::Electable), "but all are there");
         assert_eq!(
-            judged(2, clean, &[(2, opinion(clean, 2, 32))]),
+            judged(2, clean, &[(2, pre_vote(clean, 2, 32))]),
             None,
             "an observer is no voter"
         );
-        let led = Opinion { hears: true, ..opinion(lost, 2, 32) };
+        let led = PreVoteReply { hears: true, ..pre_vote(lost, 2, 32) };
         assert_eq!(judged(3, clean, &[(2, led)]), Some(OverrideRefusal::Led(NodeId(2))));
         assert_eq!(judged(1, clean, &[]), Some(OverrideRefusal::Alone(NodeId(0))));
         let blank = Some(OverrideRefusal::Stateless(NodeId(0)));
-        assert_eq!(judged(3, Standing::Stateless, &[]), blank);
+        assert_eq!(judged(3, VoterStatus::Stateless, &[]), blank);
     }
 
     #[test]
@@ -315,7 +319,7 @@ mod tests {
             member.agreed(may)
         });
         let two = MemberList::of(may).unwrap();
-        let own = (NodeId(0), opinion(Standing::Clean, 2, 64));
+        let own = (NodeId(0), pre_vote(VoterStatus::Clean, 2, 64));
         assert_eq!(is_needed(&two, own, &[], false), Err(OverrideRefusal::Agreed(NodeId(1))));
         assert_eq!(may_overwrite(&two, (own.0, own.1.standing), &[]), Ok(()));
         assert_eq!(alone(&two, NodeId(0)).unwrap().pact(), None, "and the agreement ends");
@@ -324,54 +328,54 @@ mod tests {
 
     #[test]
     fn interrupted_recovery_is_repeated_only_if_peers_have_no_quorum() {
-        let clean = Standing::Clean;
-        let judged = |said: &[(u16, Opinion)]| judged_astray(3, clean, said, true);
-        let other = (1, opinion(clean, 2, 32));
+        let clean = VoterStatus::Clean;
+        let judged = |said: &[(u16, PreVoteReply)]| judged_astray(3, clean, said, true);
+        let other = (1, pre_vote(clean, 2, 32));
         assert_eq!(judged(&[]), None);
         assert_eq!(
             judged(&[other]),
             None,
             "the two are of different generations: nobody is elected"
         );
-        let third = (2, opinion(clean, 2, 32));
+        let third = (2, pre_vote(clean, 2, 32));
         assert_eq!(judged(&[other, third]), Some(OverrideRefusal::Others));
-        let led = (1, Opinion { hears: true, ..other.1 });
+        let led = (1, PreVoteReply { hears: true, ..other.1 });
         assert_eq!(judged(&[led, third]), Some(OverrideRefusal::Astray(NodeId(1))));
     }
 
     #[test]
     fn overwrite_is_refused_if_peers_have_or_can_elect_a_leader() {
-        let judged = |said: &[(u16, Opinion)]| {
+        let judged = |said: &[(u16, PreVoteReply)]| {
             let said: Vec<_> = said.iter().map(|(node, said)| (NodeId(*node), *said)).collect();
-            may_overwrite(&list(3), (NodeId(0), Standing::Clean), &said).err()
+            may_overwrite(&list(3), (NodeId(0), VoterStatus::Clean), &said).err()
         };
-        let newer = (1, opinion(Standing::Clean, 9, 640));
+        let newer = (1, pre_vote(VoterStatus::Clean, 9, 640));
         assert_eq!(judged(&[newer]), None, "whatever it has");
-        let other = (2, opinion(Standing::Clean, 2, 64));
+        let other = (2, pre_vote(VoterStatus::Clean, 2, 64));
         assert_eq!(judged(&[newer, other]), Some(OverrideRefusal::Others));
-        let led = Opinion { hears: true, ..newer.1 };
+        let led = PreVoteReply { hears: true, ..newer.1 };
         assert_eq!(judged(&[(1, led)]), Some(OverrideRefusal::Leads(NodeId(1))));
-        let blank = may_overwrite(&list(3), (NodeId(0), Standing::Stateless), &[]);
+        let blank = may_overwrite(&list(3), (NodeId(0), VoterStatus::Stateless), &[]);
         assert_eq!(blank, Err(OverrideRefusal::Stateless(NodeId(0))));
     }
 
     #[test]
     fn discard_needs_a_peer_with_a_leader() {
-        let lone = (NodeId(1), opinion(Standing::Clean, 9, 640));
+        let lone = (NodeId(1), pre_vote(VoterStatus::Clean, 9, 640));
         assert_eq!(may_give_up(&[lone]), Err(OverrideRefusal::Leaderless));
-        let led = (NodeId(2), Opinion { hears: true, ..lone.1 });
+        let led = (NodeId(2), PreVoteReply { hears: true, ..lone.1 });
         assert_eq!(may_give_up(&[lone, led]), Ok(NodeId(2)));
     }
 
     #[test]
     fn recovery_is_refused_if_a_peer_has_a_newer_log() {
-        let (lost, blank) = (Standing::Provisional, Standing::Stateless);
+        let (lost, blank) = (VoterStatus::Provisional, VoterStatus::Stateless);
         for (term, tail) in [(2, 96), (3, 32)] {
             let told =
-                judged(3, lost, &[(1, opinion(blank, 1, 99)), (2, opinion(lost, term, tail))]);
+                judged(3, lost, &[(1, pre_vote(blank, 1, 99)), (2, pre_vote(lost, term, tail))]);
             let tail = recency(term, tail).tail;
             assert_eq!(told, Some(OverrideRefusal::Behind { node: NodeId(2), tail }));
         }
-        assert_eq!(judged(3, lost, &[(2, opinion(lost, 2, 64))]), None, "as recent as this one");
+        assert_eq!(judged(3, lost, &[(2, pre_vote(lost, 2, 64))]), None, "as recent as this one");
     }
 }

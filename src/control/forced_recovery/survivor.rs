@@ -2,7 +2,7 @@
 //! operator can confirm once.
 
 use crate::control::forced_recovery::online::{Refusal, Request, Survivor, recovery_list};
-use crate::control::message::{Envelope, Message, Opinion};
+use crate::control::message::{Envelope, Message, PreVoteReply};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::link::Recency;
 use crate::mutants::{Mutant, Mutants};
@@ -25,7 +25,7 @@ pub(crate) struct Plan {
     /// The member list of the new generation.
     pub(crate) members: MemberList,
     /// The members that answered the poll.
-    pub(crate) answers: Vec<(NodeId, Opinion)>,
+    pub(crate) answers: Vec<(NodeId, PreVoteReply)>,
     /// The last log position of this node.
     pub(crate) log: Recency,
 }
@@ -36,7 +36,7 @@ struct Poll {
     round: u64,
     since: Nanos,
     ask_at: Nanos,
-    answers: Vec<(NodeId, Opinion)>,
+    answers: Vec<(NodeId, PreVoteReply)>,
 }
 
 impl Poll {
@@ -96,7 +96,7 @@ impl Recovery {
         let answers =
             if self.mutants.has(Mutant::RecoverUnasked) { Vec::new() } else { poll.answers };
         let members = recovery_list(list, survivor, &answers, request)?;
-        let (token, log) = (format!("{random:016x}"), survivor.opinion.recency);
+        let (token, log) = (format!("{random:016x}"), survivor.pre_vote.recency);
         let until = now.plus(PLAN_VALID_NS);
         self.offer = Some(Offer { token: token.clone(), until, request, tail: log.tail.0 });
         Ok(Some(Plan { token, members, answers, log }))
@@ -105,7 +105,7 @@ impl Recovery {
     /// The member with the newest log among those that have answered the open poll.
     pub(in crate::control) fn newest_answer(&self) -> Option<(NodeId, Recency)> {
         let answers = self.poll.as_ref()?.answers.iter();
-        answers.map(|(node, opinion)| (*node, opinion.recency)).max_by_key(|(_, log)| *log)
+        answers.map(|(node, pre_vote)| (*node, pre_vote.recency)).max_by_key(|(_, log)| *log)
     }
 
     /// Uses up the plan with this token. Returns its request, and the end of the log that it is for.
@@ -140,11 +140,11 @@ impl Recovery {
     }
 
     pub(in crate::control) fn receive(&mut self, envelope: &Envelope) {
-        if let (Some(poll), Message::Opinion(opinion)) = (&mut self.poll, envelope.message)
-            && opinion.round == poll.round
+        if let (Some(poll), Message::Opinion(pre_vote)) = (&mut self.poll, envelope.message)
+            && pre_vote.round == poll.round
             && !poll.has_answer(envelope.from)
         {
-            poll.answers.push((envelope.from, opinion));
+            poll.answers.push((envelope.from, pre_vote));
         }
     }
 }

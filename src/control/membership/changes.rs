@@ -16,11 +16,16 @@ use std::collections::VecDeque;
 use crate::control::election::Member;
 use crate::control::membership::{Change, Held, Leader, Membership, Refusal};
 use crate::control::sites::edit::{self, SiteEdit};
-use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole, Pact, Solo};
+use crate::frame::members::{
+    DesignatedPrimary, ListedMember, MemberAddress, MemberList, MemberRole, Solo,
+};
 use crate::limits::{LISTED_MAX, NODES_MAX};
-use crate::link::{ControlToCore, ListInForce, ListOrder, Weighed};
+use crate::link::{ControlToCore, ListInForce, ListRequest, MemberProgress};
 use crate::mutants::Mutants;
 use crate::types::{Commit, Nanos, NodeId, Position, Sequence};
+
+#[doc(hidden)]
+pub use self::{ChangeProgress as Fate, ChangeRefusal as WishRefusal, MembershipChange as Wish};
 
 /// Interval between checks of an open request, ns.
 const AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -31,7 +36,7 @@ const ROUND_NS: u64 = 500 * Nanos::MILLISECOND;
 
 /// A membership change request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum MembershipChange {
     /// Add a node as an observer.
     Add {
         /// The new member, with its name and addresses.
@@ -80,7 +85,7 @@ pub enum Wish {
 /// Why a membership change is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum WishRefusal {
+pub enum ChangeRefusal {
     /// The change breaks a membership rule.
     #[error(transparent)]
     List(Refusal),
@@ -131,7 +136,7 @@ pub enum WishRefusal {
     Site(&'static str),
 }
 
-impl WishRefusal {
+impl ChangeRefusal {
     /// Whether the refusal is temporary.
     const fn passes(self) -> bool {
         matches!(
@@ -148,13 +153,13 @@ impl WishRefusal {
 
 /// The status of a change request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum ChangeProgress {
     /// In progress, with the obstacle that it waits for, if known.
-    Open(Option<WishRefusal>),
+    Open(Option<ChangeRefusal>),
     /// The change is committed.
     Done,
     /// The request was refused or timed out.
-    Refused(WishRefusal),
+    Refused(ChangeRefusal),
 }
 
 /// An action that the caller must carry out.
@@ -164,12 +169,12 @@ pub enum ChangeOutput {
     /// Send a request to the core.
     ToCore(ControlToCore),
     /// Ask the core to append this member list.
-    List(ListOrder),
+    List(ListRequest),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct PendingChange {
-    wish: Wish,
+    request: MembershipChange,
     until: Nanos,
     again_at: Nanos,
     /// The list that the core was asked to append.
@@ -182,9 +187,9 @@ struct PendingChange {
 }
 
 impl PendingChange {
-    const fn new(now: Nanos, wish: Wish, patience_ns: u64, automatic: bool) -> Self {
+    const fn new(now: Nanos, request: MembershipChange, patience_ns: u64, automatic: bool) -> Self {
         let (until, round) = (now.plus(patience_ns), (None, now));
-        Self { wish, until, again_at: now, proposed: None, automatic, site_edit: None, round }
+        Self { request, until, again_at: now, proposed: None, automatic, site_edit: None, round }
     }
 }
 
@@ -207,7 +212,7 @@ pub struct Changes {
     /// The last marked observer whose promotion was tried, and when to try the next.
     rejoining: (Option<NodeId>, Nanos),
     number: u64,
-    fate: Fate,
+    status: ChangeProgress,
     outputs: VecDeque<ChangeOutput>,
     /// Planted bugs, which test the checkers.
     mutants: Mutants,
@@ -228,7 +233,7 @@ impl Changes {
             logs_addresses: false,
             rejoining: (None, Nanos(0)),
             number: 0,
-            fate: Fate::Done,
+            status: ChangeProgress::Done,
             outputs: VecDeque::new(),
             mutants: Mutants::NONE,
         }
@@ -306,9 +311,9 @@ impl Changes {
 
     /// The designation of a primary, if any. This node's own counts from its commit until a list without it
     /// is appended.
-    pub fn pact(&mut self, commit: Commit) -> Option<Pact> {
+    pub fn pact(&mut self, commit: Commit) -> Option<DesignatedPrimary> {
         self.granted |= self.now.end <= commit.0 && self.list().lets_go_on(self.own);
-        self.list().pact().filter(|pact| pact.alone != self.own || self.granted)
+        self.list().pact().filter(|primary| primary.alone != self.own || self.granted)
     }
 
     /// The current and the configured number of voters, if the current ones are no majority of the configured.
@@ -330,8 +335,8 @@ impl Changes {
 
     /// The number and status of the operator's last request.
     #[must_use]
-    pub fn fate(&self) -> (u64, Fate) {
-        (self.number, self.fate)
+    pub fn fate(&self) -> (u64, ChangeProgress) {
+        (self.number, self.status)
     }
 
     /// The member list for the election. A removed node lists itself as an observer.
@@ -343,15 +348,20 @@ impl Changes {
     /// Starts a request that times out after `patience_ns`. Returns its number.
     ///
     /// # Errors
-    /// [`WishRefusal::Busy`].
-    pub fn ask(&mut self, now: Nanos, wish: Wish, patience_ns: u64) -> Result<u64, WishRefusal> {
+    /// [`ChangeRefusal::Busy`].
+    pub fn ask(
+        &mut self,
+        now: Nanos,
+        request: MembershipChange,
+        patience_ns: u64,
+    ) -> Result<u64, ChangeRefusal> {
         if self.asked.is_some_and(|asked| !asked.automatic || asked.proposed.is_some()) {
-            return Err(WishRefusal::Busy);
+            return Err(ChangeRefusal::Busy);
         }
-        self.asked = Some(PendingChange::new(now, wish, patience_ns, false));
+        self.asked = Some(PendingChange::new(now, request, patience_ns, false));
         self.host = None;
         self.number += 1;
-        self.fate = Fate::Open(None);
+        self.status = ChangeProgress::Open(None);
         Ok(self.number)
     }
 
@@ -417,7 +427,7 @@ impl Changes {
         self.rejoin_two(now, leads);
         let may_readdress = leads && self.asked.is_none() && self.logs_addresses;
         if may_readdress && self.addressed() != *self.list() {
-            self.request_automatically(now, Wish::Readdress(self.own));
+            self.request_automatically(now, MembershipChange::Readdress(self.own));
         }
         // With sites, `sites::switch` promotes them.
         if leads && self.asked.is_none() && self.list().sites().is_none() {
@@ -426,48 +436,49 @@ impl Changes {
         let Some(asked) = &mut self.asked else { return };
         if !leads {
             let why = if asked.proposed.is_some() {
-                WishRefusal::Deposed
+                ChangeRefusal::Deposed
             } else {
-                WishRefusal::NotLeading
+                ChangeRefusal::NotLeading
             };
-            return self.end(Fate::Refused(why));
+            return self.end(ChangeProgress::Refused(why));
         }
         if now >= asked.until {
-            let why = match self.fate {
-                Fate::Open(Some(why)) => why,
-                _ => WishRefusal::TooSlow,
+            let why = match self.status {
+                ChangeProgress::Open(Some(why)) => why,
+                _ => ChangeRefusal::TooSlow,
             };
-            return self.end(Fate::Refused(why));
+            return self.end(ChangeProgress::Refused(why));
         }
         if now >= asked.round.1 {
             asked.round = (None, now.plus(ROUND_NS));
         }
         if now >= asked.again_at {
             asked.again_at = now.plus(AGAIN_NS);
-            let (node, to_vote) = (asked.wish.node(), matches!(asked.wish, Wish::Promote { .. }));
+            let (node, to_vote) =
+                (asked.request.node(), matches!(asked.request, MembershipChange::Promote { .. }));
             self.outputs.push_back(ChangeOutput::ToCore(ControlToCore::Weigh { node, to_vote }));
         }
     }
 
     /// Decides the open request from the progress that the core reports. `live` says whether a node responds.
-    pub fn weighed(&mut self, known: &Weighed, live: impl Fn(NodeId) -> bool) {
+    pub fn weighed(&mut self, known: &MemberProgress, live: impl Fn(NodeId) -> bool) {
         let Some(asked) = &mut self.asked else { return };
-        if asked.wish.node() != known.node {
+        if asked.request.node() != known.node {
             return;
         }
         if asked.proposed == Some(self.now.list) {
             if known.commit.0 >= self.now.end {
-                self.end(Fate::Done);
+                self.end(ChangeProgress::Done);
             }
             return;
         }
-        let wish = asked.wish;
+        let request = asked.request;
         // Under load, a distant member always trails the commit position. It has caught up once it
         // completes a short round (Raft thesis §4.2.1).
         let goal = *asked.round.0.get_or_insert(known.commit);
         let keeps_up = known.promised >= goal.0 && self.list().sites().is_some();
         let promised = if keeps_up { known.commit.0 } else { known.promised };
-        match self.decide(&wish, &Weighed { promised, ..*known }, live) {
+        match self.decide(&request, &MemberProgress { promised, ..*known }, live) {
             Ok(list) => {
                 if self.mutants.asserts() {
                     self.assert_safe_change(&list, known);
@@ -475,16 +486,16 @@ impl Changes {
                 if let Some(asked) = &mut self.asked {
                     asked.proposed = Some(list);
                 }
-                let order = ListOrder { after: self.now.sequence, list };
+                let order = ListRequest { after: self.now.sequence, list };
                 self.outputs.push_back(ChangeOutput::List(order));
             }
-            Err(why) if why.passes() => self.record_status(Fate::Open(Some(why))),
-            Err(why) => self.end(Fate::Refused(why)),
+            Err(why) if why.passes() => self.record_status(ChangeProgress::Open(Some(why))),
+            Err(why) => self.end(ChangeProgress::Refused(why)),
         }
     }
 
     /// Checks the rules of single-server changes (Raft thesis §4.1) for the next list, `after`.
-    fn assert_safe_change(&self, after: &MemberList, known: &Weighed) {
+    fn assert_safe_change(&self, after: &MemberList, known: &MemberProgress) {
         assert!(known.commit.0 >= known.term_opened, "the leader has committed in its term");
         assert!(known.commit.0 >= self.now.end, "the previous change is committed");
         for node in self.list().members().chain(after.members()).map(ListedMember::node) {
@@ -493,24 +504,30 @@ impl Changes {
         }
     }
 
-    fn end(&mut self, fate: Fate) {
-        self.record_status(fate);
+    fn end(&mut self, status: ChangeProgress) {
+        self.record_status(status);
         self.asked = None;
     }
 
     /// Records the status, unless the leader started the request itself.
-    fn record_status(&mut self, fate: Fate) {
+    fn record_status(&mut self, status: ChangeProgress) {
         if self.asked.is_some_and(|asked| !asked.automatic) {
-            self.fate = fate;
+            self.status = status;
         }
     }
 
     /// After the designated primary has continued alone, promotes the other node as soon as it has caught up.
     fn rejoin_two(&mut self, now: Nanos, leads: bool) {
-        let pact = self.list().pact().filter(|pact| pact.parted && pact.alone == self.own && leads);
-        let Some(pact) = pact.filter(|_| self.asked.is_none()) else { return };
-        let priority = self.list().find(pact.other).map_or(1, |other| other.priority);
-        self.request_automatically(now, Wish::Promote { node: pact.other, priority });
+        let primary = self
+            .list()
+            .pact()
+            .filter(|primary| primary.parted && primary.alone == self.own && leads);
+        let Some(primary) = primary.filter(|_| self.asked.is_none()) else { return };
+        let priority = self.list().find(primary.other).map_or(1, |other| other.priority);
+        self.request_automatically(
+            now,
+            MembershipChange::Promote { node: primary.other, priority },
+        );
     }
 
     /// Promotes the observers that a forced generation has marked, in turn, so that a dead one
@@ -522,85 +539,95 @@ impl Changes {
         if let Some(member) = next.copied().filter(|_| now >= at) {
             let (node, priority) = (member.node(), member.priority);
             self.rejoining = (Some(node), now.plus(REJOIN_NS));
-            self.request_automatically(now, Wish::Promote { node, priority });
+            self.request_automatically(now, MembershipChange::Promote { node, priority });
         }
     }
 
-    pub(in crate::control) fn request_automatically(&mut self, now: Nanos, wish: Wish) {
-        self.asked = Some(PendingChange::new(now, wish, REJOIN_NS, true));
+    pub(in crate::control) fn request_automatically(
+        &mut self,
+        now: Nanos,
+        request: MembershipChange,
+    ) {
+        self.asked = Some(PendingChange::new(now, request, REJOIN_NS, true));
     }
 
     fn decide(
         &self,
-        wish: &Wish,
-        known: &Weighed,
+        request: &MembershipChange,
+        known: &MemberProgress,
         live: impl Fn(NodeId) -> bool,
-    ) -> Result<MemberList, WishRefusal> {
-        self.is_free(wish)?;
+    ) -> Result<MemberList, ChangeRefusal> {
+        self.is_free(request)?;
         let leader =
             Leader { node: self.own, term_opened: known.term_opened, commit: known.commit };
         let held = Held { provisional: known.provisional, promised: known.promised };
-        let keeps_role = edit::keeps_role(self.list(), wish);
-        let change = if keeps_role { Change::Readdress } else { wish.change() };
+        let keeps_role = edit::keeps_role(self.list(), request);
+        let change = if keeps_role { Change::Readdress } else { request.change() };
         let after = self.lists().changed(leader, change, held);
-        let after = after.map_err(WishRefusal::List)?;
+        let after = after.map_err(ChangeRefusal::List)?;
         let voters = || after.iter().filter(|member| member.voter);
         if !voters().any(Member::is_electable) {
-            return Err(WishRefusal::NobodyLeads);
+            return Err(ChangeRefusal::NobodyLeads);
         }
         let live = voters().filter(|member| member.node == self.own || live(member.node)).count();
         let needed = voters().count() / 2 + 1;
         // This lets an operator reverse a switch to members that acknowledge, but whose disks hang.
-        let keeps_voters = matches!(wish, Wish::Sites(_));
+        let keeps_voters = matches!(request, MembershipChange::Sites(_));
         if live < needed && !keeps_voters {
-            return Err(WishRefusal::NoMajority { live, needed });
+            return Err(ChangeRefusal::NoMajority { live, needed });
         }
-        let mut list = self.written(wish, &after);
+        let mut list = self.written(request, &after);
         let site_edit = self.asked.and_then(|asked| asked.site_edit);
-        if let Some(site_edit) = site_edit.or_else(|| edit::implied(self.list(), wish)) {
-            list = edit::apply(self.list(), &list, wish, site_edit).map_err(WishRefusal::Site)?;
+        if let Some(site_edit) = site_edit.or_else(|| edit::implied(self.list(), request)) {
+            list =
+                edit::apply(self.list(), &list, request, site_edit).map_err(ChangeRefusal::Site)?;
         }
-        self.keeps_designated_primary(wish, &list)?;
+        self.keeps_designated_primary(request, &list)?;
         Ok(list)
     }
 
     /// Keeps a designation valid: the primary stays one of exactly two voters, and electable.
-    fn keeps_designated_primary(&self, wish: &Wish, after: &MemberList) -> Result<(), WishRefusal> {
+    fn keeps_designated_primary(
+        &self,
+        request: &MembershipChange,
+        after: &MemberList,
+    ) -> Result<(), ChangeRefusal> {
         let may = |member: &&ListedMember| member.solo() == Solo::May;
-        if let Wish::Solo { node, after_s } = wish {
-            let able = after.pact().is_some_and(|pact| !pact.parted && pact.alone == *node);
+        if let MembershipChange::Solo { node, after_s } = request {
+            let able =
+                after.pact().is_some_and(|primary| !primary.parted && primary.alone == *node);
             let leads = after.find(*node).is_some_and(|member| member.priority > 0);
             return if after_s.is_none() || (able && leads) {
                 Ok(())
             } else {
-                Err(WishRefusal::NotTwo)
+                Err(ChangeRefusal::NotTwo)
             };
         }
         let Some(alone) = self.list().members().find(may).map(ListedMember::node) else {
             return Ok(());
         };
         let leads = after.find(alone).is_some_and(|member| member.priority > 0);
-        if after.lets_go_on(alone) && leads { Ok(()) } else { Err(WishRefusal::Solo(alone)) }
+        if after.lets_go_on(alone) && leads { Ok(()) } else { Err(ChangeRefusal::Solo(alone)) }
     }
 
     /// Checks that no other node uses the id, name or addresses.
-    fn is_free(&self, wish: &Wish) -> Result<(), WishRefusal> {
-        let others = || self.list().members().filter(|member| member.node() != wish.node());
-        let (data, control, catch_up) = match wish {
-            Wish::Add { member, again } => {
+    fn is_free(&self, request: &MembershipChange) -> Result<(), ChangeRefusal> {
+        let others = || self.list().members().filter(|member| member.node() != request.node());
+        let (data, control, catch_up) = match request {
+            MembershipChange::Add { member, again } => {
                 let used = |left: &&ListedMember| {
                     let same = left.node() == member.node() || left.name() == member.name();
                     left.role() == Some(MemberRole::Removed) && same
                 };
                 if let Some(left) = self.list().all().find(used).filter(|_| !again) {
-                    return Err(WishRefusal::UsedBefore(left.node()));
+                    return Err(ChangeRefusal::UsedBefore(left.node()));
                 }
                 if let Some(other) = others().find(|other| other.name() == member.name()) {
-                    return Err(WishRefusal::NameTaken(other.node()));
+                    return Err(ChangeRefusal::NameTaken(other.node()));
                 }
                 (member.data, member.control, member.catch_up)
             }
-            Wish::Move { to: [data, control, catch_up], .. } => {
+            MembershipChange::Move { to: [data, control, catch_up], .. } => {
                 ((*data).into(), (*control).into(), (*catch_up).into())
             }
             _ => return Ok(()),
@@ -614,31 +641,35 @@ impl Changes {
             udp.iter().any(|at| same(*at, data) || same(*at, control))
                 || same(other.catch_up, catch_up)
         };
-        others().find(taken).map_or(Ok(()), |other| Err(WishRefusal::AddressTaken(other.node())))
+        others().find(taken).map_or(Ok(()), |other| Err(ChangeRefusal::AddressTaken(other.node())))
     }
 
     /// The list to append: the members `after`, then as many of the most recently removed nodes as fit.
-    fn written(&self, wish: &Wish, after: &[Member]) -> MemberList {
+    fn written(&self, request: &MembershipChange, after: &[Member]) -> MemberList {
         let mut all: Vec<ListedMember> = Vec::new();
         for member in after {
             let known = self.list().find(member.node).copied();
-            let record = match wish {
-                Wish::Add { member: added, .. } if added.node() == member.node => *added,
+            let record = match request {
+                MembershipChange::Add { member: added, .. } if added.node() == member.node => {
+                    *added
+                }
                 _ => known.expect("who is not added was on the list"),
             };
             let role = if member.voter { MemberRole::Voter } else { MemberRole::Observer };
-            all.push(match wish {
-                Wish::Move { node, to: [data, control, catch_up] } if *node == member.node => {
+            all.push(match request {
+                MembershipChange::Move { node, to: [data, control, catch_up] }
+                    if *node == member.node =>
+                {
                     record.with(role, member.priority).at(*data, *control, *catch_up)
                 }
-                Wish::Solo { node, after_s } => {
+                MembershipChange::Solo { node, after_s } => {
                     let record = record.with(role, member.priority);
                     match after_s.filter(|_| *node == member.node) {
                         Some(seconds) => record.may_go_on_after(seconds),
                         None => record.agreed(Solo::No),
                     }
                 }
-                Wish::Promote { node, .. } if *node == member.node => {
+                MembershipChange::Promote { node, .. } if *node == member.node => {
                     record.with(role, member.priority).agreed(Solo::No)
                 }
                 _ => record.with(role, member.priority),
@@ -651,18 +682,20 @@ impl Changes {
         let first = left.len().saturating_sub(LISTED_MAX - NODES_MAX);
         all.extend(left[first..].iter().map(|left| left.with(MemberRole::Removed, 0)));
         let list = MemberList::of(all).expect("members and those who have left fit");
-        let relocated = matches!(wish, Wish::Add { .. } | Wish::Move { .. }).then(|| wish.node());
+        let relocated =
+            matches!(request, MembershipChange::Add { .. } | MembershipChange::Move { .. })
+                .then(|| request.node());
         let list = list.with_hosts(|node| {
             if relocated == Some(node) { self.host.as_deref() } else { self.list().host(node) }
         });
-        match (wish, &self.readdressed) {
-            (Wish::Readdress(_), Some(other)) => list.with_addresses_of(other),
+        match (request, &self.readdressed) {
+            (MembershipChange::Readdress(_), Some(other)) => list.with_addresses_of(other),
             _ => list,
         }
     }
 }
 
-impl Wish {
+impl MembershipChange {
     /// The node that the request concerns.
     #[must_use]
     pub const fn node(&self) -> NodeId {

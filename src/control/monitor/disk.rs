@@ -10,6 +10,9 @@ use crate::control::event::Event;
 use crate::link::SharedWords;
 use crate::types::{Nanos, Position};
 
+#[doc(hidden)]
+pub use self::DiskSample as DiskFacts;
+
 /// Hysteresis: free space must exceed a threshold by the threshold divided by this to count as recovered.
 const BACK_PARTS: u64 = 8;
 
@@ -56,7 +59,7 @@ pub struct DiskSettings {
 
 /// A sample of the disk's counters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct DiskFacts {
+pub struct DiskSample {
     /// Free bytes, if the storage reports them.
     pub free_bytes: Option<u64>,
     /// Segment allocation fails for lack of disk space or memory.
@@ -69,7 +72,7 @@ pub struct DiskFacts {
     pub syncs: u64,
 }
 
-impl DiskFacts {
+impl DiskSample {
     /// Samples the shared counters.
     #[must_use]
     pub fn of(words: &SharedWords) -> Self {
@@ -111,7 +114,7 @@ impl DiskWatch {
     }
 
     /// Handles a sample. Drain [`DiskWatch::poll`] afterwards.
-    pub fn look(&mut self, now: Nanos, facts: DiskFacts) {
+    pub fn look(&mut self, now: Nanos, facts: DiskSample) {
         self.check_free_space(facts);
         self.check_progress(now, facts);
     }
@@ -127,7 +130,7 @@ impl DiskWatch {
         self.events.pop_front()
     }
 
-    fn check_free_space(&mut self, facts: DiskFacts) {
+    fn check_free_space(&mut self, facts: DiskSample) {
         let below = |bytes: u64, already: bool| {
             let bytes = if already { bytes.saturating_add(bytes / BACK_PARTS) } else { bytes };
             facts.free_bytes.is_some_and(|free| free < bytes)
@@ -149,7 +152,7 @@ impl DiskWatch {
         }
     }
 
-    fn check_progress(&mut self, now: Nanos, facts: DiskFacts) {
+    fn check_progress(&mut self, now: Nanos, facts: DiskSample) {
         let seen = (facts.durable, facts.syncs);
         let moved = core::mem::replace(&mut self.seen, seen) != seen;
         let waits = facts.durable < facts.verified;
@@ -178,8 +181,8 @@ mod tests {
     const SETTINGS: DiskSettings =
         DiskSettings { low_bytes: 800, full_bytes: 80, stall_ns: 500 * MS };
 
-    fn free(bytes: u64) -> DiskFacts {
-        DiskFacts { free_bytes: Some(bytes), ..DiskFacts::default() }
+    fn free(bytes: u64) -> DiskSample {
+        DiskSample { free_bytes: Some(bytes), ..DiskSample::default() }
     }
 
     fn codes(watch: &mut DiskWatch) -> Vec<u16> {
@@ -190,14 +193,14 @@ mod tests {
     fn each_change_of_free_space_state_is_reported_once() {
         let mut watch = DiskWatch::new(SETTINGS);
         for (facts, state, told) in [
-            (DiskFacts::default(), DiskState::Good, &[][..]),
+            (DiskSample::default(), DiskState::Good, &[][..]),
             (free(800), DiskState::Good, &[]),
             (free(799), DiskState::Low, &[1160]),
             (free(801), DiskState::Low, &[]),
             (free(79), DiskState::Full, &[1161]),
             (free(85), DiskState::Full, &[]),
             (free(90), DiskState::Low, &[1160]),
-            (DiskFacts { blocked: true, ..free(5000) }, DiskState::Full, &[1161]),
+            (DiskSample { blocked: true, ..free(5000) }, DiskState::Full, &[1161]),
             (free(899), DiskState::Low, &[1160]),
             (free(900), DiskState::Good, &[1162]),
         ] {
@@ -209,11 +212,11 @@ mod tests {
     #[test]
     fn disk_without_progress_is_stalled_until_it_resumes() {
         let mut watch = DiskWatch::new(SETTINGS);
-        let at = |verified, durable, syncs| DiskFacts {
+        let at = |verified, durable, syncs| DiskSample {
             verified: Position(verified),
             durable: Position(durable),
             syncs,
-            ..DiskFacts::default()
+            ..DiskSample::default()
         };
         for (ms, facts, state, told) in [
             (0, at(0, 0, 0), DiskState::Good, &[][..]),

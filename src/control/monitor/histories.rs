@@ -8,7 +8,7 @@
 use core::fmt;
 
 use crate::control::event::{CatchUpFailure, Event};
-use crate::control::message::{Envelope, Message, Opinion};
+use crate::control::message::{Envelope, Message, PreVoteReply};
 use crate::control::output::Report;
 use crate::limits::NODES_MAX;
 use crate::link::CoreToControl;
@@ -152,7 +152,7 @@ impl Histories {
         if let Message::Lead { .. } = envelope.message {
             self.other_leader = Some((node, now));
         }
-        if let Message::Lead { .. } | Message::Opinion(Opinion { hears: true, .. }) =
+        if let Message::Lead { .. } | Message::Opinion(PreVoteReply { hears: true, .. }) =
             envelope.message
         {
             let first = self.overlap.map_or(now, |overlap| overlap.first);

@@ -5,13 +5,16 @@
 use crate::control::message::{Envelope, Message};
 use crate::types::{Durable, NodeId, Position};
 
+#[doc(hidden)]
+pub use self::PeerProgress as Holdings;
+
 /// The synced log position of each peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Holdings {
+pub struct PeerProgress {
     nodes: Vec<(NodeId, Option<Position>)>,
 }
 
-impl Holdings {
+impl PeerProgress {
     /// Tracks all `nodes` except `own`. No position is known yet.
     #[must_use]
     pub fn new(own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
@@ -54,27 +57,28 @@ impl Holdings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::message::{Announce, Standing};
+    use crate::control::message::{Announce, VoterStatus};
     use crate::control::monitor::disk::DiskState;
     use crate::types::Leadership;
 
     #[test]
     fn announcement_carries_the_synced_position() {
-        let mut holdings = Holdings::new(NodeId(1), (0..3).map(NodeId));
+        let mut peer_progress = PeerProgress::new(NodeId(1), (0..3).map(NodeId));
         let announce = Announce {
-            standing: Standing::Clean,
+            standing: VoterStatus::Clean,
             instance: 1,
             holds: Position(0),
             disk: DiskState::Good,
         };
         let say = |from, message| Envelope { from, leadership: Leadership::default(), message };
         let sent = say(NodeId(2), Message::Announce(announce));
-        holdings.hear(&Holdings::fill_in(sent, Durable(Position(4096))));
-        holdings.hear(&say(NodeId(0), Message::Stand));
-        holdings.hear(&Holdings::fill_in(say(NodeId(9), Message::Stand), Durable(Position(1))));
-        let known: Vec<_> = holdings.iter().collect();
+        peer_progress.hear(&PeerProgress::fill_in(sent, Durable(Position(4096))));
+        peer_progress.hear(&say(NodeId(0), Message::Stand));
+        peer_progress
+            .hear(&PeerProgress::fill_in(say(NodeId(9), Message::Stand), Durable(Position(1))));
+        let known: Vec<_> = peer_progress.iter().collect();
         assert_eq!(known, [(NodeId(0), None), (NodeId(2), Some(Position(4096)))]);
-        holdings.hear(&Holdings::fill_in(sent, Durable(Position(32))));
-        assert_eq!(holdings.iter().nth(1), Some((NodeId(2), Some(Position(32)))));
+        peer_progress.hear(&PeerProgress::fill_in(sent, Durable(Position(32))));
+        assert_eq!(peer_progress.iter().nth(1), Some((NodeId(2), Some(Position(32)))));
     }
 }

@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::snapshot::SnapshotFallback;
-use crate::control::catch_up::{LaneAnswer, LaneInput, LaneRequest, RangeRequest};
-use crate::link::{Purpose, RepairOrder, RepairReport};
+use crate::control::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest, RangeRequest};
+use crate::link::{Purpose, RepairCommand, RepairReport};
 use crate::types::{Nanos, NodeId, Position};
 
 /// How long a peer may take to answer before the next is asked, ns. It allows for the peer's rate limit.
@@ -37,9 +37,9 @@ const CASES_MAX: usize = 1024;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RepairOutput {
     /// Send a request to the repair worker.
-    Order(RepairOrder),
+    Order(RepairCommand),
     /// Send a request to a peer.
-    Ask(NodeId, LaneRequest),
+    Ask(NodeId, CatchUpRequest),
     /// Report an event to the operator.
     Event(RepairEvent),
 }
@@ -236,7 +236,7 @@ impl Repairs {
                 }
             }
             RepairReport::Whole(base) if self.is_current(base) => {
-                self.send_request(RepairOrder::Swap(base));
+                self.send_request(RepairCommand::Swap(base));
             }
             RepairReport::Swapped { base, bytes, kept_at } if self.is_current(base) => {
                 self.swapped(base, bytes, kept_at);
@@ -273,28 +273,28 @@ impl Repairs {
     }
 
     /// Handles a catch-up input if it concerns the outstanding request.
-    pub fn lane(&mut self, now: Nanos, news: &LaneInput) {
+    pub fn lane(&mut self, now: Nanos, news: &CatchUpInput) {
         let Some(question) = self.current.as_ref().and_then(|current| current.question) else {
             return;
         };
         match news {
-            LaneInput::Answered { from: node, answer } if *node == question.node => {
+            CatchUpInput::Answered { from: node, answer } if *node == question.node => {
                 self.on_answer(now, question, answer);
             }
-            LaneInput::Broken(node) if *node == question.node => self.silent(now, question),
+            CatchUpInput::Broken(node) if *node == question.node => self.silent(now, question),
             _ => {}
         }
     }
 
-    fn on_answer(&mut self, now: Nanos, question: Question, answer: &LaneAnswer) {
+    fn on_answer(&mut self, now: Nanos, question: Question, answer: &CatchUpAnswer) {
         match (answer, question.wanted) {
-            (LaneAnswer::Bytes { number, from, bytes, .. }, Wanted::Bytes { .. })
+            (CatchUpAnswer::Bytes { number, from, bytes, .. }, Wanted::Bytes { .. })
                 if *number == question.number =>
             {
                 self.answered(now, question, *from, bytes);
             }
             // The peer has purged the range.
-            (LaneAnswer::Gone { number, .. }, Wanted::Bytes { .. })
+            (CatchUpAnswer::Gone { number, .. }, Wanted::Bytes { .. })
                 if *number == question.number =>
             {
                 if let Some(current) = &mut self.current {
@@ -302,7 +302,7 @@ impl Repairs {
                 }
                 self.on_peer_unhelpful(now, question);
             }
-            (LaneAnswer::Part { number, piece }, Wanted::Snapshot)
+            (CatchUpAnswer::Part { number, piece }, Wanted::Snapshot)
                 if *number == question.number =>
             {
                 self.on_piece(now, question.node, piece);
@@ -343,7 +343,7 @@ impl Repairs {
         (self.repaired, self.taken_bytes)
     }
 
-    fn send_request(&mut self, order: RepairOrder) {
+    fn send_request(&mut self, order: RepairCommand) {
         self.outputs.push_back(RepairOutput::Order(order));
     }
 
@@ -369,7 +369,7 @@ impl Repairs {
         };
         let number = self.question(now, node, Wanted::Bytes { from, to });
         let range = RangeRequest { number, purpose: self.purpose(), from, to };
-        self.outputs.push_back(RepairOutput::Ask(node, LaneRequest::Range(range)));
+        self.outputs.push_back(RepairOutput::Ask(node, CatchUpRequest::Range(range)));
     }
 
     /// Peers serve a repair up to their commit position. After a power loss that position can lag
@@ -403,7 +403,7 @@ impl Repairs {
         self.taken_bytes += bytes.len() as u64;
         let base = current.base;
         let (node, bytes) = (question.node, Arc::clone(bytes));
-        self.send_request(RepairOrder::Patch { base, node, from, bytes });
+        self.send_request(RepairCommand::Patch { base, node, from, bytes });
     }
 
     /// The peer cannot help, so ask the next one.
@@ -448,7 +448,7 @@ impl Repairs {
     fn give_up(&mut self, now: Nanos, why: NotRepaired) {
         let Some(current) = self.current.take() else { return };
         let base = current.base;
-        self.send_request(RepairOrder::Leave);
+        self.send_request(RepairCommand::Leave);
         let Some(case) = self.cases.get_mut(&base) else { return };
         let wait_ns = (AGAIN_NS << case.failures.min(20)).min(AGAIN_MAX_NS);
         case.failures = case.failures.saturating_add(1);
@@ -495,7 +495,7 @@ impl Repairs {
             silent: false,
             fallback: None,
         });
-        self.send_request(RepairOrder::Examine(base));
+        self.send_request(RepairCommand::Examine(base));
     }
 }
 

@@ -11,8 +11,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 use super::{NotRepaired, RepairEvent, RepairOutput, Repairs, Wanted};
-use crate::control::catch_up::{LaneRequest, SnapshotRequest};
-use crate::link::{RepairOrder, SnapshotPiece, SnapshotTaken};
+use crate::control::catch_up::{CatchUpRequest, SnapshotRequest};
+use crate::link::{RepairCommand, SnapshotPiece, SnapshotTaken};
 use crate::types::{Nanos, NodeId, Position};
 
 /// Failed attempts after which a silent peer is no longer waited for.
@@ -53,7 +53,7 @@ impl Repairs {
         if let Some(current) = &mut self.current {
             let base = current.base;
             current.fallback.get_or_insert_default();
-            self.send_request(RepairOrder::Cover(base));
+            self.send_request(RepairCommand::Cover(base));
         }
     }
 
@@ -79,7 +79,7 @@ impl Repairs {
 
     fn ask_snapshot(&mut self, now: Nanos, node: NodeId, at_most: Position, from: u64) {
         let number = self.question(now, node, Wanted::Snapshot);
-        let request = LaneRequest::Snapshot(SnapshotRequest { number, at_most, from });
+        let request = CatchUpRequest::Snapshot(SnapshotRequest { number, at_most, from });
         self.outputs.push_back(RepairOutput::Ask(node, request));
     }
 
@@ -108,7 +108,7 @@ impl Repairs {
         current.question = None;
         self.taken_bytes += piece.bytes.len() as u64;
         let piece = piece.clone();
-        self.send_request(RepairOrder::Piece { base, node, piece });
+        self.send_request(RepairCommand::Piece { base, node, piece });
     }
 
     /// Handles the repair worker's result for a snapshot piece.

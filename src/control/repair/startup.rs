@@ -8,7 +8,7 @@ use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RepairOutput, Repairs};
-use crate::control::catch_up::{LaneInput, Source};
+use crate::control::catch_up::{CatchUpInput, Source};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::link::{RepairReport, SnapshotTaken};
 use crate::types::{Commit, Nanos, NodeId, Position};
@@ -117,7 +117,7 @@ impl StartupRepair {
     }
 
     /// Takes a peer's answer, or the news of a broken connection.
-    pub(crate) fn lane(&mut self, now: Nanos, input: &LaneInput) {
+    pub(crate) fn lane(&mut self, now: Nanos, input: &CatchUpInput) {
         self.repairs.lane(now, input);
     }
 

@@ -17,7 +17,7 @@ fn outputs(repairs: &mut Repairs) -> Vec<RepairOutput> {
 /// The peer and number of the request, if one was sent.
 fn asked(repairs: &mut Repairs) -> Option<(NodeId, u64)> {
     outputs(repairs).into_iter().find_map(|output| match output {
-        RepairOutput::Ask(node, LaneRequest::Range(range)) => {
+        RepairOutput::Ask(node, CatchUpRequest::Range(range)) => {
             assert_eq!(range.purpose, Purpose::Repair);
             Some((node, range.number))
         }
@@ -30,30 +30,30 @@ fn needs(repairs: &mut Repairs, now: u64) {
     repairs.handle(Nanos(now), RepairReport::Needs { base: BASE, from, to });
 }
 
-fn answer(number: u64, from: u64, bytes: &[u8]) -> LaneAnswer {
+fn answer(number: u64, from: u64, bytes: &[u8]) -> CatchUpAnswer {
     let (end, committed) = (Position(0), Commit(Position(0)));
-    LaneAnswer::Bytes { number, from: Position(from), end, committed, bytes: bytes.into() }
+    CatchUpAnswer::Bytes { number, from: Position(from), end, committed, bytes: bytes.into() }
 }
 
-fn told(repairs: &mut Repairs, now: u64, node: NodeId, answer: LaneAnswer) {
-    repairs.lane(Nanos(now), &LaneInput::Answered { from: node, answer });
+fn told(repairs: &mut Repairs, now: u64, node: NodeId, answer: CatchUpAnswer) {
+    repairs.lane(Nanos(now), &CatchUpInput::Answered { from: node, answer });
 }
 
 #[test]
 fn a_file_is_read_its_gaps_are_asked_for_and_it_is_swapped_when_all_fits() {
     let mut repairs = machine();
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));
-    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairOrder::Examine(BASE))]);
+    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairCommand::Examine(BASE))]);
     needs(&mut repairs, 2);
     let (node, number) = asked(&mut repairs).unwrap();
     assert_eq!(node, NodeId(2), "the one behind it on the list");
     told(&mut repairs, 3, node, answer(number, SEGMENT + 64, &[7; 64]));
     let patch = outputs(&mut repairs);
     assert!(
-        matches!(&patch[..], [RepairOutput::Order(RepairOrder::Patch { node: NodeId(2), bytes, .. })] if bytes.len() == 64)
+        matches!(&patch[..], [RepairOutput::Order(RepairCommand::Patch { node: NodeId(2), bytes, .. })] if bytes.len() == 64)
     );
     repairs.handle(Nanos(4), RepairReport::Whole(BASE));
-    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairOrder::Swap(BASE))]);
+    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairCommand::Swap(BASE))]);
     let kept_at = Some("quarantine/x".to_owned());
     repairs.handle(Nanos(5), RepairReport::Swapped { base: BASE, bytes: 64, kept_at });
     let [RepairOutput::Event(event)] = &outputs(&mut repairs)[..] else { panic!("said") };
@@ -93,7 +93,7 @@ fn files_that_were_repaired_with_another_one_are_told_and_left_alone() {
 fn repair_of_the_active_segment_is_deferred() {
     let mut repairs = machine();
     let last = Position(10 * SEGMENT);
-    let examined = [RepairOutput::Order(RepairOrder::Examine(last))];
+    let examined = [RepairOutput::Order(RepairCommand::Examine(last))];
     repairs.handle(Nanos(1), RepairReport::Damaged(last));
     assert_eq!(outputs(&mut repairs), examined);
     repairs.handle(Nanos(2), RepairReport::Waits(last));
@@ -102,7 +102,7 @@ fn repair_of_the_active_segment_is_deferred() {
     assert_eq!(repairs.deadline(), Nanos(2 + AGAIN_NS));
     // Other segments are repaired meanwhile, and the deferral is reported once.
     repairs.handle(Nanos(3), RepairReport::Damaged(BASE));
-    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairOrder::Examine(BASE))]);
+    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairCommand::Examine(BASE))]);
     repairs.handle(Nanos(4), RepairReport::Left(BASE));
     repairs.tick(Nanos(2 + AGAIN_NS));
     assert_eq!(outputs(&mut repairs), examined);
@@ -120,7 +120,7 @@ fn unhelpful_peer_is_replaced_by_the_next() {
     type Fails = fn(&mut Repairs, NodeId, u64);
     let cases: [Fails; 4] = [
         |repairs, _, _| repairs.tick(Nanos(2 + ANSWER_NS)),
-        |repairs, node, _| repairs.lane(Nanos(3), &LaneInput::Broken(node)),
+        |repairs, node, _| repairs.lane(Nanos(3), &CatchUpInput::Broken(node)),
         |repairs, node, number| told(repairs, 3, node, answer(number, SEGMENT + 64, &[])),
         |repairs, node, number| {
             told(repairs, 3, node, answer(number, SEGMENT + 64, &[1; 64]));
@@ -141,13 +141,13 @@ fn unhelpful_peer_is_replaced_by_the_next() {
         told(&mut repairs, 6, second, answer(number - 1, SEGMENT + 64, &[9; 64]));
         assert_eq!(outputs(&mut repairs), []);
         // The second peer fails too. The repair reports that and starts again later.
-        repairs.lane(Nanos(7), &LaneInput::Broken(second));
+        repairs.lane(Nanos(7), &CatchUpInput::Broken(second));
         let said = outputs(&mut repairs);
         assert!(
             matches!(
                 &said[..],
                 [
-                    RepairOutput::Order(RepairOrder::Leave),
+                    RepairOutput::Order(RepairCommand::Leave),
                     RepairOutput::Event(RepairEvent::NotRepaired {
                         why: NotRepaired::Nobody { .. },
                         again_ms: 500,
@@ -159,7 +159,7 @@ fn unhelpful_peer_is_replaced_by_the_next() {
         );
         assert_eq!(repairs.deadline(), Nanos(7 + AGAIN_NS));
         repairs.tick(Nanos(7 + AGAIN_NS));
-        assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairOrder::Examine(BASE))]);
+        assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairCommand::Examine(BASE))]);
     }
 }
 
@@ -176,7 +176,7 @@ fn back_off_is_capped_and_does_not_block_other_segments() {
         assert!(
             repairs.deadline().0 - now <= AGAIN_MAX_NS
                 || outputs(&mut repairs)
-                    .contains(&RepairOutput::Order(RepairOrder::Examine(other)))
+                    .contains(&RepairOutput::Order(RepairCommand::Examine(other)))
         );
         repairs
             .handle(Nanos(now), RepairReport::Failed { base: other, why: "no space".to_owned() });
@@ -185,7 +185,7 @@ fn back_off_is_capped_and_does_not_block_other_segments() {
         let said = outputs(&mut repairs);
         assert!(
             said.iter()
-                .any(|output| matches!(output, RepairOutput::Order(RepairOrder::Examine(_)))),
+                .any(|output| matches!(output, RepairOutput::Order(RepairCommand::Examine(_)))),
             "{said:?}"
         );
     }
@@ -198,7 +198,7 @@ fn repair_without_peers_fails_at_once() {
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));
     needs(&mut repairs, 2);
     let said = outputs(&mut repairs);
-    assert!(said.contains(&RepairOutput::Order(RepairOrder::Leave)), "{said:?}");
+    assert!(said.contains(&RepairOutput::Order(RepairCommand::Leave)), "{said:?}");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn purged_segment_is_skipped_for_the_next() {
     needs(&mut repairs, 2);
     let (node, number) = asked(&mut repairs).unwrap();
     repairs.handle(Nanos(3), RepairReport::Left(BASE));
-    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairOrder::Examine(next))]);
+    assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairCommand::Examine(next))]);
     told(&mut repairs, 4, node, answer(number, SEGMENT + 64, &[7; 64]));
     assert_eq!(outputs(&mut repairs), [], "nobody waits for that any more");
     repairs.handle(Nanos(5), RepairReport::Left(next));
@@ -231,7 +231,7 @@ fn only_a_starting_node_asks_for_uncommitted_bytes_after_a_failed_attempt() {
             let now = attempt * AGAIN_MAX_NS;
             repairs.tick(Nanos(now));
             needs(&mut repairs, now);
-            let Some(RepairOutput::Ask(node, LaneRequest::Range(range))) =
+            let Some(RepairOutput::Ask(node, CatchUpRequest::Range(range))) =
                 outputs(&mut repairs).pop()
             else {
                 panic!("attempt {attempt} asks nobody");

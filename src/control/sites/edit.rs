@@ -6,7 +6,7 @@
 //! * Only a member of the active site gains a vote.
 //! * A member keeps its priority while its site stands by.
 
-use crate::control::membership::changes::Wish;
+use crate::control::membership::changes::MembershipChange;
 use crate::frame::members::sites::{SiteName, Sites};
 use crate::frame::members::{ListedMember, MemberList, Solo};
 use crate::types::NodeId;
@@ -34,37 +34,42 @@ pub(crate) enum SiteEdit {
 }
 
 /// The edit that an operator's request implies.
-pub(in crate::control) fn implied(list: &MemberList, wish: &Wish) -> Option<SiteEdit> {
+pub(in crate::control) fn implied(
+    list: &MemberList,
+    request: &MembershipChange,
+) -> Option<SiteEdit> {
     list.sites()?;
-    Some(match *wish {
-        Wish::Add { .. } => SiteEdit::Join(wish.node()),
-        Wish::Promote { node, .. } => SiteEdit::Eligible(node, true),
-        Wish::Demote(node) => SiteEdit::Eligible(node, false),
+    Some(match *request {
+        MembershipChange::Add { .. } => SiteEdit::Join(request.node()),
+        MembershipChange::Promote { node, .. } => SiteEdit::Eligible(node, true),
+        MembershipChange::Demote(node) => SiteEdit::Eligible(node, false),
         _ => SiteEdit::Keep,
     })
 }
 
 /// Whether a promotion or demotion concerns only the vote that a member is to get later.
-pub(in crate::control) fn keeps_role(list: &MemberList, wish: &Wish) -> bool {
-    let node = wish.node();
+pub(in crate::control) fn keeps_role(list: &MemberList, request: &MembershipChange) -> bool {
+    let node = request.node();
     let sites = list.sites().filter(|sites| sites.of(node).is_some() && !list.votes(node));
-    sites.is_some_and(|sites| match wish {
-        Wish::Promote { .. } => sites.is_standby(node),
-        Wish::Demote(_) => sites.is_eligible(node),
+    sites.is_some_and(|sites| match request {
+        MembershipChange::Promote { .. } => sites.is_standby(node),
+        MembershipChange::Demote(_) => sites.is_eligible(node),
         _ => false,
     })
 }
 
-/// Completes `after`, the list that `wish` makes of `before`, with its site record.
+/// Completes `after`, the list that `request` makes of `before`, with its site record.
 pub(in crate::control) fn apply(
     before: &MemberList,
     after: &MemberList,
-    wish: &Wish,
+    request: &MembershipChange,
     edit: SiteEdit,
 ) -> Result<MemberList, &'static str> {
     let sites = before.sites().unwrap_or_else(|| one_site(before));
     let sites = match edit {
-        SiteEdit::Keep if matches!(wish, Wish::Remove(_)) => sites.vacated(wish.node()),
+        SiteEdit::Keep if matches!(request, MembershipChange::Remove(_)) => {
+            sites.vacated(request.node())
+        }
         SiteEdit::Activate(site) => sites.activated(site).ok_or(UNKNOWN)?,
         SiteEdit::Assign(node, _) if after.members().all(|member| member.node() != node) => {
             return Err("this node is not a member");
@@ -74,7 +79,7 @@ pub(in crate::control) fn apply(
                 "a voter cannot change its site; demote it first, or use `quorate site rename`",
             );
         }
-        SiteEdit::Assign(node, site) => assign(sites, node, site, wish)?,
+        SiteEdit::Assign(node, site) => assign(sites, node, site, request)?,
         SiteEdit::Join(node) => {
             let mut vacant = sites.vacant();
             let site = vacant.next().unwrap_or(sites.active());
@@ -83,7 +88,7 @@ pub(in crate::control) fn apply(
                     "members of several sites have been removed; name the new one's site with --site",
                 );
             }
-            assign(sites, node, site, wish)?
+            assign(sites, node, site, request)?
         }
         SiteEdit::Rename(site, _) | SiteEdit::Rejoin(site) if !sites.has(site) => {
             return Err(UNKNOWN);
@@ -104,10 +109,16 @@ pub(in crate::control) fn apply(
     };
     let list = after.with_sites(Some(sites)).map(|member| {
         let node = member.node();
-        let priority = match (*wish, edit) {
-            (Wish::Add { member: added, .. }, _) if added.node() == node => added.priority,
-            (Wish::Promote { node: promoted, priority }, _) if promoted == node => priority,
-            (Wish::Demote(_), SiteEdit::Keep) => before.find(node).map_or(0, |old| old.priority),
+        let priority = match (*request, edit) {
+            (MembershipChange::Add { member: added, .. }, _) if added.node() == node => {
+                added.priority
+            }
+            (MembershipChange::Promote { node: promoted, priority }, _) if promoted == node => {
+                priority
+            }
+            (MembershipChange::Demote(_), SiteEdit::Keep) => {
+                before.find(node).map_or(0, |old| old.priority)
+            }
             (_, SiteEdit::Assign(moved, _)) if moved == node => member.priority.max(1),
             _ => member.priority,
         };
@@ -119,14 +130,19 @@ pub(in crate::control) fn apply(
     list.sites().map(|_| list).ok_or("with sites, at most 15 members can have DNS names")
 }
 
-fn assign(sites: Sites, node: NodeId, site: SiteName, wish: &Wish) -> Result<Sites, &'static str> {
+fn assign(
+    sites: Sites,
+    node: NodeId,
+    site: SiteName,
+    request: &MembershipChange,
+) -> Result<Sites, &'static str> {
     let mut known = sites.names().chain(sites.vacant());
     if !sites.has(site) && known.any(|name| name.differs_in_case_from(&site)) {
         return Err(OTHER_CASE);
     }
     let sites = sites.with_member(node, site, site != sites.active());
     let sites = sites.ok_or("a group has at most 4 sites")?;
-    Ok(if matches!(wish, Wish::Add { .. }) { sites.filled(site) } else { sites })
+    Ok(if matches!(request, MembershipChange::Add { .. }) { sites.filled(site) } else { sites })
 }
 
 /// The sites of a group that has none yet.

@@ -21,7 +21,7 @@ use core::cmp::Reverse;
 
 use super::edit::SiteEdit;
 use super::progress::Progress;
-use crate::control::membership::changes::Wish;
+use crate::control::membership::changes::MembershipChange;
 use crate::frame::members::sites::{SiteName, Sites};
 use crate::frame::members::{MemberList, Solo};
 use crate::limits::NODES_MAX;
@@ -73,7 +73,7 @@ pub(crate) enum SwitchRefusal {
 /// What the controller must do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::control) enum Step {
-    Change(Wish, SiteEdit),
+    Change(MembershipChange, SiteEdit),
     Transfer(NodeId),
     ReportStall(SiteName),
 }
@@ -215,7 +215,7 @@ impl Switch {
         let step = match at.logged {
             _ if self.request.is_some() => self.decide_request(at, sites, may_step)?,
             _ if !may_step => return None,
-            None => Step::Change(Wish::Sites(self.own), SiteEdit::Keep),
+            None => Step::Change(MembershipChange::Sites(self.own), SiteEdit::Keep),
             Some(_) => self.next_step(at, sites)?,
         };
         self.step_at = now.plus(RETRY_NS);
@@ -236,7 +236,7 @@ impl Switch {
         }
         (may_step && verdict.is_ok()).then(|| {
             request.is_proposed = true;
-            Step::Change(Wish::Sites(self.own), SiteEdit::Activate(request.site))
+            Step::Change(MembershipChange::Sites(self.own), SiteEdit::Activate(request.site))
         })
     }
 
@@ -254,8 +254,10 @@ impl Switch {
         if !outgoing.is_empty() && voters.len() + observers.len() < majority {
             return None;
         }
-        let change = |wish: Wish| (wish.node(), Step::Change(wish, SiteEdit::Keep));
-        let promote = |node| change(Wish::Promote { node, priority: at.priority(node) });
+        let change =
+            |request: MembershipChange| (request.node(), Step::Change(request, SiteEdit::Keep));
+        let promote =
+            |node| change(MembershipChange::Promote { node, priority: at.priority(node) });
         let mut steps: Vec<_> = observers.into_iter().map(promote).collect();
         let is_hasty = self.mutants.has(Mutant::DemoteSiteEarly);
         if (voters.len() >= majority && !self.waits_for_request) || is_hasty {
@@ -266,7 +268,9 @@ impl Switch {
             } else {
                 // Dead voters go first, or the live ones could fall short of a majority.
                 outgoing.sort_by_key(|node| at.progress.is_reachable(at.now, *node));
-                steps.extend(outgoing.into_iter().map(|node| change(Wish::Demote(node))));
+                steps.extend(
+                    outgoing.into_iter().map(|node| change(MembershipChange::Demote(node))),
+                );
             }
         }
         if is_hasty {

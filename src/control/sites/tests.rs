@@ -6,10 +6,12 @@ use super::edit::SiteEdit;
 use super::progress::{Lag, Progress, ProgressReport};
 use super::switch::{Situation, Step, Switch, SwitchRefusal};
 use crate::control::forced_recovery::rules::alone;
-use crate::control::membership::changes::{ChangeOutput, Changes, Fate, Wish, WishRefusal};
+use crate::control::membership::changes::{
+    ChangeOutput, ChangeProgress, ChangeRefusal, Changes, MembershipChange,
+};
 use crate::frame::members::sites::{SiteName, Sites};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::link::{ListInForce, Weighed};
+use crate::link::{ListInForce, MemberProgress};
 use crate::mutants::Mutants;
 use crate::types::{Commit, Generation, Nanos, NodeId, Position, Sequence};
 
@@ -43,19 +45,19 @@ fn report(applied: u64) -> ProgressReport {
 fn changed(
     list: &MemberList,
     leader: NodeId,
-    wish: Wish,
+    request: MembershipChange,
     edit: Option<SiteEdit>,
     live: &[u16],
-) -> Result<MemberList, Fate> {
+) -> Result<MemberList, ChangeProgress> {
     let mut changes = Changes::new(leader, *list, ListInForce::default());
-    changes.ask(Nanos(0), wish, Nanos::SECOND).unwrap();
+    changes.ask(Nanos(0), request, Nanos::SECOND).unwrap();
     if let Some(edit) = edit {
         changes.set_site_edit(edit);
     }
     for round in 1..4 {
         let (promised, commit) = (Position(64 * round), Commit(Position(64 * round + 64)));
-        let known = Weighed {
-            node: wish.node(),
+        let known = MemberProgress {
+            node: request.node(),
             term_opened: Position(0),
             commit,
             provisional: false,
@@ -126,12 +128,12 @@ impl Rig {
             has_synced: &|node| self.synced.contains(&node.0),
         })?;
         Some(match step {
-            Step::Change(wish, edit) => {
-                self.list = changed(&self.list, self.leader, wish, Some(edit), live).unwrap();
+            Step::Change(request, edit) => {
+                self.list = changed(&self.list, self.leader, request, Some(edit), live).unwrap();
                 self.sequence.0 += 1;
-                match wish {
-                    Wish::Promote { node, .. } => format!("+{node}"),
-                    Wish::Demote(node) => format!("-{node}"),
+                match request {
+                    MembershipChange::Promote { node, .. } => format!("+{node}"),
+                    MembershipChange::Demote(node) => format!("-{node}"),
                     _ => self.list.sites().unwrap().active().to_string(),
                 }
             }
@@ -248,28 +250,30 @@ fn lag_of_a_silent_member_grows_and_is_unknown_without_a_leader() {
 
 #[test]
 fn member_changes_at_a_standby_site_decide_who_votes_after_a_switch() {
-    let change = |list: &MemberList, wish, edit| changed(list, NodeId(0), wish, edit, &ALL);
-    let is_refused = |result| matches!(result, Err(Fate::Refused(WishRefusal::Site(_))));
+    let change = |list: &MemberList, request, edit| changed(list, NodeId(0), request, edit, &ALL);
+    let is_refused =
+        |result| matches!(result, Err(ChangeProgress::Refused(ChangeRefusal::Site(_))));
     let of_b = |list: &MemberList| -> Vec<_> {
         list.sites().unwrap().electorate(name("b")).map(|node| node.0).collect()
     };
     let assign = |node, site| Some(SiteEdit::Assign(NodeId(node), name(site)));
-    let promote = Wish::Promote { node: NodeId(3), priority: 7 };
+    let promote = MembershipChange::Promote { node: NodeId(3), priority: 7 };
     let list = two_sites().with_hosts(|node| (node.0 == 1).then_some("one.example"));
     assert!(is_refused(change(&list, promote, None)));
-    assert!(is_refused(change(&list, Wish::Sites(NodeId(1)), assign(1, "b"))));
-    let list = change(&list, Wish::Demote(NodeId(3)), None).unwrap();
-    let list = change(&list, Wish::Remove(NodeId(5)), None).unwrap();
+    assert!(is_refused(change(&list, MembershipChange::Sites(NodeId(1)), assign(1, "b"))));
+    let list = change(&list, MembershipChange::Demote(NodeId(3)), None).unwrap();
+    let list = change(&list, MembershipChange::Remove(NodeId(5)), None).unwrap();
     let list =
-        change(&list, Wish::Add { member: member(6), again: false }, assign(6, "b")).unwrap();
+        change(&list, MembershipChange::Add { member: member(6), again: false }, assign(6, "b"))
+            .unwrap();
     assert_eq!(of_b(&list), [4, 6]);
     let list = change(&list, promote, None).unwrap();
     assert_eq!((of_b(&list), list.votes(NodeId(3))), (vec![3, 4, 6], false));
     assert_eq!([3, 6].map(|node| list.find(NodeId(node)).unwrap().priority), [7, 1]);
     assert_eq!(list.host(NodeId(1)), Some("one.example"));
-    let list = change(&list, Wish::Sites(NodeId(3)), assign(3, "c")).unwrap();
-    let list = change(&list, Wish::Sites(NodeId(4)), assign(4, "d")).unwrap();
-    let fifth = Wish::Add { member: member(7), again: false };
+    let list = change(&list, MembershipChange::Sites(NodeId(3)), assign(3, "c")).unwrap();
+    let list = change(&list, MembershipChange::Sites(NodeId(4)), assign(4, "d")).unwrap();
+    let fifth = MembershipChange::Add { member: member(7), again: false };
     assert!(is_refused(change(&list, fifth, assign(7, "e"))));
 }
 
@@ -284,9 +288,11 @@ fn forced_generation_activates_the_site_of_the_survivor() {
 
 #[test]
 fn new_member_takes_the_place_of_a_removed_one() {
-    let change = |list: &MemberList, wish, edit| changed(list, NodeId(0), wish, edit, &ALL);
-    let remove = |list: &MemberList, node| change(list, Wish::Remove(NodeId(node)), None).unwrap();
-    let add = |node| Wish::Add { member: member(node), again: false };
+    let change = |list: &MemberList, request, edit| changed(list, NodeId(0), request, edit, &ALL);
+    let remove = |list: &MemberList, node| {
+        change(list, MembershipChange::Remove(NodeId(node)), None).unwrap()
+    };
+    let add = |node| MembershipChange::Add { member: member(node), again: false };
     let site = |list: &MemberList, node| list.sites().unwrap().of(NodeId(node)).unwrap();
 
     let list = change(&remove(&two_sites(), 5), add(6), None).unwrap();
@@ -295,7 +301,10 @@ fn new_member_takes_the_place_of_a_removed_one() {
     assert_eq!(site(&list, 7), name("a"), "no place is vacant");
 
     let list = remove(&remove(&list, 7), 6);
-    assert!(matches!(change(&list, add(8), None), Err(Fate::Refused(WishRefusal::Site(_)))));
+    assert!(matches!(
+        change(&list, add(8), None),
+        Err(ChangeProgress::Refused(ChangeRefusal::Site(_)))
+    ));
     let list = change(&list, add(8), Some(SiteEdit::Assign(NodeId(8), name("a")))).unwrap();
     let list = change(&remove(&remove(&list, 3), 4), add(9), None).unwrap();
     assert_eq!(site(&list, 9), name("b"), "the site had no member left");
@@ -303,9 +312,14 @@ fn new_member_takes_the_place_of_a_removed_one() {
 
 #[test]
 fn site_name_that_differs_only_in_case_is_refused() {
-    let edit = |edit| changed(&two_sites(), NodeId(0), Wish::Sites(NodeId(3)), Some(edit), &ALL);
+    let edit = |edit| {
+        changed(&two_sites(), NodeId(0), MembershipChange::Sites(NodeId(3)), Some(edit), &ALL)
+    };
     for wrong in [SiteEdit::Assign(NodeId(3), name("B")), SiteEdit::Rename(name("a"), name("B"))] {
-        assert!(matches!(edit(wrong), Err(Fate::Refused(WishRefusal::Site(_)))), "{wrong:?}");
+        assert!(
+            matches!(edit(wrong), Err(ChangeProgress::Refused(ChangeRefusal::Site(_)))),
+            "{wrong:?}"
+        );
     }
     assert!(edit(SiteEdit::Rename(name("b"), name("B"))).is_ok());
 }

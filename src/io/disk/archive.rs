@@ -161,7 +161,7 @@ impl Archiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::files::HostDisk;
+    use crate::io::disk::files::FileDisk;
     use crate::io::disk::test_directory::TestDirectory;
     use crate::journal::Disk;
 
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_file_is_kept_as_it_is_and_again_after_a_failure() {
         let directory = TestDirectory::new("archive");
-        let disk = HostDisk::open(&directory.path().join("data")).unwrap();
+        let disk = FileDisk::open(&directory.path().join("data")).unwrap();
         let bytes: Vec<_> = (0..PIECE_BYTES + 77).map(|n| (n % 251) as u8).collect();
         let mut file = disk.create("a").unwrap();
         file.write_at(&bytes, 0).unwrap();

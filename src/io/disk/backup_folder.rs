@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::files::{DiskError, HostDisk, LOCK_NAME};
+use super::files::{DiskError, FileDisk, LOCK_NAME};
 use super::ownership::create_directory_like;
 use crate::frame::levels::LEVEL_5_MARKER;
 use crate::journal::Disk;
@@ -36,7 +36,7 @@ pub fn is_unfinished(path: &Path) -> bool {
 pub struct BackupFolder {
     path: PathBuf,
     partial: PathBuf,
-    disk: HostDisk,
+    disk: FileDisk,
 }
 
 /// Why no backup can be written there.
@@ -87,7 +87,7 @@ impl BackupFolder {
         if let Ok(replaced) = fs::metadata(&path) {
             create_directory_like(&partial, &replaced).map_err(host(&partial))?;
         }
-        let disk = HostDisk::open(&partial).map_err(|error| match error {
+        let disk = FileDisk::open(&partial).map_err(|error| match error {
             DiskError::InUse { directory: path, .. } => BackupFolderError::InUse { path },
             DiskError::Host { path, error } => BackupFolderError::Host { path, error },
         })?;
@@ -111,7 +111,7 @@ impl BackupFolder {
 
     /// Where its files go.
     #[must_use]
-    pub fn disk(&self) -> &HostDisk {
+    pub fn disk(&self) -> &FileDisk {
         &self.disk
     }
 

@@ -16,6 +16,9 @@ use crate::io::process::background;
 use crate::journal::state::node_state::BootId;
 use crate::journal::{Disk, DurableFile, parse_segment_name};
 
+#[doc(hidden)]
+pub use self::{DiskFile as HostFile, FileDisk as HostDisk};
+
 /// Name of the file whose lock says that a node owns the directory; it holds the node's process id.
 pub const LOCK_NAME: &str = "lock";
 /// Where Linux tells which boot this is.
@@ -26,7 +29,7 @@ const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
 /// The default [`Disk`]: a data directory, locked against other processes until the last clone is
 /// dropped.
 #[derive(Clone, Debug)]
-pub struct HostDisk {
+pub struct FileDisk {
     directory: PathBuf,
     owner: Owner,
     ring: SharedRing,
@@ -68,7 +71,7 @@ pub enum DiskError {
     },
 }
 
-impl HostDisk {
+impl FileDisk {
     /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
@@ -82,7 +85,7 @@ impl HostDisk {
         Self::open_as(directory, Owner::default(), false)
     }
 
-    /// Like [`HostDisk::open`], for a tool that fills a data directory on behalf of a node. If the process is root, a missing
+    /// Like [`FileDisk::open`], for a tool that fills a data directory on behalf of a node. If the process is root, a missing
     /// directory gets the owner of the nearest directory above it.
     ///
     /// # Errors
@@ -147,24 +150,24 @@ impl HostDisk {
     }
 }
 
-impl Disk for HostDisk {
-    type File = HostFile;
+impl Disk for FileDisk {
+    type File = DiskFile;
 
-    fn open(&self, name: &str) -> io::Result<HostFile> {
+    fn open(&self, name: &str) -> io::Result<DiskFile> {
         let (mut options, path) = (OpenOptions::new(), self.directory.join(name));
         options.read(true).write(true);
         if parse_segment_name(name).is_none() {
-            return options.open(path).map(HostFile::of);
+            return options.open(path).map(DiskFile::of);
         }
-        Ok(HostFile { file: open_pinned(&options, &path)?, direct: Some(Direct::new(&self.ring)) })
+        Ok(DiskFile { file: open_pinned(&options, &path)?, direct: Some(Direct::new(&self.ring)) })
     }
 
-    fn create(&self, name: &str) -> io::Result<HostFile> {
+    fn create(&self, name: &str) -> io::Result<DiskFile> {
         self.create_folders(name)?;
         let path = self.directory.join(name);
         let file = self.owner.create(File::options().read(true).write(true), &path, 0o600)?;
         overwrite_in_place(&file);
-        Ok(HostFile::of(file))
+        Ok(DiskFile::of(file))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -255,15 +258,15 @@ fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result
     Ok(())
 }
 
-/// An open file of a [`HostDisk`].
+/// An open file of a [`FileDisk`].
 #[derive(Debug)]
-pub struct HostFile {
+pub struct DiskFile {
     file: File,
     /// Only for a segment that was opened by its node.
     direct: Option<Direct>,
 }
 
-impl HostFile {
+impl DiskFile {
     /// A file that somebody opened in his own way.
     pub(in crate::io) fn of(file: File) -> Self {
         Self { file, direct: None }
@@ -285,7 +288,7 @@ pub(in crate::io) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io
     Ok(done)
 }
 
-impl DurableFile for HostFile {
+impl DurableFile for DiskFile {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut done = 0;
         while done < bytes.len() {
@@ -356,18 +359,18 @@ mod tests {
     #[test]
     fn one_writer_at_a_time_and_the_other_is_told_who() {
         let directory = TestDirectory::new("files-lock");
-        let first = HostDisk::open(directory.path()).unwrap();
-        let error = HostDisk::open(directory.path()).unwrap_err().to_string();
+        let first = FileDisk::open(directory.path()).unwrap();
+        let error = FileDisk::open(directory.path()).unwrap_err().to_string();
         assert!(error.contains(&std::process::id().to_string()), "{error}");
         drop(first.clone());
-        assert!(HostDisk::open(directory.path()).is_err(), "a clone still holds it");
+        assert!(FileDisk::open(directory.path()).is_err(), "a clone still holds it");
         drop(first);
-        assert!(HostDisk::open(directory.path()).is_ok());
+        assert!(FileDisk::open(directory.path()).is_ok());
         let held = Held(File::open(directory.path().join(LOCK_NAME)).unwrap());
         held.0.lock().unwrap();
         let in_a_child_that_was_just_forked = held.0.try_clone().unwrap();
         drop(held);
-        assert!(HostDisk::open(directory.path()).is_ok());
+        assert!(FileDisk::open(directory.path()).is_ok());
         drop(in_a_child_that_was_just_forked);
     }
 
@@ -375,12 +378,12 @@ mod tests {
     fn a_directory_is_made_with_all_above_it_and_a_file_in_its_place_is_an_error() {
         let directory = TestDirectory::new("files-made");
         let deep = directory.path().join("a/b/c");
-        drop(HostDisk::open(&deep).unwrap());
+        drop(FileDisk::open(&deep).unwrap());
         assert!(deep.join(LOCK_NAME).exists());
         let file = deep.join("file");
         fs::write(&file, "").unwrap();
         for path in [file.clone(), file.join("below")] {
-            let refused = HostDisk::open(&path).unwrap_err();
+            let refused = FileDisk::open(&path).unwrap_err();
             assert!(refused.to_string().contains("files-made"), "{refused}");
         }
     }
@@ -388,7 +391,7 @@ mod tests {
     #[test]
     fn files_are_written_read_and_listed_with_one_level_of_folders() {
         let directory = TestDirectory::new("files-io");
-        let disk = HostDisk::open(directory.path()).unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
         let mut file = disk.create("quarantine/a").unwrap();
         file.write_at(b"abc", 5).unwrap();
         file.sync().unwrap();
@@ -416,7 +419,7 @@ mod tests {
         use std::os::unix::fs::MetadataExt;
         let directory = TestDirectory::new("reserve");
         let path = directory.path().join("file");
-        let mut file = HostFile::of(File::create(&path).unwrap());
+        let mut file = DiskFile::of(File::create(&path).unwrap());
         file.write_at(&[7], 0).unwrap();
         if !file.reserve(1 << 16) {
             return eprintln!("SKIPPED: this file system reserves nothing");
@@ -434,7 +437,7 @@ mod tests {
             return eprintln!("SKIPPED: there is no memory file system");
         };
         assert!(is_in_memory(&file) && !is_in_memory(&File::open(BOOT_ID_PATH).unwrap()));
-        let (mut file, length) = (HostFile::of(file), 3 * RESERVE_BYTES + 1);
+        let (mut file, length) = (DiskFile::of(file), 3 * RESERVE_BYTES + 1);
         background::enter();
         let reserved = file.reserve(length);
         background::enter_if(false);

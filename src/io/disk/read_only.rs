@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::files::{HostFile, list_directory};
+use super::files::{DiskFile, list_directory};
 use super::recyclable::open_pinned;
 use crate::journal::Disk;
 
@@ -27,13 +27,13 @@ fn refused<T>() -> io::Result<T> {
 }
 
 impl Disk for BesideDisk {
-    type File = HostFile;
+    type File = DiskFile;
 
-    fn open(&self, name: &str) -> io::Result<HostFile> {
-        open_pinned(File::options().read(true), &self.directory.join(name)).map(HostFile::of)
+    fn open(&self, name: &str) -> io::Result<DiskFile> {
+        open_pinned(File::options().read(true), &self.directory.join(name)).map(DiskFile::of)
     }
 
-    fn create(&self, _: &str) -> io::Result<HostFile> {
+    fn create(&self, _: &str) -> io::Result<DiskFile> {
         refused()
     }
 

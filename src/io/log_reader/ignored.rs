@@ -9,7 +9,7 @@ use super::{LogReader, Repeats, Target};
 use crate::frame::payload::SessionClose;
 use crate::frame::{Kind, Predecessor, run};
 use crate::io::process::background::Pace;
-use crate::journal::segment::reader::{Found, Trouble};
+use crate::journal::segment::reader::{Found, ReadFailure};
 use crate::types::{Position, Sequence};
 
 /// Up to this distance, reading on is cheaper than repositioning the reader, in bytes.
@@ -86,7 +86,7 @@ impl IgnoredCommands {
     ///
     /// # Errors
     /// As for [`Repeats::original`].
-    pub fn check(&mut self, found: &Found<'_>) -> Result<Option<Ignored>, Trouble> {
+    pub fn check(&mut self, found: &Found<'_>) -> Result<Option<Ignored>, ReadFailure> {
         let (command, position) = (command_of(found), found.position);
         if run::is_inner(position) {
             self.clean_from = self.clean_from.min(position);
@@ -112,7 +112,7 @@ impl IgnoredCommands {
     }
 
     /// Records the closes within reach before `position`.
-    fn search(&mut self, position: Position) -> Result<(), Trouble> {
+    fn search(&mut self, position: Position) -> Result<(), ReadFailure> {
         let needed = reaches_before(position, 1);
         let (mut start, mut end) = match self.searched {
             Some((start, end)) if (start..=end.position).contains(&needed) => (start, end),
@@ -148,7 +148,7 @@ impl IgnoredCommands {
         &mut self,
         position: Position,
         reaches: u64,
-    ) -> Result<(Position, Predecessor), Trouble> {
+    ) -> Result<(Position, Predecessor), ReadFailure> {
         let start = reaches_before(position, reaches);
         self.closes.0.clear();
         self.reader.learn_of(position);

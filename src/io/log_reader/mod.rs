@@ -22,7 +22,7 @@ use crate::frame::{FrameHeader, Predecessor, run};
 use crate::journal::segment::end_marker::Remainder;
 use crate::journal::segment::header::{Content, HeaderError, SegmentHeader};
 use crate::journal::segment::reader::{
-    Cause, Found, FrameWalker, HeldFrames, LogBytes, Trouble, segment_of_sequence,
+    Cause, Found, FrameWalker, HeldFrames, LogBytes, ReadFailure, segment_of_sequence,
 };
 use crate::journal::segment::sync_marker::Seal;
 use crate::journal::state::node_state::NODE_STATE_NAME;
@@ -377,9 +377,9 @@ impl LogReader {
     ///
     /// # Errors
     /// The frame is damaged or unreadable, or retention has deleted it ([`Cause::Gone`]). Without a
-    /// limit the end of the log is an error too: see [`Trouble::may_be_end`].
+    /// limit the end of the log is an error too: see [`ReadFailure::may_be_end`].
     #[inline(always)]
-    pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+    pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, ReadFailure> {
         if self.runs.inside().is_some() {
             return self.next_in_run();
         }
@@ -392,10 +392,10 @@ impl LogReader {
 
     /// The next frame, of which no byte was read yet.
     #[inline(never)]
-    fn read_on(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+    fn read_on(&mut self) -> Result<Option<Found<'_>>, ReadFailure> {
         let position = self.walker.before().position;
         if let Some(first) = self.walker.source().gone(position) {
-            return Err(Trouble { position, cause: Cause::Gone(first) });
+            return Err(ReadFailure { position, cause: Cause::Gone(first) });
         }
         let committed = self.committed();
         let found = self.walker.next_frame(self.limit())?;
@@ -530,7 +530,7 @@ impl LogReader {
     ///
     /// # Errors
     /// A frame on the way is damaged, deleted or unreadable.
-    pub fn seek_sequence(&mut self, sequence: Sequence) -> Result<bool, Trouble> {
+    pub fn seek_sequence(&mut self, sequence: Sequence) -> Result<bool, ReadFailure> {
         let starts = self.starts();
         let number = segment_of_sequence(&starts, sequence).unwrap_or(0);
         self.seek_from(&starts, number, None, |at, header| {
@@ -546,7 +546,7 @@ impl LogReader {
     /// # Errors
     /// A frame on the way is damaged, deleted or unreadable. In a [run], a position that is neither
     /// a command's nor one more than that gives [`NoEntry`](crate::frame::FrameError::NoEntry).
-    pub fn seek_position(&mut self, position: Position) -> Result<bool, Trouble> {
+    pub fn seek_position(&mut self, position: Position) -> Result<bool, ReadFailure> {
         let starts = self.starts();
         let number = starts.partition_point(|start| start.position <= position).saturating_sub(1);
         self.seek_from(&starts, number, Some(position), |at, header| {
@@ -559,7 +559,7 @@ impl LogReader {
     ///
     /// # Errors
     /// A frame on the way is damaged, deleted or unreadable.
-    pub fn seek_time(&mut self, time: Timestamp) -> Result<bool, Trouble> {
+    pub fn seek_time(&mut self, time: Timestamp) -> Result<bool, ReadFailure> {
         let starts = self.starts();
         let number = self.number_before(&starts, time).saturating_sub(1);
         self.seek_from(&starts, number, None, |at, header| {
@@ -595,7 +595,7 @@ impl LogReader {
         number: usize,
         position: Option<Position>,
         unwanted: impl Fn(Position, &FrameHeader) -> u64,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, ReadFailure> {
         let limit = self.limit();
         if let Some(&start) = starts.get(number) {
             self.restart(start);

@@ -9,7 +9,7 @@ use super::{
     list_segments, read_page, told_tier,
 };
 use crate::frame::{FrameHeader, Predecessor, run};
-use crate::journal::segment::reader::Trouble;
+use crate::journal::segment::reader::ReadFailure;
 use crate::journal::segment::reader::proof::narrow;
 use crate::journal::segment_name;
 use crate::types::{Position, Sequence, Term, Timestamp};
@@ -159,7 +159,7 @@ impl LogReader {
     ///
     /// # Errors
     /// As for [`seek_position`](Self::seek_position).
-    pub fn go_to(&mut self, target: Target) -> Result<bool, Trouble> {
+    pub fn go_to(&mut self, target: Target) -> Result<bool, ReadFailure> {
         let position = if let Target::Position(position) = target { Some(position) } else { None };
         self.search(target, position)
     }
@@ -170,11 +170,11 @@ impl LogReader {
     ///
     /// # Errors
     /// A frame on the way is damaged, deleted or unreadable.
-    pub fn go_near(&mut self, position: Position) -> Result<bool, Trouble> {
+    pub fn go_near(&mut self, position: Position) -> Result<bool, ReadFailure> {
         self.search(Target::Position(position), None)
     }
 
-    fn search(&mut self, target: Target, position: Option<Position>) -> Result<bool, Trouble> {
+    fn search(&mut self, target: Target, position: Option<Position>) -> Result<bool, ReadFailure> {
         let limit = self.limit();
         if let Some(start) = self.start_near(target, limit) {
             self.restart(start);

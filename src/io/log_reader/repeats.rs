@@ -8,7 +8,7 @@ use super::{Files, LogReader, Runs, Target};
 use crate::frame::Kind;
 use crate::frame::payload::CommandPrefix;
 use crate::io::process::background::Pace;
-use crate::journal::segment::reader::{Found, FrameWalker, Trouble};
+use crate::journal::segment::reader::{Found, FrameWalker, ReadFailure};
 use crate::types::{Position, Sequence, Term};
 
 /// How far the log is searched on each side of a term's start, in bytes: four replication windows
@@ -102,7 +102,7 @@ impl Repeats {
     /// # Errors
     /// The part of the log that must be searched is damaged or was deleted meanwhile. The error is
     /// returned once; later entries of the same term count as not repeated.
-    pub fn original(&mut self, found: &Found<'_>) -> Result<Option<Sequence>, Trouble> {
+    pub fn original(&mut self, found: &Found<'_>) -> Result<Option<Sequence>, ReadFailure> {
         let Some(command) = command_of(found) else { return Ok(None) };
         let term = found.header.term();
         match self.search(term, found.position) {
@@ -111,15 +111,15 @@ impl Repeats {
                 let first = self.first.get(&command).filter(|(at, _)| *at < found.position);
                 Ok(first.map(|&(_, sequence)| sequence))
             }
-            Err(trouble) => {
+            Err(failure) => {
                 (self.term, self.from) = (Some((term, Position(0))), Position(u64::MAX));
-                Err(trouble)
+                Err(failure)
             }
         }
     }
 
     /// Records the commands before `position`. Returns false if no repeat can be there.
-    fn search(&mut self, term: Term, position: Position) -> Result<bool, Trouble> {
+    fn search(&mut self, term: Term, position: Position) -> Result<bool, ReadFailure> {
         let end = match self.term {
             Some((known, end)) if known == term => end,
             _ => self.enter(term, position)?,
@@ -141,7 +141,7 @@ impl Repeats {
 
     /// Prepares the search around the start of `term`, which holds `position`. Returns the position
     /// from which the term has no repeats.
-    fn enter(&mut self, term: Term, position: Position) -> Result<Position, Trouble> {
+    fn enter(&mut self, term: Term, position: Position) -> Result<Position, ReadFailure> {
         self.reader.learn_of(position);
         self.reader.forget_deleted();
         let searched = self.reader.before();

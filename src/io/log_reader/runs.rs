@@ -3,7 +3,7 @@
 use super::{LogReader, Target};
 use crate::frame::run::{Unpacker, index_at, is_inner, is_past_commands, stored_ranges};
 use crate::frame::{FrameError, FrameHeader, Predecessor};
-use crate::journal::segment::reader::{Cause, Found, FrameWalker, Trouble};
+use crate::journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
 use crate::types::Position;
 
 /// A reader's place inside a run. Its walker has already passed that run.
@@ -63,7 +63,7 @@ impl LogReader {
         Some(stored_ranges(run.position, run.payload).nth(index as usize)?.start)
     }
 
-    pub(super) fn next_in_run(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+    pub(super) fn next_in_run(&mut self) -> Result<Option<Found<'_>>, ReadFailure> {
         if let Some(wanted) = self.runs.wanted {
             let arrived = self.find_again(wanted);
             if !matches!(arrived, Ok(true)) {
@@ -75,19 +75,19 @@ impl LogReader {
     }
 
     #[cold]
-    fn find_again(&mut self, wanted: Predecessor) -> Result<bool, Trouble> {
+    fn find_again(&mut self, wanted: Predecessor) -> Result<bool, ReadFailure> {
         let position = wanted.position;
         if let Some(first) = self.walker.source().gone(position) {
-            return Err(Trouble { position, cause: Cause::Gone(first) });
+            return Err(ReadFailure { position, cause: Cause::Gone(first) });
         }
         self.learn_of(position);
         let arrived = self.go_to(Target::Position(position))?;
         if arrived && self.before().position != position {
-            return Err(Trouble { position, cause: Cause::Frame(FrameError::NoEntry) });
+            return Err(ReadFailure { position, cause: Cause::Frame(FrameError::NoEntry) });
         }
         if arrived && self.before() != wanted {
             let error = FrameError::Chain { found: self.before().chain, computed: wanted.chain };
-            return Err(Trouble { position, cause: Cause::Frame(error) });
+            return Err(ReadFailure { position, cause: Cause::Frame(error) });
         }
         Ok(arrived)
     }
@@ -101,7 +101,7 @@ impl LogReader {
         limit: Position,
         position: Option<Position>,
         mut unwanted: impl FnMut(Position, &FrameHeader) -> u64,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, ReadFailure> {
         let position = position.filter(|_| !self.runs.stay_packed);
         let (mut skipped, mut misplaced) = (0, None);
         let arrived = self.walker.seek(limit, |at, header| {
@@ -110,7 +110,7 @@ impl LogReader {
             skipped < header.entries() || misplaced.is_some()
         })?;
         if let Some(position) = misplaced {
-            return Err(Trouble { position, cause: Cause::Frame(FrameError::NoEntry) });
+            return Err(ReadFailure { position, cause: Cause::Frame(FrameError::NoEntry) });
         }
         if arrived && !self.runs.stay_packed {
             for _ in 0..skipped {

@@ -10,7 +10,7 @@ use super::*;
 use crate::frame::payload::TermStart;
 use crate::frame::{FrameError, Kind};
 use crate::io::disk::test_directory::TestDirectory;
-use crate::io::memory::hot_tier::{HostHotTier, HotTierSettings};
+use crate::io::memory::hot_tier::{HotTierSettings, MappedHotTier};
 use crate::io::memory::mapping::MappedMemory;
 use crate::io::memory::shared_page::MappedWords;
 use crate::journal::HotTier;
@@ -28,7 +28,7 @@ const UNCOMMITTED: ReadOptions = ReadOptions { uncommitted: true, tiers: Tiers::
 /// A node's files, written by its own code.
 struct Node {
     data: TestDirectory,
-    tier: HostHotTier,
+    tier: MappedHotTier,
     words: MappedWords,
     log: HotLog<MappedMemory>,
     sealed: u64,
@@ -37,7 +37,7 @@ struct Node {
 impl Node {
     fn start(name: &str) -> Self {
         let data = TestDirectory::new(name);
-        let (tier, _) = HostHotTier::open(&HotTierSettings {
+        let (tier, _) = MappedHotTier::open(&HotTierSettings {
             data_directory: data.path().into(),
             directory: Some(data.path().join("tier")),
             segment_bytes: SEGMENT,
@@ -136,14 +136,14 @@ impl Node {
     }
 }
 
-fn sequences(reader: &mut LogReader) -> (Vec<u64>, Option<Trouble>) {
+fn sequences(reader: &mut LogReader) -> (Vec<u64>, Option<ReadFailure>) {
     let mut seen = Vec::new();
     loop {
         match reader.next_frame() {
             Ok(Some(found)) if found.header.kind() == Some(Kind::Padding) => {}
             Ok(Some(found)) => seen.push(found.header.sequence().0),
             Ok(None) => return (seen, None),
-            Err(trouble) => return (seen, Some(trouble)),
+            Err(failure) => return (seen, Some(failure)),
         }
     }
 }
@@ -158,10 +158,10 @@ fn a_live_log_is_read_up_to_its_commit_position_and_beyond_only_when_asked() {
     node.share(commit);
     let mut reader = node.reader(ReadOptions::default());
     assert_eq!((reader.group(), reader.limit()), (GROUP, commit));
-    let (seen, trouble) = sequences(&mut reader);
-    assert!(seen.iter().copied().eq(1..=5) && trouble.is_none());
-    let (all, trouble) = sequences(&mut node.reader(UNCOMMITTED));
-    assert!(all.iter().copied().eq(1..=10) && trouble.is_none());
+    let (seen, failure) = sequences(&mut reader);
+    assert!(seen.iter().copied().eq(1..=5) && failure.is_none());
+    let (all, failure) = sequences(&mut node.reader(UNCOMMITTED));
+    assert!(all.iter().copied().eq(1..=10) && failure.is_none());
     node.share(node.log.tail().position);
     assert!(sequences(&mut reader).0.iter().copied().eq(6..=10));
     // A commit position that this node has no bytes for yet.
@@ -189,8 +189,8 @@ fn following_goes_through_new_and_retired_segments_and_a_restart() {
         if seen.len() % 7 == 0 {
             reader.refresh().unwrap();
         }
-        let (more, trouble) = sequences(&mut reader);
-        assert!(trouble.is_none(), "{trouble:?}");
+        let (more, failure) = sequences(&mut reader);
+        assert!(failure.is_none(), "{failure:?}");
         seen.extend(more);
     }
     assert!(seen.iter().copied().eq(1..=1001));
@@ -263,8 +263,8 @@ fn a_hot_file_that_is_used_again_under_a_reader_is_read_on_in_the_durable_one() 
         node.add_segment();
         assert_eq!(inode(&node, Position(2 * SEGMENT)), first);
         (0..if entered { 9 } else { 0 }).for_each(|_| node.command(900));
-        let (seen, trouble) = sequences(&mut reader);
-        assert!(seen.into_iter().eq(2..=tail.sequence.0) && trouble.is_none(), "{trouble:?}");
+        let (seen, failure) = sequences(&mut reader);
+        assert!(seen.into_iter().eq(2..=tail.sequence.0) && failure.is_none(), "{failure:?}");
     }
 }
 
@@ -290,8 +290,8 @@ fn a_copy_is_read_up_to_the_commit_position_in_its_seals() {
     assert_eq!(reader.commit(), Some(Commit(commit)));
     assert!(sequences(&mut reader).0.iter().copied().eq(1..=150));
     let mut reader = LogReader::open(copy.path(), UNCOMMITTED).unwrap();
-    let (all, trouble) = sequences(&mut reader);
-    assert!(all.iter().copied().eq(1..=201) && trouble.unwrap().position == tail);
+    let (all, failure) = sequences(&mut reader);
+    assert!(all.iter().copied().eq(1..=201) && failure.unwrap().position == tail);
     assert_eq!(reader.before(), node.log.tail());
 
     let second = copy.path().join(segment_name(Position(SEGMENT)));
@@ -303,8 +303,8 @@ fn a_copy_is_read_up_to_the_commit_position_in_its_seals() {
     fs::rename(second, &renamed).unwrap();
     LogReader::open(&renamed, ReadOptions::default()).unwrap();
     let mut gap = LogReader::open(copy.path(), ReadOptions::default()).unwrap();
-    let trouble = sequences(&mut gap).1.unwrap();
-    assert_eq!(trouble.position, Position(SEGMENT));
+    let failure = sequences(&mut gap).1.unwrap();
+    assert_eq!(failure.position, Position(SEGMENT));
 }
 
 #[test]
@@ -351,8 +351,8 @@ fn the_durable_tier_is_read_up_to_what_is_certain_when_the_power_has_failed() {
     let durable = ReadOptions { tiers: Tiers::Durable, ..ReadOptions::default() };
     let mut reader = node.reader(durable);
     assert!(reader.shared().is_none());
-    let (all, trouble) = sequences(&mut reader);
-    assert!(trouble.is_none() && all.iter().copied().eq(1..=21), "{trouble:?}");
+    let (all, failure) = sequences(&mut reader);
+    assert!(failure.is_none() && all.iter().copied().eq(1..=21), "{failure:?}");
 }
 
 #[test]
@@ -424,11 +424,11 @@ fn damage_is_told_with_its_position_and_rule() {
     node.share(tail);
     node.words.words().durable.store(tail.0, Ordering::Release);
     let durable = ReadOptions { tiers: Tiers::Durable, uncommitted: true };
-    let (seen, trouble) = sequences(&mut node.reader(durable));
-    let trouble = trouble.unwrap();
+    let (seen, failure) = sequences(&mut node.reader(durable));
+    let failure = failure.unwrap();
     assert!(seen.iter().copied().eq(1..=8));
-    assert_eq!(trouble.position, at);
-    assert!(matches!(trouble.cause, Cause::Frame(FrameError::Chain { .. })));
+    assert_eq!(failure.position, at);
+    assert!(matches!(failure.cause, Cause::Frame(FrameError::Chain { .. })));
 }
 
 /// The core appends, commits some of it, cuts the rest away and writes other bytes there; a reader in the meantime sees

@@ -26,6 +26,9 @@ use crate::journal::{HotTier, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::Position;
 
+#[doc(hidden)]
+pub use self::MappedHotTier as HostHotTier;
+
 /// Name of the file in the data directory that says where the hot tier is.
 pub const HOT_PATH_FILE: &str = "hot.path";
 /// Name of the file in the tier that holds its identity and its lock.
@@ -134,7 +137,7 @@ pub enum HotTierError {
 /// The default [`HotTier`]: memory-mapped files, normally under `/dev/shm`. It is locked against
 /// other nodes until it is dropped.
 #[derive(Debug)]
-pub struct HostHotTier {
+pub struct MappedHotTier {
     directory: PathBuf,
     data_directory: PathBuf,
     owner: Owner,
@@ -151,7 +154,7 @@ pub struct HostHotTier {
     _claim: Option<Held>,
 }
 
-impl HostHotTier {
+impl MappedHotTier {
     /// Opens or creates the hot tier of a data directory, and records its path in [`HOT_PATH_FILE`].
     /// A warning says that the tier is on a disk instead of in memory.
     ///
@@ -212,7 +215,7 @@ impl HostHotTier {
     }
 }
 
-impl HotTier for HostHotTier {
+impl HotTier for MappedHotTier {
     type Memory = MappedMemory;
     type View = MappedView;
 
@@ -403,7 +406,7 @@ mod tests {
     fn segments_are_made_populated_mapped_listed_and_removed() {
         let data = TestDirectory::new("tier");
         let place = data.path().join("chosen");
-        let (mut tier, warning) = HostHotTier::open(&settings(&data, Some(&place))).unwrap();
+        let (mut tier, warning) = MappedHotTier::open(&settings(&data, Some(&place))).unwrap();
         assert_eq!((warning, tier.directory()), (None, place.as_path()));
         assert!(tier.is_new());
         let base = Position(3 * SEGMENT);
@@ -437,17 +440,17 @@ mod tests {
         let data = TestDirectory::new("identity");
         let place = data.path().join("chosen");
         let settings = settings(&data, Some(&place));
-        let (tier, _) = HostHotTier::open(&settings).unwrap();
+        let (tier, _) = MappedHotTier::open(&settings).unwrap();
         let id = tier.id();
-        assert!(matches!(HostHotTier::open(&settings), Err(HotTierError::InUse { .. })));
+        assert!(matches!(MappedHotTier::open(&settings), Err(HotTierError::InUse { .. })));
         drop(tier);
-        let (tier, _) = HostHotTier::open(&settings).unwrap();
+        let (tier, _) = MappedHotTier::open(&settings).unwrap();
         assert_eq!((tier.id(), tier.is_new()), (id, false));
         drop(tier);
         fs::write(place.join(HOT_ID_FILE), "rubbish").unwrap();
-        assert!(matches!(HostHotTier::open(&settings), Err(HotTierError::Identity { .. })));
+        assert!(matches!(MappedHotTier::open(&settings), Err(HotTierError::Identity { .. })));
         fs::remove_file(place.join(HOT_ID_FILE)).unwrap();
-        let (tier, _) = HostHotTier::open(&settings).unwrap();
+        let (tier, _) = MappedHotTier::open(&settings).unwrap();
         assert!(tier.id() != id && tier.is_new());
     }
 
@@ -456,12 +459,12 @@ mod tests {
         let data = TestDirectory::new("small");
         let mut large = settings(&data, Some(&data.path().join("chosen")));
         large.segments_min = 1 << 40;
-        let (tier, warning) = HostHotTier::open(&large).unwrap();
+        let (tier, warning) = MappedHotTier::open(&large).unwrap();
         assert_eq!(tier.directory(), data.path().join("hot"));
         assert!(matches!(warning, Some(HotTierWarning::Small { .. })));
         assert!(!data.path().join("chosen").exists());
         let missing = settings(&data, Some(Path::new("/nonexistent/quorate/hot")));
-        assert!(matches!(HostHotTier::open(&missing), Err(HotTierError::Host { .. })));
+        assert!(matches!(MappedHotTier::open(&missing), Err(HotTierError::Host { .. })));
         let nowhere = memory_directory("/nonexistent", data.path());
         assert!(prepare(&nowhere, data.path()).is_err());
     }
@@ -471,20 +474,20 @@ mod tests {
         let data = TestDirectory::new("kept");
         let chosen = settings(&data, Some(&data.path().join("chosen")));
         let large = HotTierSettings { segments_min: 1 << 40, ..chosen.clone() };
-        let (mut tier, _) = HostHotTier::open(&large).unwrap();
+        let (mut tier, _) = MappedHotTier::open(&large).unwrap();
         tier.create(Position(0)).unwrap();
         let id = tier.id();
         drop(tier);
-        let (mut tier, warning) = HostHotTier::open(&chosen).unwrap();
+        let (mut tier, warning) = MappedHotTier::open(&chosen).unwrap();
         assert_eq!(tier.id(), id);
         assert!(matches!(warning, Some(HotTierWarning::Kept { .. })));
         tier.remove(Position(0)).unwrap();
         drop(tier);
-        let (mut tier, warning) = HostHotTier::open(&chosen).unwrap();
+        let (mut tier, warning) = MappedHotTier::open(&chosen).unwrap();
         assert_eq!((tier.directory(), warning), (data.path().join("chosen").as_path(), None));
         tier.create(Position(0)).unwrap();
         drop(tier);
-        let (tier, warning) = HostHotTier::open(&large).unwrap();
+        let (tier, warning) = MappedHotTier::open(&large).unwrap();
         assert_eq!((tier.directory(), warning), (data.path().join("chosen").as_path(), None));
     }
 
@@ -494,15 +497,15 @@ mod tests {
         let above = data.path().join("above");
         fs::create_dir(&above).unwrap();
         let settings = settings(&data, Some(&above.join("chosen")));
-        let (mut tier, _) = HostHotTier::open(&settings).unwrap();
+        let (mut tier, _) = MappedHotTier::open(&settings).unwrap();
         assert!(!tier.recreate_if_removed());
         fs::remove_dir_all(&above).unwrap();
         assert!(tier.recreate_if_removed() && !tier.recreate_if_removed());
         tier.create(Position(0)).unwrap();
-        assert!(matches!(HostHotTier::open(&settings), Err(HotTierError::InUse { .. })));
+        assert!(matches!(MappedHotTier::open(&settings), Err(HotTierError::InUse { .. })));
         let id = tier.id();
         drop(tier);
-        assert_eq!(HostHotTier::open(&settings).unwrap().0.id(), id);
+        assert_eq!(MappedHotTier::open(&settings).unwrap().0.id(), id);
     }
 
     #[test]
@@ -510,7 +513,7 @@ mod tests {
         let data = TestDirectory::new("link");
         let place = data.path().join("chosen");
         std::os::unix::fs::symlink(data.path(), &place).unwrap();
-        let opened = HostHotTier::open(&settings(&data, Some(&place)));
+        let opened = MappedHotTier::open(&settings(&data, Some(&place)));
         assert!(matches!(opened, Err(HotTierError::Foreign { .. })));
     }
 
@@ -521,7 +524,7 @@ mod tests {
             return;
         }
         let data = TestDirectory::new("default");
-        let (tier, warning) = HostHotTier::open(&settings(&data, None)).unwrap();
+        let (tier, warning) = MappedHotTier::open(&settings(&data, None)).unwrap();
         let directory = tier.directory().to_path_buf();
         assert_eq!(directory, memory_directory(MEMORY_DIRECTORY, data.path()));
         fs::remove_dir_all(&directory).unwrap();
@@ -543,7 +546,7 @@ mod tests {
         }
         let _mounted = Mounted(&place);
         let settings = HotTierSettings { segments_min: 1, ..settings(&data, Some(&place)) };
-        let (mut tier, warning) = HostHotTier::open(&settings).unwrap();
+        let (mut tier, warning) = MappedHotTier::open(&settings).unwrap();
         assert_eq!(warning, None);
         tier.create(Position(0)).unwrap();
         tier.populate(Position(0), 0, SEGMENT + 4096).unwrap();

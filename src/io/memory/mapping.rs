@@ -124,7 +124,7 @@ struct Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // There the keeper and sync drop it, who share the one mapping that a running node has of a file.
+        // There the allocator and sync drop it, who share the one mapping that a running node has of a file.
         if !background::is_entered() || !self.file.metadata().is_ok_and(|file| file.nlink() == 0) {
             return;
         }

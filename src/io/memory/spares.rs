@@ -104,24 +104,24 @@ mod tests {
 
     use super::*;
     use crate::io::disk::test_directory::TestDirectory;
-    use crate::io::memory::hot_tier::{HostHotTier, HotTierSettings};
+    use crate::io::memory::hot_tier::{HotTierSettings, MappedHotTier};
     use crate::journal::{HotTier, SegmentMemory, SegmentView, segment_name};
 
     const SEGMENT: u64 = 64 * 1024;
     const FILE: usize = SEGMENT as usize + 4096;
 
-    fn open(data: &TestDirectory) -> HostHotTier {
+    fn open(data: &TestDirectory) -> MappedHotTier {
         let settings = HotTierSettings {
             data_directory: data.path().into(),
             directory: Some(data.path().join("tier")),
             segment_bytes: SEGMENT,
             segments_min: 1,
         };
-        HostHotTier::open(&settings).unwrap().0
+        MappedHotTier::open(&settings).unwrap().0
     }
 
     /// Makes a segment, which must be zero as soon as it has its name, and fills it. Returns a view, and the file kept open.
-    fn used(tier: &mut HostHotTier, number: u64) -> (MappedView, fs::File) {
+    fn used(tier: &mut MappedHotTier, number: u64) -> (MappedView, fs::File) {
         let base = Position(number * SEGMENT);
         let path = tier.directory().join(segment_name(base));
         tier.create(base).unwrap();

@@ -13,7 +13,7 @@ use zerocopy::{Immutable, IntoBytes};
 use super::cipher::{Cipher, OVERHEAD_BYTES};
 use super::udp::NetworkCounters;
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::auth::keys::KeyKind;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 
@@ -105,7 +105,7 @@ impl Batcher {
     /// Takes the next train from `unsent`. The guard numbers its headers and computes its MACs.
     pub(super) fn next_train<'a>(
         &mut self,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         header: &DatagramHeader,
         unsent: &mut Unsent<'a>,
     ) -> Train<'a> {
@@ -123,7 +123,7 @@ impl Batcher {
     #[inline(never)]
     pub(super) fn next_encrypted_train<'a>(
         &mut self,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         cipher: &mut Cipher,
         header: &DatagramHeader,
         unsent: &mut Unsent<'a>,
@@ -140,7 +140,7 @@ impl Batcher {
     #[inline(always)]
     fn number_train<'a>(
         &mut self,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         header: &DatagramHeader,
         unsent: &mut Unsent<'a>,
         tag_bytes: usize,
@@ -323,7 +323,7 @@ mod tests {
             let length = length.min(each * 300);
             let bytes: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let prefix = vec![9; prefix];
-            let (mut batcher, mut guard) = (Batcher::new(header(), offload), Guard::default());
+            let (mut batcher, mut guard) = (Batcher::new(header(), offload), Authenticator::default());
             let mut unsent = Unsent { prefix: &prefix, each, bytes: &bytes, offset: 0 };
             let (mut position, mut counter) = (1_000, 0);
             loop {

@@ -17,7 +17,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use super::error::{NetworkError, SocketOwner};
 use super::interface::{Interface, InterfaceChoice};
 use super::{interface, socket_option};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::types::NodeId;
 
 /// Multicast settings of a node.
@@ -156,7 +156,7 @@ pub fn probe(
     let any_port = SocketAddr::new(bind.ip(), 0);
     super::udp::bind(&sender, &any_port.into(), any_port, owner)?;
     prepare_sender(&sender, settings, &interface)?;
-    let start = HostClock.now();
+    let start = SystemClock.now();
     let token = format!("quorate probe {} {start}", std::process::id());
     if sender.send_to(token.as_bytes(), &target(settings.group, &interface)).is_err() {
         return Ok(false);
@@ -164,7 +164,7 @@ pub fn probe(
     receiver.set_nonblocking(false).map_err(failed)?;
     receiver.set_read_timeout(Some(Duration::from_millis(1))).map_err(failed)?;
     let mut buffer = [0; 64];
-    while u128::from(HostClock.now().since(start)) < timeout.as_nanos() {
+    while u128::from(SystemClock.now().since(start)) < timeout.as_nanos() {
         // What others send to the group meanwhile is not the token.
         if (&receiver).read(&mut buffer).is_ok_and(|n| buffer[..n] == *token.as_bytes()) {
             return Ok(true);

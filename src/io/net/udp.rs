@@ -24,11 +24,11 @@ use super::receive_ring::{Ring, UDP_GRO};
 use super::send_sockets::SendSockets;
 pub use super::settings::{Gso, Transport, UdpSettings};
 use super::{port, socket_option};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::cpu::Refused;
 use crate::io::shm::Inbox;
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX};
-use crate::stream::auth::authenticator::{Guard, KeyRefusals};
+use crate::stream::auth::authenticator::{Authenticator, KeyRefusals};
 use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
 };
@@ -83,11 +83,11 @@ impl NetworkCounters {
 pub struct UdpNetwork {
     sockets: Sockets,
     faults: Option<Box<FaultLayer>>,
-    guard: Guard,
+    guard: Authenticator,
     /// Which datagrams of the last batch the guard let in, and where header and body lie in each; none as long as nobody has
     /// set a guard.
     admitted: Option<Vec<(u32, u16, u16)>>,
-    clock: HostClock,
+    clock: SystemClock,
     refused: Vec<Refused>,
     bad_key_reply_at: Nanos,
     /// Its datagrams follow the `admitted` ones in a batch.
@@ -139,9 +139,9 @@ impl UdpNetwork {
         Ok(Self {
             sockets,
             faults,
-            guard: Guard::default(),
+            guard: Authenticator::default(),
             admitted: None,
-            clock: HostClock,
+            clock: SystemClock,
             refused,
             bad_key_reply_at: Nanos(0),
             shared_memory: SharedMemory::Off,
@@ -197,7 +197,7 @@ impl UdpNetwork {
     }
 
     /// From now on this guard signs what goes out, and judges what comes in. Datagrams are encrypted if its keys say so.
-    pub fn set_guard(&mut self, guard: Guard) {
+    pub fn set_guard(&mut self, guard: Authenticator) {
         let held = self.faults.as_ref().map_or(0, |faults| faults.batch_max());
         self.admitted = Some(Vec::with_capacity(self.sockets.batch_max() + held));
         self.sockets.protection = Protection::new(&guard, self.sockets.node);
@@ -481,7 +481,7 @@ impl Sockets {
     /// Sends `bytes`, with `each` of them and the prefix in a datagram.
     fn send(
         &mut self,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         to: Recipients<'_>,
         header: &DatagramHeader,
         prefix: &[u8],

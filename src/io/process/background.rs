@@ -16,18 +16,18 @@ use core::time::Duration;
 use std::thread;
 
 use super::cpu::{self, Refused};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::types::{Nanos, Position};
 
 /// Rule 1: the length of a burst, ns, and the most bytes in one read or write.
-const STINT_NS: u64 = 10 * Nanos::MICROSECOND;
+const TIME_SLICE_NS: u64 = 10 * Nanos::MICROSECOND;
 pub(in crate::io) const PIECE_BYTES: usize = 16 * 1024;
 /// Rule 2: two yields in a row that take longer than this have met a CPU-bound thread, ns. A guest has the lowest priority, so
 /// its yields take longer next to any thread.
 const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
 const BUSY_FOR_GUEST_NS: u64 = Nanos::MILLISECOND;
 /// Rule 2: the longest burst, ns.
-const STINT_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
+const TIME_SLICE_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
 /// Rule 3: a yield that takes longer than this has let another thread run, ns.
 const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
 /// Rule 3: the sleep after two bursts of work, ns. With shorter sleeps the kernel counts the guest as load, and moves the
@@ -77,7 +77,7 @@ impl Company {
 
 /// A thread's time on the CPU between two yields.
 #[derive(Clone, Copy)]
-struct Stint {
+struct TimeSlice {
     until: Nanos,
     is_long: bool,
     /// How long the yield before it took, ns.
@@ -86,9 +86,9 @@ struct Stint {
     company: Option<Company>,
 }
 
-impl Stint {
+impl TimeSlice {
     fn first(now: Nanos) -> Self {
-        Self { until: now.plus(STINT_NS), is_long: false, away_ns: 0, company: None }
+        Self { until: now.plus(TIME_SLICE_NS), is_long: false, away_ns: 0, company: None }
     }
 
     fn next(self, left: Nanos, back: Nanos) -> Self {
@@ -96,16 +96,16 @@ impl Stint {
         let busy_ns = if self.company.is_some() { BUSY_FOR_GUEST_NS } else { BUSY_NS };
         // The scheduler answers a long burst with a long wait next to any thread, so only a short burst is evidence.
         let twice_ns = if self.is_long { 0 } else { away_ns.min(self.away_ns) };
-        let ns = twice_ns.saturating_sub(busy_ns).clamp(STINT_NS, STINT_NS_MAX);
+        let ns = twice_ns.saturating_sub(busy_ns).clamp(TIME_SLICE_NS, TIME_SLICE_NS_MAX);
         let has_met_polling = (ALONE_NS..busy_ns).contains(&away_ns);
         let company = self.company.map(|company| company.after_yield(has_met_polling));
-        Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, company }
+        Self { until: back.plus(ns), is_long: ns > TIME_SLICE_NS, away_ns, company }
     }
 }
 
 thread_local! {
     /// `None`: this thread does not yield.
-    static STINT: Cell<Option<Stint>> = const { Cell::new(None) };
+    static TIME_SLICE: Cell<Option<TimeSlice>> = const { Cell::new(None) };
 }
 
 /// The number of [`Unthrottled`] values in this process.
@@ -141,7 +141,7 @@ pub fn stand_back(work: Work) -> Result<(), Refused> {
         return Ok(());
     }
     let company = (work == Work::Guest).then(Company::default);
-    STINT.set(Some(Stint { company, ..Stint::first(HostClock.now()) }));
+    TIME_SLICE.set(Some(TimeSlice { company, ..TimeSlice::first(SystemClock.now()) }));
     match work {
         Work::Paced => cpu::schedule_batch(),
         Work::Guest => cpu::stand_back(),
@@ -156,38 +156,41 @@ pub fn enter() {
 /// Starts or stops yielding, for a thread that other threads sometimes wait for.
 pub fn enter_if(nobody_waits: bool) {
     let yields = nobody_waits && !Unthrottled::exists();
-    STINT.set(yields.then(|| STINT.get().unwrap_or_else(|| Stint::first(HostClock.now()))));
+    TIME_SLICE.set(
+        yields.then(|| TIME_SLICE.get().unwrap_or_else(|| TimeSlice::first(SystemClock.now()))),
+    );
 }
 
 /// Begins a new burst after a sleep of any length.
 #[doc(hidden)]
 pub fn has_waited(_ns: u64) {
-    let restart = |stint| Stint { until: HostClock.now().plus(STINT_NS), is_long: false, ..stint };
-    STINT.set(STINT.get().map(restart));
+    let restart =
+        |slice| TimeSlice { until: SystemClock.now().plus(TIME_SLICE_NS), is_long: false, ..slice };
+    TIME_SLICE.set(TIME_SLICE.get().map(restart));
 }
 
 /// Whether the calling thread yields.
 #[must_use]
 pub fn is_entered() -> bool {
-    STINT.get().is_some()
+    TIME_SLICE.get().is_some()
 }
 
 /// Yields the CPU if the calling thread is in the background and its burst is over.
 pub fn give_way() {
-    let Some(mut stint) = STINT.get() else { return };
-    let left = HostClock.now();
-    if left < stint.until {
+    let Some(mut slice) = TIME_SLICE.get() else { return };
+    let left = SystemClock.now();
+    if left < slice.until {
         return;
     }
-    if stint.company.is_none_or(|company| company.rests_left == 0) {
+    if slice.company.is_none_or(|company| company.rests_left == 0) {
         thread::yield_now();
-        stint = stint.next(left, HostClock.now());
+        slice = slice.next(left, SystemClock.now());
     }
-    if let company @ Some(_) = stint.company.and_then(Company::after_rest) {
+    if let company @ Some(_) = slice.company.and_then(Company::after_rest) {
         thread::sleep(Duration::from_nanos(GUEST_REST_NS));
-        stint = Stint { until: HostClock.now().plus(2 * STINT_NS), company, ..stint };
+        slice = TimeSlice { until: SystemClock.now().plus(2 * TIME_SLICE_NS), company, ..slice };
     }
-    STINT.set(Some(stint));
+    TIME_SLICE.set(Some(slice));
 }
 
 /// Calls [`give_way`] during a walk over a log. Reading the clock for each entry would cost more than a short entry does.
@@ -231,10 +234,11 @@ mod tests {
 
     #[test]
     fn only_a_guest_rests_and_only_next_to_polling_threads() {
-        let after =
-            |company, away| Stint { company, ..Stint::first(Nanos(0)) }.next(Nanos(0), Nanos(away));
+        let after = |company, away| {
+            TimeSlice { company, ..TimeSlice::first(Nanos(0)) }.next(Nanos(0), Nanos(away))
+        };
         let guest = |away| after(Some(Company::default()), away);
-        let rests = |stint: Stint| stint.company.map_or(0, |company| company.rests_left);
+        let rests = |slice: TimeSlice| slice.company.map_or(0, |company| company.rests_left);
         assert_eq!([guest(10_000), guest(400_000)].map(rests), [1; 2]);
         assert_eq!([after(None, 10_000), guest(500), guest(3_000_000)].map(rests), [0; 3]);
         let twice = |away| guest(away).next(Nanos(0), Nanos(away)).is_long;
@@ -263,25 +267,25 @@ mod tests {
 
     #[test]
     fn one_hiccup_makes_no_long_stint_and_a_busy_neighbour_does() {
-        let mut stint = Stint::first(Nanos(0));
+        let mut slice = TimeSlice::first(Nanos(0));
         let lengths =
             [5_000, 3_000_000, 5_000, 2_000_000, 3_000_000, 50_000_000, 50_000_000].map(|away| {
-                let back = stint.until.plus(away);
-                stint = stint.next(stint.until, back);
-                stint.until.since(back)
+                let back = slice.until.plus(away);
+                slice = slice.next(slice.until, back);
+                slice.until.since(back)
             });
-        assert_eq!(lengths[..4], [STINT_NS; 4]);
-        assert_eq!(lengths[4..], [1_800_000, STINT_NS, STINT_NS_MAX]);
+        assert_eq!(lengths[..4], [TIME_SLICE_NS; 4]);
+        assert_eq!(lengths[4..], [1_800_000, TIME_SLICE_NS, TIME_SLICE_NS_MAX]);
     }
 
     #[test]
     fn being_kept_away_for_a_long_stint_does_not_make_the_next_one_long() {
-        let (mut stint, mut length) = (Stint::first(Nanos(0)), STINT_NS);
+        let (mut slice, mut length) = (TimeSlice::first(Nanos(0)), TIME_SLICE_NS);
         for turn in 0..10 {
-            let back = stint.until.plus(if turn < 2 { 700_000 } else { 4 * length });
-            stint = stint.next(stint.until, back);
-            length = stint.until.since(back);
-            assert_eq!(length > STINT_NS, turn == 1, "turn {turn}: {length} ns");
+            let back = slice.until.plus(if turn < 2 { 700_000 } else { 4 * length });
+            slice = slice.next(slice.until, back);
+            length = slice.until.since(back);
+            assert_eq!(length > TIME_SLICE_NS, turn == 1, "turn {turn}: {length} ns");
         }
     }
 }

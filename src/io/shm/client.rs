@@ -12,8 +12,8 @@ use socket2::Socket;
 use super::handshake::{self, CALLERS_MAX, Offer};
 use super::inbox::Inbox;
 use super::rings::{RING_BYTES, Rings};
-use crate::io::clock::HostClock;
-use crate::stream::auth::authenticator::Guard;
+use crate::io::clock::SystemClock;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_LANE};
 use crate::types::Nanos;
 
@@ -106,7 +106,7 @@ impl ClientSide {
     }
 
     fn offer(&mut self) -> Option<Offer> {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         let wait_ns = RETRY_NS << self.failed_offers.min(RETRY_DOUBLINGS_MAX);
         if self.offered_at.is_some_and(|at| now.since(at) < wait_ns) {
             return None;
@@ -125,7 +125,7 @@ impl ClientSide {
         if matches!(self.state, State::Udp) {
             return false;
         }
-        let now = HostClock.now();
+        let now = SystemClock.now();
         let due = now >= self.check_at;
         if due {
             self.check_at = now.plus(CHECK_NS);
@@ -141,7 +141,7 @@ impl ClientSide {
     }
 
     /// Refills the inbox. `socket_busy` says whether this poll has received anything by UDP.
-    pub(in crate::io) fn poll(&mut self, guard: &mut Guard, socket_busy: bool) {
+    pub(in crate::io) fn poll(&mut self, guard: &mut Authenticator, socket_busy: bool) {
         self.inbox.clear();
         let (State::Attached { rings, .. }, Some((node, _))) = (&mut self.state, self.node) else {
             return;

@@ -24,7 +24,7 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use crate::io::random::random_u64;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Identifies an offer, and the version of the handshake and of the rings.
 const MAGIC: [u8; 6] = *b"Qring1";
@@ -57,7 +57,7 @@ impl Offer {
     /// Reads the offer in a datagram without its MAC, if it has one.
     pub(in crate::io) fn parse(datagram: &[u8]) -> Option<Self> {
         let (header, body) = DatagramHeader::ref_from_prefix(datagram).ok()?;
-        let offer = Self::read_from_bytes(body.get(size_of::<LaneHeader>()..)?).ok()?;
+        let offer = Self::read_from_bytes(body.get(size_of::<ChannelHeader>()..)?).ok()?;
         let is_heartbeat =
             (header.kind, header.flags) == (DatagramKind::Heartbeat as u8, FLAG_LANE);
         (is_heartbeat && offer.magic == MAGIC).then_some(offer)

@@ -7,7 +7,7 @@ use zerocopy::FromBytes;
 
 use super::rings::{Corrupt, RING_BYTES, Rings};
 use crate::limits::DATAGRAM_BYTES_MAX;
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_LANE};
 
 /// The most datagrams in one batch.
@@ -64,7 +64,7 @@ impl Inbox {
         &mut self,
         rings: &mut Rings,
         from: SocketAddr,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
     ) -> Result<(), Corrupt> {
         self.try_fill(rings, from, guard).inspect_err(|_| self.corrupt_rings += 1)
     }
@@ -73,7 +73,7 @@ impl Inbox {
         &mut self,
         rings: &mut Rings,
         from: SocketAddr,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
     ) -> Result<(), Corrupt> {
         while !self.is_full() {
             let buffer = &mut self.bytes[self.used..];

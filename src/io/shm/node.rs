@@ -9,7 +9,7 @@ use super::handshake::Offer;
 use super::inbox::Inbox;
 use super::rings::Rings;
 use crate::link::Wake;
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::datagram::{DatagramKind, parse};
 use crate::types::GroupId;
 
@@ -102,7 +102,7 @@ impl NodeSide {
 
     /// Refills the inbox.
     #[inline]
-    pub(in crate::io) fn poll(&mut self, guard: &mut Guard) {
+    pub(in crate::io) fn poll(&mut self, guard: &mut Authenticator) {
         self.inbox.clear();
         if !self.broker.notices.is_empty() {
             self.take_notices();
@@ -139,7 +139,7 @@ impl NodeSide {
         }
     }
 
-    fn scan(&mut self, guard: &mut Guard) {
+    fn scan(&mut self, guard: &mut Authenticator) {
         for slot in slots(self.active, self.first) {
             if self.inbox.is_full() {
                 self.first = slot as u32;

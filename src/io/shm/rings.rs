@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 
 use crate::io::net::udp::NetworkCounters;
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::datagram::DatagramHeader;
 
 /// Capacity of each ring: twice a channel's window.
@@ -135,7 +135,7 @@ impl Rings {
     /// Whatever UDP could send as one datagram stays whole, because an authenticated channel's MAC covers all of it.
     pub(in crate::io) fn send(
         &mut self,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         header: &DatagramHeader,
         prefix: &[u8],
         bytes: &[u8],

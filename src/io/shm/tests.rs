@@ -17,7 +17,7 @@ use crate::io::net::udp::{UdpNetwork, UdpSettings};
 use crate::io::wake::{Woke, parking};
 use crate::limits::DATAGRAM_BYTES_MAX;
 use crate::link::NoWake;
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 use crate::stream::transport::network::{Destination, Network};
@@ -27,10 +27,10 @@ const GROUP: GroupId = GroupId(7);
 const LANE: [u8; 16] = [1; 16];
 const KEY: u8 = 1;
 
-fn guard(secret: u8) -> Guard {
+fn guard(secret: u8) -> Authenticator {
     let mut keys = Keyring::default();
     keys.add(Key::new(KeyKind::Client, 1, [secret; SECRET_BYTES])).unwrap();
-    Guard::new(GROUP, Some(keys), 0, None)
+    Authenticator::new(GROUP, Some(keys), 0, None)
 }
 
 fn header(kind: DatagramKind, flags: u8) -> DatagramHeader {

@@ -158,7 +158,7 @@ fn segment<D: Disk>(
     match place {
         Ok(place) if place.before.position == limit => Ok((header, place.before)),
         Ok(place) => Err(format!("the log ends at {}, not at {limit}", place.before.position)),
-        Err(FollowError::Log(trouble)) => Err(trouble.to_string()),
+        Err(FollowError::Log(failure)) => Err(failure.to_string()),
         Err(FollowError::Each(error)) => Err(error.to_string()),
     }
 }

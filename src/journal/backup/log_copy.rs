@@ -18,7 +18,7 @@ use std::io;
 use crate::frame::{FrameError, Predecessor};
 use crate::journal::segment::file::{file_bytes, file_offset, write_header, write_seal};
 use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker, Trouble};
+use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker, ReadFailure};
 use crate::journal::segment::sync_marker::Seal;
 use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
@@ -34,7 +34,7 @@ const SPARE_BYTES: u64 = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub enum CopyError {
     /// The piece does not continue the chain. The copy resumes after its last valid frame.
-    Trouble(Trouble),
+    Trouble(ReadFailure),
     /// The page is not a valid segment header.
     Header,
     /// An I/O error.
@@ -47,11 +47,11 @@ impl From<io::Error> for CopyError {
     }
 }
 
-impl From<Trouble> for CopyError {
-    fn from(trouble: Trouble) -> Self {
-        match trouble.cause {
+impl From<ReadFailure> for CopyError {
+    fn from(failure: ReadFailure) -> Self {
+        match failure.cause {
             Cause::Host(error) => Self::Host(error),
-            _ => Self::Trouble(trouble),
+            _ => Self::Trouble(failure),
         }
     }
 }
@@ -59,7 +59,7 @@ impl From<Trouble> for CopyError {
 impl fmt::Display for CopyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Trouble(trouble) => trouble.fmt(f),
+            Self::Trouble(failure) => failure.fmt(f),
             Self::Header => f.write_str("the segment header is invalid"),
             Self::Host(error) => error.fmt(f),
         }
@@ -264,7 +264,7 @@ impl<F: DurableFile> Last<F> {
         if self.come == self.segment_end() && self.end.position < self.come {
             // Frames always fill a segment exactly, so a remainder is an error.
             let cause = Cause::Frame(FrameError::Unpublished);
-            return Err(Trouble { position: self.end.position, cause }.into());
+            return Err(ReadFailure { position: self.end.position, cause }.into());
         }
         Ok(())
     }

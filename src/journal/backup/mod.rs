@@ -41,7 +41,7 @@ pub(crate) use take::{Context, take_with};
 pub use take::{Taken, Taking, take};
 
 use super::segment::header::SegmentHeader;
-use super::segment::reader::{FileBytes, Found, FrameWalker, Trouble};
+use super::segment::reader::{FileBytes, Found, FrameWalker, ReadFailure};
 use super::segment::sync_marker::Seal;
 use super::state::{description, replay_hashes, service_name};
 use super::storage::DurableFile;
@@ -181,7 +181,7 @@ fn follow<F: DurableFile>(
 /// Why [`follow`] failed.
 #[derive(Debug)]
 enum FollowError {
-    Log(Trouble),
+    Log(ReadFailure),
     Each(io::Error),
 }
 

@@ -28,7 +28,7 @@ use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::journal::output::copy::{adopt, is_output_file};
 use crate::journal::segment::file::{file_bytes, file_offset, write_seal, write_zeroes};
 use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::files::Standing;
+use crate::journal::segment::files::Presence;
 use crate::journal::segment::header::SegmentHeader;
 use crate::journal::segment::reader::FrameWalker;
 use crate::journal::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_name};
@@ -288,8 +288,8 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         match followed {
             Ok(_) => {}
             Err(FollowError::Each(error)) => return Err(failed("writing", &name)(error)),
-            Err(FollowError::Log(trouble)) => {
-                return Err(BackupError::Damaged(vec![Flaw::new(&name, trouble)]));
+            Err(FollowError::Log(failure)) => {
+                return Err(BackupError::Damaged(vec![Flaw::new(&name, failure)]));
             }
         }
         out.flush(pace)
@@ -346,7 +346,7 @@ fn chain_at<'a, 'd, D: Disk>(
     position: Position,
 ) -> io::Result<Option<Chain>> {
     if is_inner(position) {
-        let Standing::Entry(end) = log.look_at_entry(group, position)? else { return Ok(None) };
+        let Presence::Entry(end) = log.look_at_entry(group, position)? else { return Ok(None) };
         return Ok(Some(end.chain));
     }
     if walker.is_none() {

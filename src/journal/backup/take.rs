@@ -407,7 +407,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         let place = match place {
             Ok(place) if last || place.before.position == base.plus(segment_bytes) => place,
             Ok(place) => return Err(flaw(format!("the log ends at {}", place.before.position))),
-            Err(FollowError::Log(trouble)) => return Err(flaw(trouble.to_string())),
+            Err(FollowError::Log(failure)) => return Err(flaw(failure.to_string())),
             Err(FollowError::Each(error)) => return Err(flaw(error.to_string())),
         };
         if place.before.position < limit.min(base.plus(segment_bytes)) {

@@ -63,7 +63,7 @@ impl fmt::Display for AddRefusal {
 
 /// Why the log was not truncated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum CutError {
+pub enum TruncationError {
     /// The position is below the part of the log in memory.
     #[error("cannot truncate below position {lowest}, the lowest in memory")]
     BelowHot {
@@ -185,17 +185,17 @@ impl<M: SegmentMemory> HotLog<M> {
     /// This is one step of the truncation protocol. Other threads must have stopped reading above `at`.
     ///
     /// # Errors
-    /// [`CutError`]; nothing has changed.
-    pub fn cut(&mut self, at: Predecessor) -> Result<(), CutError> {
+    /// [`TruncationError`]; nothing has changed.
+    pub fn cut(&mut self, at: Predecessor) -> Result<(), TruncationError> {
         if at.position > self.tail.position {
-            return Err(CutError::AboveTail { tail: self.tail.position });
+            return Err(TruncationError::AboveTail { tail: self.tail.position });
         }
         if at.position < self.hot_base() {
-            return Err(CutError::BelowHot { lowest: self.hot_base() });
+            return Err(TruncationError::BelowHot { lowest: self.hot_base() });
         }
         let own = self.predecessor_at(at.position);
         if own != Some(at) {
-            return Err(CutError::OtherLog { own });
+            return Err(TruncationError::OtherLog { own });
         }
         self.drop_claim();
         let old = core::mem::replace(&mut self.tail, at).position;

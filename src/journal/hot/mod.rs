@@ -32,7 +32,7 @@ use zerocopy::FromBytes;
 #[doc(hidden)]
 pub use append::Burst as Run;
 pub use append::{Appended, Burst, ClaimError};
-pub use change::{AddError, AddRefusal, CutError};
+pub use change::{AddError, AddRefusal, TruncationError};
 pub use read::{Chunk, Frames};
 pub use receive::{BadFrame, Refusal, Verification};
 
@@ -45,6 +45,9 @@ use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::mutants::Mutants;
 use crate::types::{CutEpoch, Generation, GroupId, Leadership, Position, Term, Verified};
+
+#[doc(hidden)]
+pub use self::TruncationError as CutError;
 
 /// The settings of a hot log.
 #[derive(Clone, Debug)]

@@ -282,11 +282,11 @@ fn truncation_needs_a_matching_frame_boundary() {
     command(&mut log, &[1; 100]);
     let tail = log.tail();
     let above = Predecessor { position: tail.position.plus(32), ..tail };
-    assert_eq!(log.cut(above), Err(CutError::AboveTail { tail: tail.position }));
+    assert_eq!(log.cut(above), Err(TruncationError::AboveTail { tail: tail.position }));
     let other = Predecessor { chain: Chain(5), ..tail };
-    assert_eq!(log.cut(other), Err(CutError::OtherLog { own: Some(tail) }));
+    assert_eq!(log.cut(other), Err(TruncationError::OtherLog { own: Some(tail) }));
     let inside = Predecessor { position: Position(96), ..tail };
-    assert_eq!(log.cut(inside), Err(CutError::OtherLog { own: None }));
+    assert_eq!(log.cut(inside), Err(TruncationError::OtherLog { own: None }));
     assert_eq!(log.tail(), tail);
     check(&log);
 }
@@ -313,7 +313,7 @@ fn a_segment_is_retired_only_when_durable_and_two_windows_stay() {
     assert_eq!(log.predecessor_at(Position(0)), None);
     assert_eq!(log.seek_sequence(Sequence(1)), None);
     let below = Predecessor { position: Position(64), ..Predecessor::default() };
-    assert_eq!(log.cut(below), Err(CutError::BelowHot { lowest: Position(SEGMENT) }));
+    assert_eq!(log.cut(below), Err(TruncationError::BelowHot { lowest: Position(SEGMENT) }));
 }
 
 #[test]

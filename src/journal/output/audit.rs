@@ -12,7 +12,7 @@ use crate::types::Nanos;
 pub(super) const AUDIT_NS: u64 = Nanos::SECOND;
 /// Indexed segments whose presence one step checks.
 const SEGMENTS_PER_STEP: usize = 64;
-/// The most that one step reads, which bounds the delay of the keeper's syncs.
+/// The most that one step reads, which bounds the delay of the maintainer's syncs.
 const STEP_BYTES_MAX: u64 = 32 * super::MIB as u64;
 
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ use crate::journal::Disk;
 use crate::limits::GENERATIONS_KEPT;
 use crate::types::{Generation, Position, Sequence, Timestamp};
 
-/// What the writer, the keeper and the readers share. The core uses only the queue.
+/// What the writer, the maintainer and the readers share. The core uses only the queue.
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) settings: OutputSettings,
@@ -85,7 +85,7 @@ pub(super) struct Segment {
     pub(super) time: Timestamp,
     /// Its index, until the index file exists. Only the newest segments have one.
     pub(super) spans: Option<Arc<Vec<Span>>>,
-    /// The index file is missing or corrupt, and the keeper must rebuild it.
+    /// The index file is missing or corrupt, and the maintainer must rebuild it.
     pub(super) reindex: bool,
     /// It is corrupt, so its messages count as a hole.
     pub(super) damaged: bool,

@@ -20,7 +20,7 @@ use crate::types::{Nanos, Timestamp};
 type Failure = (&'static str, io::Error);
 
 /// The state machine of the `outsync` thread.
-pub struct OutputKeeper<D> {
+pub struct OutputMaintainer<D> {
     disk: D,
     store: Arc<Store>,
     /// The newest segment whose name is durable.
@@ -33,7 +33,7 @@ pub struct OutputKeeper<D> {
     pub(super) recorded: u64,
 }
 
-impl<D: Disk> OutputKeeper<D> {
+impl<D: Disk> OutputMaintainer<D> {
     pub(super) fn new(disk: D, store: Arc<Store>) -> Self {
         Self {
             disk,
@@ -66,7 +66,7 @@ impl<D: Disk> OutputKeeper<D> {
         }
     }
 
-    /// When [`OutputKeeper::step`] has work even if nothing is written. `None` for an empty store.
+    /// When [`OutputMaintainer::step`] has work even if nothing is written. `None` for an empty store.
     #[must_use]
     pub fn deadline(&self, now: Nanos) -> Option<Nanos> {
         let catalog = self.store.lock();

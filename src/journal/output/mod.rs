@@ -1,7 +1,7 @@
 //! A node's store of output streams: segment files in `output/`, and the newest messages in memory.
 //!
 //! ```text
-//! core --queue--> catalog (memory) --writer--> segment files <--keeper: sync, index, purge
+//! core --queue--> catalog (memory) --writer--> segment files <--maintainer: sync, index, purge
 //!                     ^                             ^
 //!                     +---------- readers ----------+
 //! ```
@@ -52,7 +52,7 @@ use std::io;
 
 pub(crate) use self::fill::Fill;
 pub(crate) use self::holes::History;
-pub use self::maintenance::OutputKeeper;
+pub use self::maintenance::OutputMaintainer;
 pub use self::queue::{OutputFloor, Producer, QueueWakers};
 pub use self::reader::{Cursor, OutputReader, ReadError};
 pub use self::recovery::{OutputStore, Reopened};
@@ -62,6 +62,9 @@ use super::storage::parse_position;
 use crate::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};
 use crate::mutants::Mutants;
 use crate::types::{Chain, Generation, GroupId, Nanos, Position, Sequence, Timestamp};
+
+#[doc(hidden)]
+pub use self::OutputMaintainer as OutputKeeper;
 
 /// The folder of the output files in a data directory.
 pub const OUTPUT_FOLDER: &str = "output/";

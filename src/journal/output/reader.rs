@@ -479,7 +479,7 @@ impl OutputReader {
         Ok(self.index_record(segment, 1 + u64::from(stream))?.stream())
     }
 
-    /// Reads an index record. If it is corrupt or missing, the keeper rebuilds the file.
+    /// Reads an index record. If it is corrupt or missing, the maintainer rebuilds the file.
     fn index_record(&mut self, segment: u64, record: u64) -> io::Result<IndexFields> {
         let (mut bytes, offset) = ([0; INDEX_RECORD_BYTES], record * INDEX_RECORD_BYTES as u64);
         let fields = match self.read_file(segment, FileKind::Index, &mut bytes, offset) {

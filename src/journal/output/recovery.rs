@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, bounded};
 use super::catalog::{Catalog, Segment, Store};
 use super::format::{Span, decode_index};
 use super::holes::{History, total};
-use super::maintenance::{OutputKeeper, write_index};
+use super::maintenance::{OutputMaintainer, write_index};
 use super::purged::{parse_purged_name, record_purged};
 use super::queue::{OutputFloor, Producer, Queue, QueueWakers};
 use super::reader::OutputReader;
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::frame::lineage::Lineage;
 use crate::frame::output::StreamName;
-use crate::journal::segment::files::{LogFiles, Standing, first_segment};
+use crate::journal::segment::files::{LogFiles, Presence, first_segment};
 use crate::journal::{Disk, DurableFile};
 use crate::types::{Generation, GroupId, Nanos, Position, Timestamp};
 
@@ -38,7 +38,7 @@ pub struct OutputStore<D: Disk> {
     /// Runs on the `output` thread.
     pub writer: OutputWriter<D>,
     /// Runs on the `outsync` thread.
-    pub keeper: OutputKeeper<D>,
+    pub keeper: OutputMaintainer<D>,
     /// What the store reports.
     pub events: Receiver<OutputEvent>,
     disk: D,
@@ -74,10 +74,10 @@ impl<D: Disk> Confirmation<'_, D> {
             return Some(true);
         }
         let has = match self.log.look_at_entry(self.group, mark.position) {
-            Ok(Standing::Entry(found)) => found.chain == mark.chain,
-            Ok(Standing::Nothing) => false,
+            Ok(Presence::Entry(found)) => found.chain == mark.chain,
+            Ok(Presence::Nothing) => false,
             _ if mark.position <= self.log_start => self.lineage_has(mark)?,
-            Ok(Standing::Unknown) | Err(_) => return None,
+            Ok(Presence::Unknown) | Err(_) => return None,
         };
         self.contradicted |= !has;
         Some(has)
@@ -145,8 +145,8 @@ impl<D: Disk + Clone> OutputStore<D> {
         let producer = Producer::new(Arc::clone(&queue));
         let store = Arc::new(Store { settings, queue, catalog: Mutex::default(), events: sender });
         let writer = OutputWriter::new(disk.clone(), Arc::clone(&store));
-        let keeper = OutputKeeper::new(disk.clone(), Arc::clone(&store));
-        let mut opened = Self { writer, keeper, events, disk: disk.clone(), store };
+        let maintainer = OutputMaintainer::new(disk.clone(), Arc::clone(&store));
+        let mut opened = Self { writer, keeper: maintainer, events, disk: disk.clone(), store };
         let log = LogFiles::new(disk, segment_bytes);
         let (group, log_start) = (settings.group, first_segment(disk)?.unwrap_or_default());
         let confirmation =
@@ -258,7 +258,7 @@ impl<D: Disk + Clone> OutputStore<D> {
             return Ok(None);
         }
         file.sync()?;
-        // On a full disk the keeper tries again.
+        // On a full disk the maintainer tries again.
         let reindex = write_index(disk, number, &scan.spans, scan.mark().time).is_err();
         Ok(Some(Segment { reindex, ..Segment::scanned(number, &scan) }))
     }

@@ -14,7 +14,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::holes::History;
 use super::output_segment_name;
 use super::salvage::{Salvage, intact_block};
-use crate::journal::segment::files::{LogFiles, Standing};
+use crate::journal::segment::files::{LogFiles, Presence};
 use crate::journal::{Disk, DurableFile};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::types::{Chain, Position};
@@ -95,7 +95,7 @@ impl HistorySource {
         }
         let has = anchor.0 <= settled
             && matches!(log.look_at(self.history.0.settings.group, anchor.0),
-                Ok(Standing::Entry(found)) if found.chain == anchor.1);
+                Ok(Presence::Entry(found)) if found.chain == anchor.1);
         if has {
             self.confirmed.truncate(NODES_MAX);
             self.confirmed.insert(0, anchor);

@@ -15,7 +15,7 @@ use crate::types::{Nanos, Timestamp};
 
 /// A new segment starts after this many runs, which bounds the index in memory.
 pub(super) const SEGMENT_RUNS_MAX: usize = 128 * 1024;
-/// How often a writer that waits for the keeper checks again, ns.
+/// How often a writer that waits for the maintainer checks again, ns.
 const MAINTENANCE_POLL_NS: u64 = 2 * Nanos::MILLISECOND;
 /// With an age limit, a segment is closed after this fraction of the limit.
 const SEGMENTS_PER_AGE: u64 = 4;
@@ -79,7 +79,7 @@ impl<D: Disk> OutputWriter<D> {
     }
 
     /// Empties the queue and writes a block if one is due. Returns whether it changed the files,
-    /// which gives the keeper work. Ages count up to `time`.
+    /// which gives the maintainer work. Ages count up to `time`.
     pub fn step(&mut self, now: Nanos, time: Timestamp) -> bool {
         let (store, settings) = (Arc::clone(&self.store), self.store.settings);
         let mut catalog = store.lock_and_drain();
@@ -137,7 +137,7 @@ impl<D: Disk> OutputWriter<D> {
         true
     }
 
-    /// Writes everything that is queued, as far as the disk and the keeper allow.
+    /// Writes everything that is queued, as far as the disk and the maintainer allow.
     pub fn flush(&mut self, now: Nanos) {
         self.due = None;
         self.step(now, Timestamp(0));

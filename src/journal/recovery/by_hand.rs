@@ -53,7 +53,7 @@ pub struct Taken {
 
 /// Why a manual truncation failed.
 #[derive(Debug, thiserror::Error)]
-pub enum CutError {
+pub enum TruncationError {
     /// No valid entry ends at the requested position.
     #[error("no valid entry ends at position {position}")]
     NoEntry {
@@ -77,7 +77,7 @@ pub enum CutError {
     Recovery(#[source] RecoveryError),
 }
 
-impl From<RecoveryError> for CutError {
+impl From<RecoveryError> for TruncationError {
     fn from(error: RecoveryError) -> Self {
         Self::Recovery(error)
     }
@@ -120,7 +120,7 @@ pub fn bring_in_order<D: Disk, H: HotTier>(
 /// Dry run of a truncation: reports what truncating the log after `at` would remove.
 ///
 /// # Errors
-/// [`CutError`].
+/// [`TruncationError`].
 pub fn foresee_cut<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -128,7 +128,7 @@ pub fn foresee_cut<D: Disk, H: HotTier>(
     previous: Option<&NodeState>,
     boot: Boot,
     at: Predecessor,
-) -> Result<Taken, CutError> {
+) -> Result<Taken, TruncationError> {
     Ok(Plan::new(disk, hot, settings, previous, boot, at)?.taken)
 }
 
@@ -136,7 +136,7 @@ pub fn foresee_cut<D: Disk, H: HotTier>(
 /// recovers the log.
 ///
 /// # Errors
-/// [`CutError`]. After an I/O error the truncation may be recorded; the next start or attempt finishes it.
+/// [`TruncationError`]. After an I/O error the truncation may be recorded; the next start or attempt finishes it.
 pub fn cut_by_hand<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -144,7 +144,7 @@ pub fn cut_by_hand<D: Disk, H: HotTier>(
     store: &NodeStateStore<D::File>,
     boot: Boot,
     at: Predecessor,
-) -> Result<(Taken, InOrder), CutError> {
+) -> Result<(Taken, InOrder), TruncationError> {
     cut_and_report(disk, hot, settings, store, boot, at, |_| {})
 }
 
@@ -158,8 +158,8 @@ pub(crate) fn cut_and_report<D: Disk, H: HotTier>(
     boot: Boot,
     at: Predecessor,
     report: impl FnOnce(&Taken),
-) -> Result<(Taken, InOrder), CutError> {
-    let previous = store.state().ok_or(CutError::NoState)?;
+) -> Result<(Taken, InOrder), TruncationError> {
+    let previous = store.state().ok_or(TruncationError::NoState)?;
     let Plan { state, header, suffix, mut taken } =
         Plan::new(disk, hot, settings, Some(&previous), boot, at)?;
     let kept = quarantine(disk, &header, taken.end, |from, bytes| suffix.read(from, bytes));
@@ -188,7 +188,7 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
         previous: Option<&NodeState>,
         boot: Boot,
         at: Predecessor,
-    ) -> Result<Self, CutError> {
+    ) -> Result<Self, TruncationError> {
         let same_tier = super::is_same_tier(previous, hot, boot);
         let epoch = CutEpoch(scan::newest_epoch(disk, settings, previous)?.0 + 1);
         let input = StartInput {
@@ -205,7 +205,7 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
         // Scan with the new state before writing it, to check that recovery would accept it.
         let scan = scan::examine(disk, hot, settings, Some(&state), same_tier)?;
         if scan.stop.finding != Finding::CutRecorded {
-            return Err(CutError::NoEntry { position: at.position });
+            return Err(TruncationError::NoEntry { position: at.position });
         }
         if scan.decision == Decision::Damage {
             return Err(super::damaged(disk, settings, &scan).into());
@@ -237,7 +237,7 @@ fn has_snapshot<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
     scan: &Scan<M, V>,
-) -> Result<(), CutError> {
+) -> Result<(), TruncationError> {
     let (first, end) = (scan.log_start, scan.tail.position);
     if first == Position(0) {
         return Ok(());
@@ -245,7 +245,7 @@ fn has_snapshot<D: Disk, M, V>(
     let there = snapshots(disk).map_err(io_error("listing", "the snapshots"))?;
     let mut below = there.into_iter().filter(|&at| first <= at && at <= end);
     let good = below.any(|at| verify(disk, settings.group, at, &mut |_| Ok(())).is_ok());
-    if good { Ok(()) } else { Err(CutError::NoSnapshot { first }) }
+    if good { Ok(()) } else { Err(TruncationError::NoSnapshot { first }) }
 }
 
 /// Reads the bytes after a truncation point, from the files and the hot tier.

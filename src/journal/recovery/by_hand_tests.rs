@@ -11,7 +11,7 @@ fn boot(rig: &Rig) -> Boot {
     Boot { boot_id: BootId([rig.boot; 16]), first_incarnation: Incarnation(100) }
 }
 
-fn cut(rig: &mut Rig, at: Predecessor) -> Result<(Taken, InOrder), CutError> {
+fn cut(rig: &mut Rig, at: Predecessor) -> Result<(Taken, InOrder), TruncationError> {
     let store = NodeStateStore::open(&rig.disk, GROUP, NodeId(0)).map_err(RecoveryError::NodeState);
     let boot = boot(rig);
     cut_by_hand(&rig.disk, &mut rig.tier, &rig.settings, &store?, boot, at)
@@ -142,7 +142,10 @@ fn manual_truncation_needs_an_entry_boundary_and_a_remaining_snapshot() {
         Predecessor { position: tail.position.plus(SEGMENT), ..tail },
     ] {
         let refused = cut(&mut rig, wrong);
-        assert!(matches!(refused, Err(CutError::NoEntry { .. } | CutError::Recovery(_))));
+        assert!(matches!(
+            refused,
+            Err(TruncationError::NoEntry { .. } | TruncationError::Recovery(_))
+        ));
     }
     assert_eq!(rig.disk.changes(), changes);
     let snapshot = end_at(&rig, SEGMENT + 4000);
@@ -150,7 +153,7 @@ fn manual_truncation_needs_an_entry_boundary_and_a_remaining_snapshot() {
     rig.disk.remove(&name(0)).unwrap();
     let refused = cut(&mut rig, at);
     let first = Position(SEGMENT);
-    assert!(matches!(refused, Err(CutError::NoSnapshot { first: found }) if found == first));
+    assert!(matches!(refused, Err(TruncationError::NoSnapshot { first: found }) if found == first));
     let above = end_at(&rig, SEGMENT + 6000);
     assert!(cut(&mut rig, above).is_ok());
 }

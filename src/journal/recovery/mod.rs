@@ -66,12 +66,14 @@ use std::io;
 
 #[cfg(feature = "io")]
 pub(crate) use by_hand::cut_and_report;
-pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee, foresee_cut};
+pub use by_hand::{
+    InOrder, Taken, TruncationError, bring_in_order, cut_by_hand, foresee, foresee_cut,
+};
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) use members::{is_logged_voter, readable_members};
-pub use report::{CutReport, RecoveryReport};
+pub use report::{RecoveryReport, TruncationReport};
 pub(crate) use rollback::Rollback;
 #[cfg(any(test, feature = "io"))]
 pub(crate) use sole_voter::accept_loss;
@@ -97,6 +99,9 @@ use crate::mutants::{Mutant, Mutants};
 use crate::types::{
     Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Sequence,
 };
+
+#[doc(hidden)]
+pub use self::{TruncationError as CutError, TruncationReport as CutReport};
 
 /// The configuration that recovery needs.
 #[derive(Clone, Debug)]

@@ -34,7 +34,7 @@ pub struct RecoveryReport {
     /// Base positions of the segment files that were rewritten.
     pub rewritten: Vec<Position>,
     /// The truncated suffix, if any.
-    pub cut: Option<CutReport>,
+    pub cut: Option<TruncationReport>,
     /// The new names of segment files that did not adjoin the log and were moved to `quarantine/`.
     pub moved: Vec<String>,
     /// Recovery finished a truncation that had been recorded earlier.
@@ -53,7 +53,7 @@ pub struct RecoveryReport {
 
 /// The suffix that recovery truncated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CutReport {
+pub struct TruncationReport {
     /// The first truncated position.
     pub from: Position,
     /// The end of the truncated bytes.
@@ -137,7 +137,7 @@ impl fmt::Display for RecoveryReport {
     }
 }
 
-impl fmt::Display for CutReport {
+impl fmt::Display for TruncationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

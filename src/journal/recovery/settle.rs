@@ -8,7 +8,7 @@
 //! * No file of the recovered log holds stale bytes from recycling.
 
 use super::damage;
-use super::report::{CutReport, RecoveryReport};
+use super::report::{RecoveryReport, TruncationReport};
 use super::scan::{NEW_SUFFIX, READ_BYTES, Scan};
 use super::{RecoveryError, RecoverySettings, io_error};
 use crate::frame::Predecessor;
@@ -137,15 +137,15 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         end.filter(|&end| end > tail.position)
     }
 
-    fn truncation_report(&self, end: Position, kept_at: String) -> CutReport {
+    fn truncation_report(&self, end: Position, kept_at: String) -> TruncationReport {
         let from = self.scan.tail.position;
         let entries = damage::count_entries(self.disk, self.settings, self.scan, end);
         let promised = self.scan.decision == Decision::CutProvisional;
-        CutReport { from, to: end, entries, kept_at, promised }
+        TruncationReport { from, to: end, entries, kept_at, promised }
     }
 
     /// Saves the truncated suffix to `quarantine/`.
-    fn keep_aside(&self) -> Result<Option<CutReport>, RecoveryError> {
+    fn keep_aside(&self) -> Result<Option<TruncationReport>, RecoveryError> {
         let Scan { tail, stop, .. } = self.scan;
         let from_hot = stop.finding == Finding::HotBadFrame;
         let Some(end) = self.truncation_end() else { return Ok(None) };

@@ -13,7 +13,7 @@
 //! * Accepting the loss is an ordinary recorded truncation. A crash leaves either the evidence, or a
 //!   truncation that the next start finishes. Nothing readable is deleted.
 
-use super::by_hand::{CutError, cut_by_hand};
+use super::by_hand::{TruncationError, cut_by_hand};
 use super::members::readable_members;
 use super::scan::{self, Scan};
 use super::{
@@ -68,7 +68,7 @@ pub(crate) enum AcceptError {
     )]
     NotAlone,
     #[error("{0}")]
-    Cut(#[from] CutError),
+    Cut(#[from] TruncationError),
     #[error("{0}")]
     Recovery(#[from] RecoveryError),
 }
@@ -190,7 +190,7 @@ pub(crate) fn accept_loss<D: Disk, H: HotTier>(
     store: &NodeStateStore<D::File>,
     (boot, hints): (Boot, VoterHints),
 ) -> Result<Option<AcceptedLoss>, AcceptError> {
-    let state = store.state().ok_or(CutError::NoState)?;
+    let state = store.state().ok_or(TruncationError::NoState)?;
     let same_tier = is_same_tier(Some(&state), hot, boot);
     let mut superseded: Option<AcceptedLoss> = None;
     // Each round but the last moves at least one segment away.

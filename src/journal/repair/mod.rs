@@ -210,16 +210,16 @@ impl Repair {
     pub fn step<D: Disk>(&mut self, disk: &D) -> Result<RepairStep, RepairError> {
         let end = self.end();
         let enough = self.at.position.plus(STEP_BYTES);
-        let (at, trouble) = {
+        let (at, failure) = {
             let mut walker = FrameWalker::new(self.bytes(disk), self.segment_bytes, self.at);
-            let mut trouble = false;
-            while !trouble && walker.before().position < end.min(enough) {
-                trouble = !matches!(walker.next_frame(end), Ok(Some(_)));
+            let mut failure = false;
+            while !failure && walker.before().position < end.min(enough) {
+                failure = !matches!(walker.next_frame(end), Ok(Some(_)));
             }
-            (walker.before(), trouble)
+            (walker.before(), failure)
         };
         self.at = at;
-        if trouble {
+        if failure {
             return Ok(self.wanting(disk));
         }
         if at.position < end {

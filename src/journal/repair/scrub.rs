@@ -22,7 +22,7 @@ use crate::frame::{FrameError, Predecessor};
 use crate::journal::segment::file::file_offset;
 use crate::journal::segment::files::LogFiles;
 use crate::journal::segment::header::{HeaderError, SEAL_OFFSETS, SegmentHeader};
-use crate::journal::segment::reader::{Cause, FrameWalker, Trouble};
+use crate::journal::segment::reader::{Cause, FrameWalker, ReadFailure};
 use crate::journal::segment::sync_marker::Seal;
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, snapshot_name, snapshots};
 use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
@@ -308,7 +308,7 @@ impl<D: Disk> Scrubber<D> {
             match walker.next_frame(limit) {
                 Ok(Some(_)) => {}
                 Ok(None) => break Some(None),
-                Err(trouble) => break Some(Some(trouble)),
+                Err(failure) => break Some(Some(failure)),
             }
         };
         let stands = walker.before();
@@ -324,17 +324,17 @@ impl<D: Disk> Scrubber<D> {
                 (self.leave(walk, whole, reach), bytes)
             }
             Some(Some(_)) if !walk.doubts() => (Work::Segment(walk), bytes),
-            Some(Some(trouble)) => {
-                let flaw = Self::from_read_error(walk.base, &trouble);
+            Some(Some(failure)) => {
+                let flaw = Self::from_read_error(walk.base, &failure);
                 self.found(&mut walk, flaw);
                 (self.leave(walk, None, reach), bytes)
             }
         }
     }
 
-    fn from_read_error(base: Position, trouble: &Trouble) -> Flaw {
-        let position = trouble.position;
-        let what = match &trouble.cause {
+    fn from_read_error(base: Position, failure: &ReadFailure) -> Flaw {
+        let position = failure.position;
+        let what = match &failure.cause {
             Cause::Frame(error) => Wrong::Frame(*error),
             Cause::Host(error) => Wrong::Unreadable(error.kind()),
             Cause::Gone(_) => Wrong::Missing,
@@ -521,5 +521,5 @@ impl fmt::Display for Wrong {
 /// The position at which a replay or a reader could not go on, if that is what `error` says.
 #[must_use]
 pub fn trouble_in(error: &io::Error) -> Option<Position> {
-    error.get_ref()?.downcast_ref::<Trouble>().map(|trouble| trouble.position)
+    error.get_ref()?.downcast_ref::<ReadFailure>().map(|failure| failure.position)
 }

@@ -1,4 +1,4 @@
-//! The repair worker ("mender"): scrubs the files in the background, and repairs corrupt segments at
+//! The repair worker: scrubs the files in the background, and repairs corrupt segments at
 //! the request of the control thread, which makes the decisions.
 //!
 //! # Invariants
@@ -18,11 +18,14 @@ use super::scrub::{ScrubEvent, ScrubSettings, Scrubber, Wrong};
 use super::{FarSide, Mended, Repair, RepairError, RepairStep, certain_in};
 use crate::frame::Predecessor;
 use crate::journal::storage::{Disk, segment_name};
-use crate::link::{RepairOrder, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
+use crate::link::{RepairCommand, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
 use crate::types::{Nanos, NodeId, Position};
 
+#[doc(hidden)]
+pub use self::RepairWorker as Mender;
+
 /// The repair worker's state machine.
-pub struct Mender<D: Disk> {
+pub struct RepairWorker<D: Disk> {
     disk: D,
     settings: ScrubSettings,
     scrub: Scrubber<D>,
@@ -40,7 +43,7 @@ pub struct Mender<D: Disk> {
     events: VecDeque<ScrubEvent>,
 }
 
-impl<D: Disk + Clone> Mender<D> {
+impl<D: Disk + Clone> RepairWorker<D> {
     /// A worker for the data directory `disk`.
     #[must_use]
     pub fn new(disk: D, shared: Shared, settings: ScrubSettings, now: Nanos) -> Self {
@@ -82,20 +85,20 @@ impl<D: Disk + Clone> Mender<D> {
     }
 
     /// Handles a request from the control thread.
-    pub fn obey(&mut self, order: RepairOrder) {
+    pub fn obey(&mut self, order: RepairCommand) {
         match order {
-            RepairOrder::Examine(base) => self.examine(base),
-            RepairOrder::Patch { base, node, from, bytes } => {
+            RepairCommand::Examine(base) => self.examine(base),
+            RepairCommand::Patch { base, node, from, bytes } => {
                 if let Some(repair) = self.repair.as_mut().filter(|repair| repair.base() == base) {
                     repair.patch(node, from, &bytes);
                     self.goes_on = true;
                 }
             }
-            RepairOrder::Swap(base) => self.swap(base),
-            RepairOrder::Cover(base) => self.cover(base),
-            RepairOrder::Piece { base, node, piece } => self.take(base, node, &piece),
-            RepairOrder::Leave => self.leave(),
-            RepairOrder::Suspect(position) => self.scrub.suspect(position),
+            RepairCommand::Swap(base) => self.swap(base),
+            RepairCommand::Cover(base) => self.cover(base),
+            RepairCommand::Piece { base, node, piece } => self.take(base, node, &piece),
+            RepairCommand::Leave => self.leave(),
+            RepairCommand::Suspect(position) => self.scrub.suspect(position),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The segment allocator ("keeper"): creates segments ahead of the log and removes the hot segments
+//! The segment allocator: creates segments ahead of the log and removes the hot segments
 //! that the core has retired.
 //!
 //! A segment is two files. The one on disk is recycled, zero-filled or reserved, and then synced.
@@ -22,13 +22,21 @@ use super::file::{file_bytes, write_zeroes};
 use super::recycling;
 use crate::journal::storage::{Disk, DurableFile, HotTier, segment_name};
 use crate::limits::HOT_SEGMENTS_MAX;
-use crate::link::{Durability, KeeperLink, Rung, SegmentOpened, SegmentReady, Shared, mail};
+use crate::link::{
+    AllocatorLink, Durability, DurabilityLevel, SegmentOpened, SegmentReady, Shared, mail,
+};
 use crate::mutants::Mutants;
 use crate::types::{Nanos, Position};
 
+#[doc(hidden)]
+pub use self::{
+    AllocatorEvent as KeeperEvent, AllocatorSettings as KeeperSettings,
+    AllocatorStep as KeeperStep, SegmentAllocator as Keeper,
+};
+
 /// Settings of the segment allocator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeeperSettings {
+pub struct AllocatorSettings {
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
     /// Segments that are ready beyond the one that is being written.
@@ -48,7 +56,7 @@ pub struct KeeperSettings {
     pub space_interval_ns: u64,
 }
 
-impl KeeperSettings {
+impl AllocatorSettings {
     #[must_use]
     pub const fn new(segment_bytes: u64) -> Self {
         Self {
@@ -67,11 +75,11 @@ impl KeeperSettings {
 /// An event of the segment allocator, for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum KeeperEvent {
+pub enum AllocatorEvent {
     /// A segment cannot be created and will be retried. Reported once until an attempt succeeds.
     Blocked {
         /// Which step failed.
-        step: KeeperStep,
+        step: AllocatorStep,
         /// Base of the segment.
         base: Position,
         /// `StorageFull` for a full disk or memory.
@@ -94,7 +102,7 @@ pub enum KeeperEvent {
 
 /// A step in making a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum KeeperStep {
+pub enum AllocatorStep {
     /// Making the durable file.
     DurableFile,
     /// Making the hot segment.
@@ -102,12 +110,12 @@ pub enum KeeperStep {
 }
 
 /// The segment allocator's state machine.
-pub struct Keeper<D: Disk, H: HotTier> {
+pub struct SegmentAllocator<D: Disk, H: HotTier> {
     disk: D,
     hot: H,
-    link: KeeperLink<H::Memory, H::View>,
+    link: AllocatorLink<H::Memory, H::View>,
     shared: Shared,
-    settings: KeeperSettings,
+    settings: AllocatorSettings,
     /// Base of the next segment to be made.
     next: Position,
     /// Base of the lowest hot segment that still exists.
@@ -122,7 +130,7 @@ pub struct Keeper<D: Disk, H: HotTier> {
     first: Position,
     /// The log is being copied from a peer up to this position.
     catch_up_to: Position,
-    events: VecDeque<KeeperEvent>,
+    events: VecDeque<AllocatorEvent>,
     /// Segments made from spares.
     pub(crate) recycled: u64,
     /// [`Disk::files_left`] at the last check of the free space.
@@ -151,15 +159,15 @@ struct Blocked {
     wait_ns: u64,
 }
 
-impl<D: Disk, H: HotTier> Keeper<D, H> {
+impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
     /// Continues after recovery, which created the hot segments `lowest..next`.
     #[must_use]
     pub fn new(
         disk: D,
         hot: H,
-        link: KeeperLink<H::Memory, H::View>,
+        link: AllocatorLink<H::Memory, H::View>,
         shared: Shared,
-        settings: KeeperSettings,
+        settings: AllocatorSettings,
         lowest: Position,
         next: Position,
     ) -> Self {
@@ -195,7 +203,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     }
 
     /// Removes retired segments and prepares at most one piece of the next. Returns the amount of work
-    /// done. 0 means idle until [`Keeper::deadline`], or until the log grows or a segment is retired.
+    /// done. 0 means idle until [`SegmentAllocator::deadline`], or until the log grows or a segment is retired.
     pub fn step(&mut self, now: Nanos) -> usize {
         let mut work = 0;
         while let Some(retired) = mail(&self.link.from_core) {
@@ -211,13 +219,13 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         work + self.advance(now)
     }
 
-    /// When [`Keeper::step`] should be called even if nothing happens.
+    /// When [`SegmentAllocator::step`] should be called even if nothing happens.
     #[must_use]
     pub fn deadline(&self) -> Option<Nanos> {
         self.blocked.map(|blocked| blocked.until)
     }
 
-    /// Whether new work has arrived since the last [`Keeper::step`]. Check this before sleeping.
+    /// Whether new work has arrived since the last [`SegmentAllocator::step`]. Check this before sleeping.
     #[must_use]
     pub fn has_mail(&self) -> bool {
         let begins = matches!(self.stage, Stage::Idle) && self.blocked.is_none() && self.wanted();
@@ -225,7 +233,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     }
 
     /// Removes and returns the oldest pending event.
-    pub fn poll_event(&mut self) -> Option<KeeperEvent> {
+    pub fn poll_event(&mut self) -> Option<AllocatorEvent> {
         self.events.pop_front()
     }
 
@@ -261,7 +269,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         }
         self.space_at = now.plus(self.settings.space_interval_ns);
         if self.hot.recreate_if_removed() {
-            self.events.push_back(KeeperEvent::HotTierRecreated);
+            self.events.push_back(AllocatorEvent::HotTierRecreated);
             self.retry_now();
         }
         self.files_left = self.disk.files_left();
@@ -294,9 +302,9 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         let stage = core::mem::replace(&mut self.stage, Stage::Idle);
         let (done, step) = match stage {
             Stage::Idle if !self.wanted() => return 0,
-            Stage::Idle => (self.begin(), KeeperStep::DurableFile),
-            Stage::Durable(file, offset) => (self.fill(file, offset), KeeperStep::DurableFile),
-            Stage::Hot(offset) => (self.populate(offset), KeeperStep::HotSegment),
+            Stage::Idle => (self.begin(), AllocatorStep::DurableFile),
+            Stage::Durable(file, offset) => (self.fill(file, offset), AllocatorStep::DurableFile),
+            Stage::Hot(offset) => (self.populate(offset), AllocatorStep::HotSegment),
             Stage::Made(memory, view) => {
                 self.send_to_syncer(memory, view);
                 return usize::from(matches!(self.stage, Stage::Opened(_)));
@@ -364,7 +372,9 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     /// Whether any role's acknowledgement waits for a sync. A follower may lead before it has filled the segment.
     fn commits_wait_for_disk(&self) -> bool {
         let durability = self.shared.words().durability.load(Ordering::Relaxed);
-        durability != Durability { leader: Rung::Memory, follower: Rung::Memory }.value()
+        durability
+            != Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Memory }
+                .value()
     }
 
     fn populate(&mut self, offset: u64) -> io::Result<Stage<D::File, H::Memory, H::View>> {
@@ -380,7 +390,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         let (memory, view) = self.hot.open(self.next)?;
         if self.blocked.take().is_some() {
             self.shared.words().segments_blocked.store(0, Ordering::Relaxed);
-            self.events.push_back(KeeperEvent::Resumed { base: self.next });
+            self.events.push_back(AllocatorEvent::Resumed { base: self.next });
         }
         Ok(Stage::Made(memory, view))
     }
@@ -413,19 +423,19 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     }
 
     /// Removes the failed step's partial file and schedules a retry with exponential backoff.
-    fn block(&mut self, now: Nanos, step: KeeperStep, error: &io::Error) {
+    fn block(&mut self, now: Nanos, step: AllocatorStep, error: &io::Error) {
         let base = self.next;
         self.error = Some(error.to_string());
         self.lacked_room =
-            step == KeeperStep::DurableFile && error.kind() == io::ErrorKind::StorageFull;
+            step == AllocatorStep::DurableFile && error.kind() == io::ErrorKind::StorageFull;
         match step {
-            KeeperStep::HotSegment => {
+            AllocatorStep::HotSegment => {
                 let _ = self.hot.remove(base);
                 self.stage = Stage::Hot(0);
             }
             // A file that was there before is not ours to remove.
-            KeeperStep::DurableFile if error.kind() == io::ErrorKind::AlreadyExists => {}
-            KeeperStep::DurableFile => {
+            AllocatorStep::DurableFile if error.kind() == io::ErrorKind::AlreadyExists => {}
+            AllocatorStep::DurableFile => {
                 let _ = self.disk.remove(&segment_name(base));
             }
         }
@@ -433,7 +443,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             (before.wait_ns * 2).min(self.settings.retry_max_ns)
         } else {
             self.shared.words().segments_blocked.store(1, Ordering::Relaxed);
-            self.events.push_back(KeeperEvent::Blocked { step, base, kind: error.kind() });
+            self.events.push_back(AllocatorEvent::Blocked { step, base, kind: error.kind() });
             self.settings.retry_ns
         };
         self.blocked = Some(Blocked { until: now.plus(wait_ns), wait_ns });
@@ -443,7 +453,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         if let Err(error) = self.hot.remove(base)
             && error.kind() != io::ErrorKind::NotFound
         {
-            self.events.push_back(KeeperEvent::NotRemoved { base, kind: error.kind() });
+            self.events.push_back(AllocatorEvent::NotRemoved { base, kind: error.kind() });
         }
     }
 }

@@ -5,16 +5,19 @@ use std::io::{self, ErrorKind};
 
 use super::file::{file_offset, seal_base};
 use super::header::SegmentHeader;
-use super::reader::{Cause, FrameWalker, LogBytes, Trouble};
+use super::reader::{Cause, FrameWalker, LogBytes, ReadFailure};
 use crate::frame::Predecessor;
 use crate::frame::run;
 use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Chain, GroupId, Position};
 
+#[doc(hidden)]
+pub use self::Presence as Standing;
+
 /// What the segment files hold at a position. Unrelated to a node's voter status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum Presence {
     /// An entry ends there.
     Entry(Predecessor),
     /// The position is inside an entry.
@@ -96,8 +99,8 @@ impl<'a, D: Disk> LogFiles<'a, D> {
         position: Position,
     ) -> io::Result<Option<Predecessor>> {
         Ok(match self.look_at(group, position)? {
-            Standing::Entry(before) => Some(before),
-            Standing::Nothing | Standing::Unknown => None,
+            Presence::Entry(before) => Some(before),
+            Presence::Nothing | Presence::Unknown => None,
         })
     }
 
@@ -105,15 +108,15 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn look_at(&self, group: GroupId, position: Position) -> io::Result<Standing> {
+    pub fn look_at(&self, group: GroupId, position: Position) -> io::Result<Presence> {
         Ok(match self.look_at_entry(group, position)? {
-            Standing::Entry(_) if run::is_inner(position) => Standing::Nothing,
+            Presence::Entry(_) if run::is_inner(position) => Presence::Nothing,
             standing => standing,
         })
     }
 
     /// Like `look_at`, but also finds an entry that ends inside a run.
-    pub(crate) fn look_at_entry(&self, group: GroupId, position: Position) -> io::Result<Standing> {
+    pub(crate) fn look_at_entry(&self, group: GroupId, position: Position) -> io::Result<Presence> {
         let base = seal_base(position, Position(0), self.segment_bytes);
         let before = match self.before_segment(group, base)? {
             // If the log starts exactly here, the first segment's header has the predecessor.
@@ -123,28 +126,28 @@ impl<'a, D: Disk> LogFiles<'a, D> {
             before => before,
         };
         let genesis = (base == Position(0)).then(|| Predecessor::genesis(group));
-        let Some(before) = before.or(genesis) else { return Ok(Standing::Unknown) };
+        let Some(before) = before.or(genesis) else { return Ok(Presence::Unknown) };
         let mut walker = FrameWalker::new(self, self.segment_bytes, before);
         loop {
             let found = walker.before();
             if found.position >= position {
                 let there = found.position == position;
-                return Ok(if there { Standing::Entry(found) } else { Standing::Nothing });
+                return Ok(if there { Presence::Entry(found) } else { Presence::Nothing });
             }
             match walker.next_frame(position) {
                 Ok(Some(_)) => {}
-                Err(Trouble { cause: Cause::Host(error), .. }) => return Err(error),
+                Err(ReadFailure { cause: Cause::Host(error), .. }) => return Err(error),
                 Ok(None) => break,
-                Err(_) => return Ok(Standing::Unknown),
+                Err(_) => return Ok(Presence::Unknown),
             }
         }
         match walker.run_around(position) {
             Ok(Some((found, last))) => {
-                Ok(Standing::Entry(run::entry_end(found.position, &found.header, last)))
+                Ok(Presence::Entry(run::entry_end(found.position, &found.header, last)))
             }
-            Ok(None) => Ok(Standing::Nothing),
-            Err(Trouble { cause: Cause::Host(error), .. }) => Err(error),
-            Err(_) => Ok(Standing::Unknown),
+            Ok(None) => Ok(Presence::Nothing),
+            Err(ReadFailure { cause: Cause::Host(error), .. }) => Err(error),
+            Err(_) => Ok(Presence::Unknown),
         }
     }
 

@@ -25,6 +25,9 @@ use crate::types::{Generation, Leadership, Position, Sequence, Timestamp};
 
 pub use walker::Walker;
 
+#[doc(hidden)]
+pub use self::ReadFailure as Trouble;
+
 /// Bytes read at once, unless a frame needs more.
 const READ_BYTES: usize = 256 * 1024;
 
@@ -136,7 +139,7 @@ impl<'a> Found<'a> {
 
 /// The position at which reading a log failed, and the cause.
 #[derive(Debug)]
-pub struct Trouble {
+pub struct ReadFailure {
     /// Position of the frame that could not be read.
     pub position: Position,
     /// Why it could not be read.
@@ -154,7 +157,7 @@ pub enum Cause {
     Host(io::Error),
 }
 
-impl Trouble {
+impl ReadFailure {
     /// Whether this may be the normal end of the log: no frame, or only part of one, is written here.
     #[must_use]
     pub fn may_be_end(&self) -> bool {
@@ -162,7 +165,7 @@ impl Trouble {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for ReadFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "at {}: ", self.position)?;
         match &self.cause {
@@ -178,7 +181,7 @@ impl fmt::Display for Trouble {
     }
 }
 
-impl std::error::Error for Trouble {
+impl std::error::Error for ReadFailure {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match &self.cause {
             Cause::Frame(error) => Some(error),
@@ -241,15 +244,15 @@ impl<S: LogBytes> FrameWalker<S> {
     /// never read, so the limit may be a live log's commit position.
     ///
     /// # Errors
-    /// [`Trouble`]. Another call reads the bytes again.
+    /// [`ReadFailure`]. Another call reads the bytes again.
     #[inline(always)]
-    pub(crate) fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, Trouble> {
+    pub(crate) fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, ReadFailure> {
         Ok(if self.verify_next(limit)? { Some(self.take_verified()) } else { None })
     }
 
     /// Buffers and verifies the next frame. Returns false if it does not end at or below `limit`.
     #[inline(always)]
-    fn verify_next(&mut self, limit: Position) -> Result<bool, Trouble> {
+    fn verify_next(&mut self, limit: Position) -> Result<bool, ReadFailure> {
         if self.held_frame(limit).is_none() && self.judge_anew(limit)?.is_none() {
             // Drop the buffer: the next call will have another limit.
             self.held = 0;
@@ -294,12 +297,12 @@ impl<S: LogBytes> FrameWalker<S> {
     /// reaches `limit` first.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// [`ReadFailure`].
     pub(crate) fn seek(
         &mut self,
         limit: Position,
         mut reached: impl FnMut(Position, &FrameHeader) -> bool,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, ReadFailure> {
         while let Some(header) = self.judge(limit)? {
             if reached(self.before.position, &header) {
                 return Ok(true);
@@ -313,7 +316,7 @@ impl<S: LogBytes> FrameWalker<S> {
     pub(crate) fn run_around(
         &mut self,
         position: Position,
-    ) -> Result<Option<(Found<'_>, Sequence)>, Trouble> {
+    ) -> Result<Option<(Found<'_>, Sequence)>, ReadFailure> {
         if !run::is_inner(position) {
             return Ok(None);
         }
@@ -333,7 +336,7 @@ impl<S: LogBytes> FrameWalker<S> {
 
     /// Verifies the next frame without advancing.
     #[inline]
-    fn judge(&mut self, limit: Position) -> Result<Option<FrameHeader>, Trouble> {
+    fn judge(&mut self, limit: Position) -> Result<Option<FrameHeader>, ReadFailure> {
         match self.held_frame(limit) {
             Some(header) => Ok(Some(*header)),
             None => self.judge_anew(limit),
@@ -353,7 +356,7 @@ impl<S: LogBytes> FrameWalker<S> {
     }
 
     #[inline(never)]
-    fn judge_anew(&mut self, limit: Position) -> Result<Option<FrameHeader>, Trouble> {
+    fn judge_anew(&mut self, limit: Position) -> Result<Option<FrameHeader>, ReadFailure> {
         let judged = self.try_judge(limit);
         if judged.is_err() {
             self.held = 0;
@@ -361,16 +364,16 @@ impl<S: LogBytes> FrameWalker<S> {
         judged
     }
 
-    fn try_judge(&mut self, limit: Position) -> Result<Option<FrameHeader>, Trouble> {
+    fn try_judge(&mut self, limit: Position) -> Result<Option<FrameHeader>, ReadFailure> {
         let (before, segment_bytes) = (self.before, self.segment_bytes);
         let position = before.position;
-        let trouble = |cause| Trouble { position, cause };
+        let failure = |cause| ReadFailure { position, cause };
         let mut needed = FRAME_HEADER_BYTES;
         loop {
             if position.plus(needed as u64) > limit {
                 return Ok(None);
             }
-            let bytes = self.bytes(needed, limit).map_err(|e| trouble(Cause::Host(e)))?;
+            let bytes = self.bytes(needed, limit).map_err(|e| failure(Cause::Host(e)))?;
             let whole = bytes.len() >= needed;
             let word = bytes.first_chunk().map_or(0, |&word| u32::from_le_bytes(word));
             match check_frame(before, segment_bytes, word, bytes) {
@@ -382,9 +385,9 @@ impl<S: LogBytes> FrameWalker<S> {
                 // The data ends inside a header.
                 Err(FrameError::Unpublished) if !whole && !bytes.is_empty() => {
                     let needed = FRAME_HEADER_BYTES as u64;
-                    return Err(trouble(Cause::Frame(FrameError::Short { needed })));
+                    return Err(failure(Cause::Frame(FrameError::Short { needed })));
                 }
-                Err(error) => return Err(trouble(Cause::Frame(error))),
+                Err(error) => return Err(failure(Cause::Frame(error))),
             }
         }
     }
@@ -508,7 +511,7 @@ pub struct ChainEnd {
     /// The term starts among those frames.
     pub terms: Vec<TermStartAt>,
     /// Why the chain ends there. `None` if the scan reached `limit`.
-    pub stopped: Option<Trouble>,
+    pub stopped: Option<ReadFailure>,
 }
 
 /// Follows the checksum chain from `before` until it breaks or reaches `limit`. `generation` is the
@@ -540,8 +543,8 @@ pub fn follow_chain(
                 end.frames += 1;
             }
             Ok(None) => break,
-            Err(trouble) => {
-                end.stopped = Some(trouble);
+            Err(failure) => {
+                end.stopped = Some(failure);
                 break;
             }
         }

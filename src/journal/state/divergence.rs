@@ -9,6 +9,9 @@ use std::io;
 use crate::journal::storage::{Disk, DurableFile};
 use crate::types::{Position, Sequence};
 
+#[doc(hidden)]
+pub use self::DivergencePoint as Parting;
+
 /// Name of the file in a data directory.
 pub const PARTING_NAME: &str = "parting";
 /// Longest line: three numbers.
@@ -16,7 +19,7 @@ const LINE_BYTES: usize = 64;
 
 /// The divergence point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Parting {
+pub struct DivergencePoint {
     /// The last entry that both logs share.
     pub sequence: Sequence,
     /// The end of that entry.
@@ -25,7 +28,7 @@ pub struct Parting {
     pub bound: Position,
 }
 
-impl Parting {
+impl DivergencePoint {
     /// Writes and syncs the file, replacing any earlier one.
     ///
     /// # Errors
@@ -81,16 +84,16 @@ mod tests {
     #[test]
     fn divergence_point_round_trips_and_a_partial_line_is_ignored() {
         let disk = MemoryDisk::new();
-        assert_eq!(Parting::noted(&disk).unwrap(), None);
+        assert_eq!(DivergencePoint::noted(&disk).unwrap(), None);
         let (sequence, position, bound) = (Sequence(7), Position(448), Position(u64::MAX));
-        let parting = Parting { sequence, position, bound };
-        parting.note(&disk).unwrap();
-        assert_eq!(Parting::noted(&disk).unwrap(), Some(parting));
-        Parting::forget(&disk).unwrap();
+        let divergence = DivergencePoint { sequence, position, bound };
+        divergence.note(&disk).unwrap();
+        assert_eq!(DivergencePoint::noted(&disk).unwrap(), Some(divergence));
+        DivergencePoint::forget(&disk).unwrap();
         disk.create(PARTING_NAME).unwrap().write_at(b"7 448", 0).unwrap();
-        assert_eq!(Parting::noted(&disk).unwrap(), None);
-        Parting::forget(&disk).unwrap();
-        Parting::forget(&disk).unwrap();
+        assert_eq!(DivergencePoint::noted(&disk).unwrap(), None);
+        DivergencePoint::forget(&disk).unwrap();
+        DivergencePoint::forget(&disk).unwrap();
         assert!(disk.list().unwrap().is_empty());
     }
 }

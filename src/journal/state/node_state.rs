@@ -35,7 +35,7 @@ pub use store::{
 use core::fmt;
 
 use crate::frame::Predecessor;
-use crate::link::Promise;
+use crate::link::HardState;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{
     Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, NodeId, Position,
@@ -273,7 +273,7 @@ impl NodeState {
     ///
     /// # Errors
     /// If any part of the change is refused.
-    pub fn keep(&mut self, promise: &Promise, durable: Durable) -> Result<(), Refused> {
+    pub fn keep(&mut self, promise: &HardState, durable: Durable) -> Result<(), Refused> {
         if promise.admitted {
             self.found(promise.leadership)?;
             self.won_founding = promise.founding;
@@ -702,7 +702,7 @@ mod tests {
 
     #[test]
     fn won_founding_is_set_only_on_the_winner_and_cleared_by_a_newer_term() {
-        let won = Promise {
+        let won = HardState {
             leadership: term(1),
             vote: Some(NodeId(0)),
             may_ack_memory: false,
@@ -717,15 +717,15 @@ mod tests {
             state.won_founding
         };
         let blank = start(None, input()).state;
-        assert!(!keep(&blank, Promise { founding: false, ..won }), "called, or told");
+        assert!(!keep(&blank, HardState { founding: false, ..won }), "called, or told");
         let mut winner = blank;
         winner.keep(&won, Durable(Position(0))).unwrap();
         winner = start(Some(&winner), input()).state;
         assert!(winner.won_founding, "after a start too");
-        let same = Promise { admitted: false, founding: false, may_ack_memory: true, ..won };
+        let same = HardState { admitted: false, founding: false, may_ack_memory: true, ..won };
         assert!(keep(&winner, same));
         assert!(
-            !keep(&winner, Promise { leadership: term(2), ..same }),
+            !keep(&winner, HardState { leadership: term(2), ..same }),
             "its own vote or another's"
         );
         let mut lost = start(Some(&winner), StartInput { promise_lost: true, ..input() }).state;

@@ -111,7 +111,7 @@ fn add<D: Disk>(
             Ok(Some(found)) if found.position < from => {}
             Ok(Some(found)) => loss.count(found.position, &found.header, found.payload, promised),
             Ok(None) => return Ok(()),
-            Err(trouble) => match trouble.cause {
+            Err(failure) => match failure.cause {
                 Cause::Host(error) => return Err(error),
                 _ => match resume(walker.source(), header.segment_bytes, walker.before(), to) {
                     Some(next) => walker.restart(next),

@@ -123,10 +123,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 commands += count;
                 if leads
                     && at == frame_end
-                    && let Some(lane) = self.clients.reply(&self.state, session, command, answer)
+                    && let Some(channel) = self.clients.reply(&self.state, session, command, answer)
                     && chosen
                 {
-                    self.stages.replies_in(self.clients.lanes.sending_end(lane));
+                    self.stages.replies_in(self.clients.channels.sending_end(channel));
                 }
             } else {
                 match outcome {
@@ -188,7 +188,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.applier.output.commit();
         self.applied = Applied(if run::is_inner(at) { run_start } else { at });
         if leads && commands > 0 {
-            self.clients.lanes.reply_took(now.time.0.saturating_sub(self.state.time().0));
+            self.clients.channels.reply_took(now.time.0.saturating_sub(self.state.time().0));
         }
         self.serving.locals.applied_term = term;
         self.share_applied();

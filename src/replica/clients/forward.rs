@@ -19,10 +19,10 @@ use crate::frame::levels::LEVEL_5;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now, Work};
 use crate::service::Service;
-use crate::stream::channel::claimant::Standing;
+use crate::stream::channel::claimant::ClaimKind;
 use crate::stream::channel::routes::Routes;
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, LaneHeader, REFUSE_LOW_EPOCH,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, REFUSE_LOW_EPOCH,
     REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use crate::stream::transport::network::{Destination, Network};
@@ -114,7 +114,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             // The route of another client of the session makes this hello look delayed, so the
             // leader will never see it.
-            if hello.claimant.standing == Standing::Claims {
+            if hello.claimant.standing == ClaimKind::Claims {
                 self.refuse_claim(now, Origin::Address(from), nonce, REFUSE_LOW_EPOCH, 0, routed);
                 return true;
             }
@@ -179,33 +179,35 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !matches!(self.work, Work::Follower(_)) {
             return;
         }
-        let Ok((lane, _)) = LaneHeader::read_from_prefix(self.serving.forwarding.bytes()) else {
+        let Ok((channel, _)) = ChannelHeader::read_from_prefix(self.serving.forwarding.bytes())
+        else {
             self.counters.dropped_garbage += 1;
             return;
         };
         let leader = self.live_leader_address(now);
         let to = if self.is_member(from) {
             let ours = leader == Some(from) && header.leadership() == self.fence;
-            let Some(client) = self.serving.forwarding.routes.client(&lane).filter(|_| ours) else {
+            let Some(client) = self.serving.forwarding.routes.client(&channel).filter(|_| ours)
+            else {
                 self.counters.dropped_stale += 1;
                 return;
             };
             client
-        } else if !self.serving.forwarding.routes.on_client(now.at, from, &lane) {
-            return self.redirect(now, from, Some(lane));
+        } else if !self.serving.forwarding.routes.on_client(now.at, from, &channel) {
+            return self.redirect(now, from, Some(channel));
         } else if let Some(leader) = leader {
             leader
         } else {
             // As for a hello: this node knows no live leader.
-            return self.refuse_channel(now, from, lane, RefuseReason::NoQuorum);
+            return self.refuse_channel(now, from, channel, RefuseReason::NoQuorum);
         };
-        if !self.serving.forwarding.routes.is_new(&lane, header) {
+        if !self.serving.forwarding.routes.is_new(&channel, header) {
             self.counters.replayed += 1;
             return;
         }
         self.counters.forwarded += 1;
         // If this node's datagrams are smaller than the sender's, each part needs the channel header.
-        let (prefix, rest) = self.serving.forwarding.bytes().split_at(size_of::<LaneHeader>());
+        let (prefix, rest) = self.serving.forwarding.bytes().split_at(size_of::<ChannelHeader>());
         self.network.send(Destination::Address(to), header, prefix, rest);
     }
 }

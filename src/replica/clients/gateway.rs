@@ -8,7 +8,7 @@ use zerocopy::FromZeros;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now};
 use crate::service::Service;
-use crate::stream::channel::table::{LaneIndex, Unpacked, Via};
+use crate::stream::channel::table::{ChannelIndex, Unpacked, Via};
 use crate::stream::transport::datagram::DatagramHeader;
 use crate::stream::transport::network::{Destination, Network};
 
@@ -22,8 +22,8 @@ pub(in crate::replica) enum Origin {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Empties a gateway's channel. The channel's window bounds the work.
     #[inline(never)]
-    pub(in crate::replica) fn serve_gateway(&mut self, now: Now, lane: LaneIndex) {
-        while let Some(unpacked) = self.clients.lanes.unpack(now.at, lane) {
+    pub(in crate::replica) fn serve_gateway(&mut self, now: Now, channel: ChannelIndex) {
+        while let Some(unpacked) = self.clients.channels.unpack(now.at, channel) {
             match unpacked {
                 Unpacked::Hello(via, claimant, bytes) => {
                     // The channel rejects replays, so only a credential's proof needs an invitation.
@@ -51,7 +51,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.send(Destination::Address(to), header, body);
             }
             Origin::Address(to) => self.network.send(Destination::Address(to), header, body, proof),
-            Origin::Gateway(via) => self.clients.lanes.answer_hello(via, header, &[body, proof]),
+            Origin::Gateway(via) => self.clients.channels.answer_hello(via, header, &[body, proof]),
         }
     }
 }

@@ -23,8 +23,8 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::service::hash::Fingerprint;
-use crate::stream::channel::claimant::{Claimant, ID_BIT, Standing};
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::claimant::{ClaimKind, Claimant, ID_BIT};
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::datagram::{
     DatagramKind, HelloBody, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
     RefuseReason,
@@ -66,7 +66,7 @@ enum Decision {
 /// `sender` is the hello's client and epoch, and `channel` those of the session's open channel.
 fn decide(
     sender: Holder,
-    standing: Standing,
+    standing: ClaimKind,
     holder: Option<Holder>,
     channel: Option<Holder>,
 ) -> Decision {
@@ -77,11 +77,11 @@ fn decide(
         return if in_range { Decision::Welcome } else { Decision::Record };
     }
     match standing {
-        Standing::Unrecorded if holder.is_none() => Decision::Welcome,
+        ClaimKind::Unrecorded if holder.is_none() => Decision::Welcome,
         // This leader may be out of date, or a forced recovery has discarded the client's record.
-        Standing::Holds if sender.epoch >= above(holder) => Decision::Record,
-        Standing::Unrecorded | Standing::Holds => Decision::Replaced,
-        Standing::Claims => match above(holder).max(above(channel)) {
+        ClaimKind::Holds if sender.epoch >= above(holder) => Decision::Record,
+        ClaimKind::Unrecorded | ClaimKind::Holds => Decision::Replaced,
+        ClaimKind::Claims => match above(holder).max(above(channel)) {
             least if sender.epoch < least => Decision::RaiseTo(least),
             _ => Decision::Record,
         },
@@ -185,11 +185,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (sender, Claimant { standing, .. }) = (hello.sender(), hello.claimant);
         if self.state.feature_level() < LEVEL_5 {
             // Until the term is open, a committed switch to level 5 may be unapplied.
-            let waits = standing != Standing::Unrecorded && !opened;
+            let waits = standing != ClaimKind::Unrecorded && !opened;
             return if waits { Admission::Later } else { Admission::Welcome };
         }
         let holder = self.state.sessions().holder(session);
-        let channel = self.clients.lanes.find(session).map(|lane| self.channel_client(lane));
+        let channel = self.clients.channels.find(session).map(|index| self.channel_client(index));
         let decision = if hello.claimant.is_old() {
             decide_for_old(sender, hello.opens, holder, channel)
         } else {
@@ -237,9 +237,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && decide(sender, claimant.standing, holder, None) == Decision::Replaced
     }
 
-    fn channel_client(&self, lane: LaneIndex) -> Holder {
-        let client = self.clients.ingress[lane.0 as usize].client;
-        Holder { client, epoch: self.clients.lanes.end(lane).epoch() }
+    fn channel_client(&self, channel: ChannelIndex) -> Holder {
+        let client = self.clients.ingress[channel.0 as usize].client;
+        Holder { client, epoch: self.clients.channels.end(channel).epoch() }
     }
 
     /// Appends the record for the hello's client, and closes the channel of the previous one.
@@ -252,22 +252,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !self.planted(Mutant::OverlookTakeover) {
             self.clients.untracked_end = self.log.tail().position;
         }
-        if let Some(lane) = self.clients.lanes.find(session)
+        if let Some(channel) = self.clients.channels.find(session)
             && !self.planted(Mutant::KeepReplacedChannel)
         {
             // The client answers with a hello, and so learns that it was replaced.
-            if !self.clients.lanes.is_carried(lane) {
-                self.refuse_open_channel(now, lane, RefuseReason::UnknownSession);
+            if !self.clients.channels.is_carried(channel) {
+                self.refuse_open_channel(now, channel, RefuseReason::UnknownSession);
             }
-            self.clients.lanes.close(lane);
+            self.clients.channels.close(channel);
         }
     }
 
     /// Keeps an old client from opening another channel after a mismatch, because its hellos would
     /// not tell the next leader of that.
-    pub(super) fn shut_out_old_client(&mut self, now: Now, lane: LaneIndex) {
-        let epoch = self.channel_client(lane).epoch.saturating_add(HOLDER_EPOCHS);
-        let session = self.clients.ingress[lane.0 as usize].session;
+    pub(super) fn shut_out_old_client(&mut self, now: Now, channel: ChannelIndex) {
+        let epoch = self.channel_client(channel).epoch.saturating_add(HOLDER_EPOCHS);
+        let session = self.clients.ingress[channel.0 as usize].session;
         let record = HolderRecord::new(session, Holder { client: NOBODY, epoch });
         if self.append_entry(now, Kind::GroupSetting, &[record.as_bytes()]) {
             self.clients.untracked_end = self.log.tail().position;

@@ -195,8 +195,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             };
             session = next;
             all = all && self.append_close(now, session, CloseReason::Operator);
-            if !all && let Some(lane) = self.clients.lanes.find(session) {
-                self.clients.lanes.close(lane);
+            if !all && let Some(channel) = self.clients.channels.find(session) {
+                self.clients.channels.close(channel);
             }
         }
     }

@@ -491,7 +491,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
             }
             Work::Follower(_) => self.ask_leader(now, asked),
-            Work::Idle | Work::Puller(_) | Work::Halted => {}
+            Work::Idle | Work::LogSync(_) | Work::Halted => {}
         }
     }
 

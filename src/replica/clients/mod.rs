@@ -1,4 +1,4 @@
-//! The leader's clients: their channels (*lanes*), sessions, replies and linearizable queries (Raft §8).
+//! The leader's clients: their channels, sessions, replies and linearizable queries (Raft §8).
 //!
 //! The state here belongs to one leader and is dropped with its role. What must survive a failover is
 //! in the replicated session table: each session's last applied command, and its stored replies.
@@ -61,12 +61,12 @@ use crate::service::{CloseReason, Reply, Service};
 use crate::session::{Outcome, SessionInfo};
 use crate::stream::auth::proof::WelcomeProof;
 use crate::stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
-use crate::stream::channel::endpoint::{EndSettings, LaneError};
+use crate::stream::channel::endpoint::{ChannelError, EndSettings};
 use crate::stream::channel::lazy_buffer::Room;
 use crate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
-use crate::stream::channel::table::{LaneIndex, LanesSettings, NodeLanes};
+use crate::stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody, LaneHeader,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
     REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
     RefuseReason, WelcomeBody,
 };
@@ -78,7 +78,7 @@ const HELLOS_MAX: usize = 1024;
 /// Maximum client messages refused in one duty cycle.
 const MESSAGES_MAX: usize = 64;
 /// Maximum channels that send in one duty cycle.
-const LANES_MAX: usize = 64;
+const CHANNELS_MAX: usize = 64;
 /// The shortest delay of the acknowledgement of a command, so that the reply can carry it, ns.
 const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
 /// How often sessions are checked for expiry, ns.
@@ -113,7 +113,7 @@ impl Serving {
 /// The leader's per-client state.
 #[derive(Debug)]
 pub(super) struct Clients {
-    pub(super) lanes: NodeLanes,
+    pub(super) channels: ChannelTable,
     /// Indexed by channel.
     pub(super) ingress: Box<[Ingress]>,
     /// Hellos that arrived before the term opened.
@@ -125,7 +125,7 @@ pub(super) struct Clients {
     /// Queries that wait for a majority to confirm that this node still leads.
     queries: VecDeque<PendingQuery>,
     /// Channels with replies that did not fit in the send buffer.
-    owing: VecDeque<LaneIndex>,
+    owing: VecDeque<ChannelIndex>,
     scratch: Box<[u8]>,
     /// Where a resent command is put together, to compare it.
     resent: Room,
@@ -182,7 +182,7 @@ struct PendingHello {
 
 #[derive(Clone, Copy, Debug)]
 struct PendingQuery {
-    lane: LaneIndex,
+    channel: ChannelIndex,
     session: SessionId,
     since: Nanos,
     commit: Position,
@@ -191,19 +191,19 @@ struct PendingQuery {
 impl Clients {
     pub(super) fn new(settings: &CoreSettings) -> Self {
         let end = EndSettings { status_delay_ns: ACKNOWLEDGE_NS, ..EndSettings::default() };
-        let lanes = NodeLanes::new(&LanesSettings {
+        let channels = ChannelTable::new(&ChannelTableSettings {
             lanes: settings.lanes_max,
             pool_bytes: settings.lane_pool_bytes,
             buffer_bytes: 4 * LANE_WINDOW_BYTES_DEFAULT,
             end,
             seed: settings.seed,
-            ..LanesSettings::default()
+            ..ChannelTableSettings::default()
         });
         // The scratch buffer holds a stored reply, or a query and its reply.
         let longest = settings.limits.reply_bytes_max.max(settings.command_bytes_max);
         let scratch_bytes = settings.limits.sessions.session_reply_bytes.max(2 * longest);
         Self {
-            lanes,
+            channels,
             ingress: vec![Ingress::default(); settings.lanes_max].into_boxed_slice(),
             early: EarlyHellos::new(),
             invitations: Invitations::new(settings.seed),
@@ -225,12 +225,12 @@ impl Clients {
     #[cfg(test)]
     #[cfg(feature = "io")]
     pub(super) fn pool_bytes(&self) -> usize {
-        self.lanes.pools().iter().map(|pool| pool.chunk_count() * pool.chunk_bytes()).sum()
+        self.channels.pools().iter().map(|pool| pool.chunk_count() * pool.chunk_bytes()).sum()
     }
 
     /// Drops all client state when the role ends. Clients find the next leader themselves.
     pub(super) fn close(&mut self) {
-        self.lanes.close_all();
+        self.channels.close_all();
         self.early.clear();
         self.hellos.clear();
         self.queries.clear();
@@ -239,7 +239,7 @@ impl Clients {
 
     #[inline]
     pub(super) fn deadline(&self) -> Nanos {
-        self.lanes.deadline().unwrap_or(Nanos(u64::MAX))
+        self.channels.deadline().unwrap_or(Nanos(u64::MAX))
     }
 
     /// Handles a datagram of a client channel, and returns the channel. The error has the channel's
@@ -252,26 +252,26 @@ impl Clients {
         kind: DatagramKind,
         body: &[u8],
         counters: &mut Counters,
-    ) -> Result<LaneIndex, Option<LaneHeader>> {
-        match self.lanes.on_datagram(now, from, header, kind, body) {
-            Ok(lane) => Ok(lane),
-            Err(LaneError::UnknownSession { .. }) => {
+    ) -> Result<ChannelIndex, Option<ChannelHeader>> {
+        match self.channels.on_datagram(now, from, header, kind, body) {
+            Ok(channel) => Ok(channel),
+            Err(ChannelError::UnknownSession { .. }) => {
                 counters.dropped_stale += 1;
-                Err(LaneHeader::read_from_prefix(body).ok().map(|(lane, _)| lane))
+                Err(ChannelHeader::read_from_prefix(body).ok().map(|(channel, _)| channel))
             }
-            Err(LaneError::StaleEpoch | LaneError::ForeignAddress | LaneError::Future) => {
+            Err(ChannelError::StaleEpoch | ChannelError::ForeignAddress | ChannelError::Future) => {
                 counters.dropped_stale += 1;
                 Err(None)
             }
-            Err(LaneError::Replayed) => {
+            Err(ChannelError::Replayed) => {
                 counters.replayed += 1;
                 Err(None)
             }
-            Err(LaneError::NoRoom | LaneError::PoolEmpty) => {
+            Err(ChannelError::NoRoom | ChannelError::PoolEmpty) => {
                 counters.dropped_window += 1;
                 Err(None)
             }
-            Err(LaneError::Kind | LaneError::Body) => {
+            Err(ChannelError::Kind | ChannelError::Body) => {
                 counters.dropped_garbage += 1;
                 Err(None)
             }
@@ -286,19 +286,21 @@ impl Clients {
         appended: ClientSequence,
         comparison: Option<Comparison>,
         hello: PendingHello,
-    ) -> Option<LaneIndex> {
+    ) -> Option<ChannelIndex> {
         let opened = match hello.from {
-            Origin::Address(from) => self.lanes.open(now, session, hello.epoch, from).ok()?,
-            Origin::Gateway(via) => self.lanes.open_carried(now, session, hello.epoch, via).ok()?,
+            Origin::Address(from) => self.channels.open(now, session, hello.epoch, from).ok()?,
+            Origin::Gateway(via) => {
+                self.channels.open_carried(now, session, hello.epoch, via).ok()?
+            }
         };
-        if let crate::stream::channel::table::Opened::New(lane) = opened {
+        if let crate::stream::channel::table::Opened::New(channel) = opened {
             if let Caller::Authenticated { mac, .. } = hello.caller {
-                self.lanes.protect(lane, mac);
+                self.channels.protect(channel, mac);
             }
             // Drop the queries of this slot's previous channel. Its client will send them again.
-            self.queries.retain(|query| query.lane != lane);
+            self.queries.retain(|query| query.channel != channel);
             let (claimant, client) = (hello.claimant, hello.sender().client);
-            self.ingress[lane.0 as usize] =
+            self.ingress[channel.0 as usize] =
                 Ingress { session, claimant, client, comparison, appended, ..Ingress::default() };
         }
         Some(opened.lane())
@@ -309,14 +311,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The number of open client channels.
     #[cfg(test)]
     pub(super) fn open_channels(&self) -> usize {
-        self.clients.lanes.open_count()
+        self.clients.channels.open_count()
     }
 
     /// The epoch of the session's channel.
     #[cfg(test)]
     pub(super) fn channel_of(&self, session: SessionId) -> Option<u64> {
-        let lane = self.clients.lanes.find(session)?;
-        Some(self.clients.lanes.end(lane).epoch())
+        let channel = self.clients.channels.find(session)?;
+        Some(self.clients.channels.end(channel).epoch())
     }
 
     /// Handles a client's hello: opens or resumes its session, redirects it, or refuses it.
@@ -336,7 +338,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Work::Halted => return self.refuse(now, from, body.nonce, RefuseReason::Stopping),
             // This node knows no leader, or its leader has gone silent.
-            Work::Leader(_) | Work::Follower(_) | Work::Idle | Work::Puller(_) => {
+            Work::Leader(_) | Work::Follower(_) | Work::Idle | Work::LogSync(_) => {
                 return self.refuse(now, from, body.nonce, RefuseReason::NoQuorum);
             }
         };
@@ -460,7 +462,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return true;
         }
         let mut mismatched = hello.claimant.mismatched;
-        let appended = if let Some(old) = self.clients.lanes.find(session) {
+        let appended = if let Some(old) = self.clients.channels.find(session) {
             let ingress = &self.clients.ingress[old.0 as usize];
             mismatched |=
                 ingress.comparison.is_some_and(|it| it.mismatched) && hello.claimant.is_old();
@@ -480,7 +482,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if matches!(hello.from, Origin::Gateway(_)) && self.planted(Mutant::ForgetCarriedCommands) {
             appended = last;
         }
-        let Some(lane) = self.clients.begin(now.at, session, appended, comparison, hello) else {
+        let Some(channel) = self.clients.begin(now.at, session, appended, comparison, hello) else {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
         };
@@ -499,7 +501,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.state.sessions().holder(session).is_some() {
             header.flags |= FLAG_FENCED;
         }
-        let proof = self.clients.lanes.end(lane).mac().map(|mac| WelcomeProof::new(mac, &body));
+        let proof =
+            self.clients.channels.end(channel).mac().map(|mac| WelcomeProof::new(mac, &body));
         let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
         self.answer_hello(hello.from, &header, body.as_bytes(), proof);
         true
@@ -538,7 +541,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Sends a client the leader's address as text. The text is empty if the leader is unknown.
-    pub(super) fn redirect(&mut self, now: Now, to: SocketAddr, lane: Option<LaneHeader>) {
+    pub(super) fn redirect(&mut self, now: Now, to: SocketAddr, channel: Option<ChannelHeader>) {
         let leader = self.leader().and_then(|node| self.settings.index_of(node));
         let mut text = Text::default();
         if let Some(index) = leader {
@@ -546,9 +549,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let mut header = self.header(DatagramKind::Redirect, now);
         let to = Destination::Address(to);
-        if let Some(lane) = lane {
+        if let Some(channel) = channel {
             header.flags |= FLAG_LANE;
-            self.network.send(to, &header, lane.as_bytes(), text.bytes());
+            self.network.send(to, &header, channel.as_bytes(), text.bytes());
         } else {
             self.send(to, &header, text.bytes());
         }
@@ -559,51 +562,59 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &mut self,
         now: Now,
         from: SocketAddr,
-        taken: Result<LaneIndex, Option<LaneHeader>>,
+        taken: Result<ChannelIndex, Option<ChannelHeader>>,
     ) {
         match taken {
-            Ok(lane) => {
+            Ok(channel) => {
                 self.state
                     .sessions_mut()
-                    .hear(self.clients.ingress[lane.0 as usize].session, now.at);
-                if self.clients.lanes.is_gateway(lane) {
-                    self.serve_gateway(now, lane);
+                    .hear(self.clients.ingress[channel.0 as usize].session, now.at);
+                if self.clients.channels.is_gateway(channel) {
+                    self.serve_gateway(now, channel);
                 }
             }
-            Err(Some(lane)) => {
+            Err(Some(channel)) => {
                 // The channel is of another leader or an earlier term. The client must send a new hello.
-                self.refuse_channel(now, from, lane, RefuseReason::UnknownSession);
+                self.refuse_channel(now, from, channel, RefuseReason::UnknownSession);
             }
             Err(None) => {}
         }
     }
 
-    fn refuse_channel(&mut self, now: Now, to: SocketAddr, lane: LaneHeader, reason: RefuseReason) {
+    fn refuse_channel(
+        &mut self,
+        now: Now,
+        to: SocketAddr,
+        channel: ChannelHeader,
+        reason: RefuseReason,
+    ) {
         self.counters.refused(reason);
         let reason = U32::new(reason as u32);
         let body = RefuseBody { nonce: U64::new(0), reason, reserved: U32::new(0) };
         let mut header = self.header(DatagramKind::Refuse, now);
         header.flags |= FLAG_LANE;
         let to = Destination::Address(to);
-        self.network.send(to, &header, lane.as_bytes(), body.as_bytes());
+        self.network.send(to, &header, channel.as_bytes(), body.as_bytes());
     }
 
-    fn refuse_open_channel(&mut self, now: Now, lane: LaneIndex, reason: RefuseReason) {
-        let end = self.clients.lanes.end(lane);
+    fn refuse_open_channel(&mut self, now: Now, channel: ChannelIndex, reason: RefuseReason) {
+        let end = self.clients.channels.end(channel);
         let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
-        self.refuse_channel(now, end.peer(), LaneHeader { session, epoch }, reason);
+        self.refuse_channel(now, end.peer(), ChannelHeader { session, epoch }, reason);
     }
 
-    /// Notifies all clients, including idle ones, that the quorum is lost: `LANES_MAX` per duty cycle.
+    /// Notifies all clients, including idle ones, that the quorum is lost: `CHANNELS_MAX` per duty cycle.
     /// A client that misses this is refused when it next sends a request.
     fn notify_clients_of_no_quorum(&mut self, now: Now) -> usize {
         let mut reported = 0;
-        while reported < LANES_MAX {
+        while reported < CHANNELS_MAX {
             let Work::Leader(leading) = &mut self.work else { break };
-            let Some(lane) = self.clients.lanes.open_from(leading.channels_notified) else { break };
-            leading.channels_notified = LaneIndex(lane.0 + 1);
+            let Some(channel) = self.clients.channels.open_from(leading.channels_notified) else {
+                break;
+            };
+            leading.channels_notified = ChannelIndex(channel.0 + 1);
             reported += 1;
-            self.refuse_open_channel(now, lane, RefuseReason::NoQuorum);
+            self.refuse_open_channel(now, channel, RefuseReason::NoQuorum);
         }
         reported
     }
@@ -611,10 +622,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Notifies all clients that this node is stopping, so that they need not wait for a timeout. The
     /// next leader knows whether their unanswered commands are in the log.
     pub(super) fn notify_clients_of_leadership_end(&mut self, now: Now) {
-        let mut from = LaneIndex(0);
-        while let Some(lane) = self.clients.lanes.open_from(from) {
-            from = LaneIndex(lane.0 + 1);
-            self.refuse_open_channel(now, lane, RefuseReason::Stopping);
+        let mut from = ChannelIndex(0);
+        while let Some(channel) = self.clients.channels.open_from(from) {
+            from = ChannelIndex(channel.0 + 1);
+            self.refuse_open_channel(now, channel, RefuseReason::Stopping);
         }
     }
 
@@ -643,15 +654,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn reject_clients(&mut self, now: Now) -> usize {
         let mut work = self.notify_clients_of_no_quorum(now);
         while work < MESSAGES_MAX {
-            let Some(lane) = self.clients.lanes.next_ready() else { break };
-            let Ok(Some(message)) = self.clients.lanes.message(lane) else { continue };
+            let Some(channel) = self.clients.channels.next_ready() else { break };
+            let Ok(Some(message)) = self.clients.channels.message(channel) else { continue };
             let number = message.request().client_sequence();
-            if !self.notify_client(lane, AnswerKind::NoQuorum, number) {
-                self.clients.lanes.put_back(lane);
+            if !self.notify_client(channel, AnswerKind::NoQuorum, number) {
+                self.clients.channels.put_back(channel);
                 break;
             }
             work += 1;
-            self.clients.lanes.consume(now.at, lane);
+            self.clients.channels.consume(now.at, channel);
         }
         work
     }
@@ -659,12 +670,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     fn settle_owed(&mut self) {
         for _ in 0..self.clients.owing.len() {
-            let Some(lane) = self.clients.owing.pop_front() else { return };
-            let slot = &mut self.clients.ingress[lane.0 as usize];
+            let Some(channel) = self.clients.owing.pop_front() else { return };
+            let slot = &mut self.clients.ingress[channel.0 as usize];
             if core::mem::take(&mut slot.owes)
-                && self.clients.lanes.find(slot.session) == Some(lane)
+                && self.clients.channels.find(slot.session) == Some(channel)
             {
-                self.clients.settle(lane, &self.state);
+                self.clients.settle(channel, &self.state);
             }
         }
     }
@@ -679,12 +690,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     pub(super) fn notify_client(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         kind: AnswerKind,
         command: ClientSequence,
     ) -> bool {
         let header = AnswerHeader::new(kind, command, Sequence(0));
-        let reported = self.clients.lanes.answer(lane, header, &[]).is_ok();
+        let reported = self.clients.channels.answer(channel, header, &[]).is_ok();
         if reported {
             self.counters.answered(kind);
         }
@@ -693,11 +704,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Records a query's read index and triggers a heartbeat. The query stays at the front of its
     /// channel until `answer_queries` answers it. Returns false if the queue is full.
-    pub(super) fn take_query(&mut self, now: Now, lane: LaneIndex) -> bool {
+    pub(super) fn take_query(&mut self, now: Now, channel: ChannelIndex) -> bool {
         if self.clients.queries.len() == self.clients.ingress.len() {
             return false; // the queue holds one query per channel
         }
-        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
         if core::mem::replace(&mut ingress.queries, true) {
             return true; // already queued
         }
@@ -706,7 +717,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) => leading.vouches_for(self.commit),
             _ => self.commit.0,
         };
-        self.clients.queries.push_back(PendingQuery { lane, session, since: now.at, commit });
+        self.clients.queries.push_back(PendingQuery { channel, session, since: now.at, commit });
         self.as_leader.sender.speak_now();
         true
     }
@@ -722,27 +733,27 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             {
                 return;
             }
-            if self.clients.lanes.find(query.session) != Some(query.lane) {
+            if self.clients.channels.find(query.session) != Some(query.channel) {
                 self.clients.queries.pop_front();
                 continue;
             }
-            if !self.answer_query(query.lane, query.session) {
+            if !self.answer_query(query.channel, query.session) {
                 return; // no room for the answer now
             }
             self.clients.queries.pop_front();
-            self.clients.ingress[query.lane.0 as usize].queries = false;
-            self.clients.lanes.consume(now.at, query.lane);
+            self.clients.ingress[query.channel.0 as usize].queries = false;
+            self.clients.channels.consume(now.at, query.channel);
         }
     }
 
-    fn answer_query(&mut self, lane: LaneIndex, session: SessionId) -> bool {
-        let Clients { lanes, scratch, .. } = &mut self.clients;
-        let Ok(Some(message)) = lanes.message(lane) else { return true };
+    fn answer_query(&mut self, channel: ChannelIndex, session: SessionId) -> bool {
+        let Clients { channels, scratch, .. } = &mut self.clients;
+        let Ok(Some(message)) = channels.message(channel) else { return true };
         let number = message.request().client_sequence();
         let half = scratch.len() / 2;
         let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
         if question.len() < message.payload.len() {
-            return self.notify_client(lane, AnswerKind::TooLong, number);
+            return self.notify_client(channel, AnswerKind::TooLong, number);
         }
         message.payload.copy_to(question);
         let mut reply = Reply::new(space);
@@ -754,21 +765,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut header = AnswerHeader::new(kind, number, self.state.sequence());
         header.flags = ANSWER_TO_QUERY;
         header.code = code.into();
-        lanes.answer(lane, header, &[reply.written()]).is_ok()
+        channels.answer(channel, header, &[reply.written()]).is_ok()
     }
 
     /// Appends a session-close entry. The channel closes when that is applied, or at once after a
     /// protocol error or discarded commands. Returns false if the log has no room.
-    pub(super) fn close_session(&mut self, now: Now, lane: LaneIndex, why: CloseReason) -> bool {
-        let session = self.clients.ingress[lane.0 as usize].session;
+    pub(super) fn close_session(
+        &mut self,
+        now: Now,
+        channel: ChannelIndex,
+        why: CloseReason,
+    ) -> bool {
+        let session = self.clients.ingress[channel.0 as usize].session;
         if !self.append_close(now, session, why) {
             return false;
         }
         if matches!(why, CloseReason::Protocol | CloseReason::GivenUp) {
-            self.clients.lanes.close(lane); // no later request on it can be valid
+            self.clients.channels.close(channel); // no later request on it can be valid
             self.clients.untracked_end = self.log.tail().position;
         } else {
-            self.clients.lanes.consume(now.at, lane);
+            self.clients.channels.consume(now.at, channel);
         }
         true
     }

@@ -1,16 +1,16 @@
 //! Writes the replies to applied commands into their channels, in order, and sends them.
 
-use super::{Clients, LANES_MAX};
+use super::{CHANNELS_MAX, Clients};
 use crate::frame::run::LENGTH_BYTES;
 use crate::journal::SegmentMemory;
 use crate::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX};
 use crate::replica::core::{Core, Now};
 use crate::service::Service;
 use crate::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
-use crate::stream::channel::endpoint::LaneEnd;
+use crate::stream::channel::endpoint::ChannelEnd;
 use crate::stream::channel::message::{AnswerHeader, AnswerKind};
 use crate::stream::channel::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::datagram::DatagramKind;
 use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Sequence, SessionId};
@@ -29,8 +29,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut template = self.header(DatagramKind::Data, now);
         template.flags = self.level_flag();
         let Self { clients, network, stages, shared, .. } = self;
-        let sent = |lane: &LaneEnd| stages.sent(lane, shared);
-        clients.lanes.transmit_telling(now.at, network, &template, LANES_MAX, sent)
+        let sent = |channel: &ChannelEnd| stages.sent(channel, shared);
+        clients.channels.transmit_telling(now.at, network, &template, CHANNELS_MAX, sent)
     }
 }
 
@@ -39,21 +39,21 @@ impl Clients {
     pub(in crate::replica) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
         match *outcome {
             Outcome::Repeated { session, .. } => {
-                if let Some(lane) = self.lanes.find(session) {
-                    self.settle(lane, state);
+                if let Some(channel) = self.channels.find(session) {
+                    self.settle(channel, state);
                 }
             }
             Outcome::Refused { session, client_sequence, why } => {
-                if let Some(lane) = self.lanes.find(session) {
+                if let Some(channel) = self.channels.find(session) {
                     let kind = refusal(why);
                     let header = AnswerHeader::new(kind, client_sequence, state.sequence());
                     // If the channel is full, the client gets the refusal when it resends.
-                    let _ = self.lanes.answer(lane, header, &[]);
+                    let _ = self.channels.answer(channel, header, &[]);
                 }
             }
             Outcome::SessionClosed { id, .. } => {
-                if let Some(lane) = self.lanes.find(id) {
-                    self.lanes.close_after_last_word(lane);
+                if let Some(channel) = self.channels.find(id) {
+                    self.channels.close_after_last_word(channel);
                 }
             }
             Outcome::None
@@ -74,25 +74,29 @@ impl Clients {
         session: SessionId,
         command: ClientSequence,
         answer: Answer,
-    ) -> Option<LaneIndex> {
-        let lane = self.lanes.find_again(session)?;
-        let answered = &mut self.ingress[lane.0 as usize].answered;
+    ) -> Option<ChannelIndex> {
+        let channel = self.channels.find_again(session)?;
+        let answered = &mut self.ingress[channel.0 as usize].answered;
         let header = answer_header(answer, command, state.sequence());
         if *answered == Some(ClientSequence(command.0 - 1))
-            && self.lanes.answer(lane, header, &[state.last_reply()]).is_ok()
+            && self.channels.answer(channel, header, &[state.last_reply()]).is_ok()
         {
             *answered = Some(command);
-            return Some(lane);
+            return Some(channel);
         }
         // Earlier replies are outstanding, as after a run, or the channel is full.
-        self.settle(lane, state);
-        (self.ingress[lane.0 as usize].answered == Some(command)).then_some(lane)
+        self.settle(channel, state);
+        (self.ingress[channel.0 as usize].answered == Some(command)).then_some(channel)
     }
 
     /// Writes a channel's outstanding replies in order, as far as there is room.
     #[inline(never)]
-    pub(in crate::replica) fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
-        let ingress = self.ingress[lane.0 as usize];
+    pub(in crate::replica) fn settle<S: Service>(
+        &mut self,
+        channel: ChannelIndex,
+        state: &State<S>,
+    ) {
+        let ingress = self.ingress[channel.0 as usize];
         let Some(info) = state.sessions().info(ingress.session) else { return };
         let Some(mut answered) = ingress.answered else { return };
         let last = ingress.comparison.map_or(info.last.0, |it| it.through.min(info.last.0));
@@ -100,18 +104,19 @@ impl Clients {
         let packs = ingress.packs && last == info.last.0;
         while answered.0 < last {
             let next = ClientSequence(answered.0 + 1);
-            let packed = if packs { self.write_run(lane, state.sessions(), next) } else { Some(0) };
+            let packed =
+                if packs { self.write_run(channel, state.sessions(), next) } else { Some(0) };
             answered.0 += match packed {
-                Some(0) if self.write_stored(lane, state, next) => 1,
+                Some(0) if self.write_stored(channel, state, next) => 1,
                 Some(0) | None => break,
                 Some(count) => count,
             };
         }
-        let slot = &mut self.ingress[lane.0 as usize];
+        let slot = &mut self.ingress[channel.0 as usize];
         slot.answered = Some(answered);
         let owes = answered.0 < last;
         if owes && !core::mem::replace(&mut slot.owes, owes) {
-            self.owing.push_back(lane);
+            self.owing.push_back(channel);
         }
         slot.owes = owes;
     }
@@ -119,14 +124,14 @@ impl Clients {
     /// Writes the stored reply to a command. Returns whether there was room.
     fn write_stored<S: Service>(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         state: &State<S>,
         command: ClientSequence,
     ) -> bool {
-        let session = self.ingress[lane.0 as usize].session;
+        let session = self.ingress[channel.0 as usize].session;
         let Some(mut reply) = state.sessions().reply(session, command) else {
             let header = AnswerHeader::new(AnswerKind::Forgotten, command, Sequence(0));
-            return self.lanes.answer(lane, header, &[]).is_ok();
+            return self.channels.answer(channel, header, &[]).is_ok();
         };
         let header = answer_header(reply.answer, command, reply.sequence);
         let bytes = if reply.length <= REPLY_CHUNK_BYTES {
@@ -136,21 +141,21 @@ impl Clients {
                 reply.copy_to(&mut self.scratch).expect("no reply is longer than any may be");
             &self.scratch[..length]
         };
-        self.lanes.answer(lane, header, &[bytes]).is_ok()
+        self.channels.answer(channel, header, &[bytes]).is_ok()
     }
 
     /// Writes stored replies from `first` on as one run. Returns their number, or `None` without room.
     #[inline(never)]
     fn write_run(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         sessions: &Sessions,
         first: ClientSequence,
     ) -> Option<u64> {
-        if self.lanes.is_backlogged(lane, RUN_BYTES_MAX as u64) {
+        if self.channels.is_backlogged(channel, RUN_BYTES_MAX as u64) {
             return None;
         }
-        let session = self.ingress[lane.0 as usize].session;
+        let session = self.ingress[channel.0 as usize].session;
         let mut replies = sessions.replies_from(session, first.0);
         let start = replies.first().map_or(0, |kept| kept.sequence);
         let (mut next, mut bytes) = (start, 0);
@@ -168,7 +173,7 @@ impl Clients {
                 outcome: ANSWER_RUN,
                 ..AnswerHeader::new(AnswerKind::Applied, first, Sequence(start))
             };
-            self.lanes.answer(lane, header, &[&self.reply_run[..bytes]]).ok()?;
+            self.channels.answer(channel, header, &[&self.reply_run[..bytes]]).ok()?;
         }
         Some(next - start)
     }

@@ -18,7 +18,7 @@ use crate::replica::core::{Core, Now};
 use crate::service::{CloseReason, Rejection, Service};
 use crate::session::command_digest;
 use crate::stream::channel::message::{AnswerHeader, AnswerKind, Request, RequestHeader};
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Sequence};
 
@@ -45,12 +45,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(in crate::replica) fn compare_resent(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
     ) -> bool {
         let mut digests = [0; RUN_COMMANDS_MAX];
-        let Some(count) = self.digest_request(lane, request, &mut digests) else { return false };
-        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        let Some(count) = self.digest_request(channel, request, &mut digests) else { return false };
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
         let (session, first) = (ingress.session, request.client_sequence.get());
         let Some(mut comparison) = ingress.comparison else { return false };
         if ingress.answered.is_none() {
@@ -58,8 +58,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ingress.answered = Some(ClientSequence(comparison.through));
         }
         if first.saturating_sub(1) > comparison.through {
-            self.notify_client(lane, AnswerKind::Gap, ClientSequence(first));
-            self.clients.lanes.consume(now.at, lane);
+            self.notify_client(channel, AnswerKind::Gap, ClientSequence(first));
+            self.clients.channels.consume(now.at, channel);
             return true;
         }
         for (number, &digest) in (first..=u64::MAX).zip(&digests[..count]) {
@@ -78,11 +78,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             };
             if let Some(rejection) = rejection {
                 let is_first = !core::mem::replace(&mut comparison.mismatched, true);
-                self.clients.ingress[lane.0 as usize].comparison = Some(comparison);
-                if is_first && self.clients.ingress[lane.0 as usize].claimant.is_old() {
-                    self.shut_out_old_client(now, lane);
+                self.clients.ingress[channel.0 as usize].comparison = Some(comparison);
+                if is_first && self.clients.ingress[channel.0 as usize].claimant.is_old() {
+                    self.shut_out_old_client(now, channel);
                 }
-                if !self.reject_in_order(lane, number, rejection) {
+                if !self.reject_in_order(channel, number, rejection) {
                     // The request stays. The client's next datagram makes the channel ready again.
                     return true;
                 }
@@ -90,10 +90,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             comparison.through = number;
         }
         let continues = comparison.mismatched || comparison.through < comparison.last;
-        self.clients.ingress[lane.0 as usize].comparison = continues.then_some(comparison);
-        self.clients.settle(lane, &self.state);
+        self.clients.ingress[channel.0 as usize].comparison = continues.then_some(comparison);
+        self.clients.settle(channel, &self.state);
         if comparison.mismatched {
-            self.clients.lanes.consume(now.at, lane);
+            self.clients.channels.consume(now.at, channel);
         }
         comparison.mismatched
     }
@@ -102,7 +102,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// other request, and for a malformed run.
     fn digest_request(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
         digests: &mut [u32; RUN_COMMANDS_MAX],
     ) -> Option<usize> {
@@ -110,7 +110,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Request::Command => Kind::Command,
             Request::Batch => Kind::CommandBatch,
             Request::Packed => {
-                let bytes = self.load_packed(lane, request)?;
+                let bytes = self.load_packed(channel, request)?;
                 for (digest, command) in digests.iter_mut().zip(Items(&self.clients.run[..bytes])) {
                     *digest = command_digest(Kind::Command, command);
                 }
@@ -118,20 +118,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             _ => return None,
         };
-        let payload = self.clients.lanes.messages(lane).next()?.payload;
+        let payload = self.clients.channels.messages(channel).next()?.payload;
         digests[0] = command_digest(kind, self.clients.resent.contiguous(payload));
         Some(1)
     }
 
     /// Writes the outstanding replies, and then a rejection. Returns whether there was room.
-    fn reject_in_order(&mut self, lane: LaneIndex, number: u64, rejection: Rejection) -> bool {
-        self.clients.settle(lane, &self.state);
+    fn reject_in_order(
+        &mut self,
+        channel: ChannelIndex,
+        number: u64,
+        rejection: Rejection,
+    ) -> bool {
+        self.clients.settle(channel, &self.state);
         let command = ClientSequence(number);
         let mut header = AnswerHeader::new(AnswerKind::Rejected, command, Sequence(0));
         header.code = rejection.0.into();
-        let answered = &mut self.clients.ingress[lane.0 as usize].answered;
+        let answered = &mut self.clients.ingress[channel.0 as usize].answered;
         let written = *answered == Some(ClientSequence(number - 1))
-            && self.clients.lanes.answer(lane, header, &[]).is_ok();
+            && self.clients.channels.answer(channel, header, &[]).is_ok();
         if written {
             *answered = Some(command);
         }
@@ -141,16 +146,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes a request for all stored replies, which must precede the channel's commands. Returns
     /// false if the log has no room to close the session of a client that breaks this rule.
     #[cold]
-    pub(in crate::replica) fn take_recall(&mut self, now: Now, lane: LaneIndex) -> bool {
-        let ingress = &mut self.clients.ingress[lane.0 as usize];
+    pub(in crate::replica) fn take_recall(&mut self, now: Now, channel: ChannelIndex) -> bool {
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
         if self.state.feature_level() < LEVEL_5 || ingress.answered.is_some() {
-            return self.close_session(now, lane, CloseReason::Protocol);
+            return self.close_session(now, channel, CloseReason::Protocol);
         }
         if let Some(info) = self.state.sessions().info(ingress.session) {
             (ingress.answered, ingress.comparison) = (Some(info.forgotten_through), None);
-            self.clients.settle(lane, &self.state);
+            self.clients.settle(channel, &self.state);
         }
-        self.clients.lanes.consume(now.at, lane);
+        self.clients.channels.consume(now.at, channel);
         true
     }
 }

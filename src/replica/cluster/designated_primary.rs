@@ -1,7 +1,7 @@
 //! Decides from a node's log and state whether it may continue alone as the designated primary.
 //!
 //! Two voters can agree that one of them may continue without the other. Raft has no equivalent.
-//! The agreement (`Pact`) is part of the member list, so changing it needs both voters. Every
+//! The agreement (`DesignatedPrimary`) is part of the member list, so changing it needs both voters. Every
 //! majority includes the designated primary. That node therefore has every committed entry, and the
 //! other node can neither commit nor be elected without it.
 //!
@@ -46,9 +46,10 @@ pub fn judge(
         allowed &= list.lets_go_on(own);
         newest = list;
     }
-    let pact = newest.pact().filter(|pact| allowed && pact.alone == own && !pact.parted)?;
+    let primary =
+        newest.pact().filter(|primary| allowed && primary.alone == own && !primary.parted)?;
     Some(newest.map(|member| {
-        let is_other = member.node() == pact.other;
+        let is_other = member.node() == primary.other;
         let parted = member.with(MemberRole::Observer, member.priority).agreed(Solo::Parted);
         if is_other { parted } else { *member }
     }))

@@ -19,7 +19,7 @@ use crate::frame::members::{MemberList, MemberRole};
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
 use crate::limits::NODES_MAX;
-use crate::link::{CoreToControl, ListInForce, ListOrder, Weighed};
+use crate::link::{CoreToControl, ListInForce, ListRequest, MemberProgress};
 use crate::replica::core::{Core, Now, Work};
 use crate::replica::leader::quorum::{Progress, majority};
 use crate::replica::settings::{CoreSettings, PEERS_MAX, Peer};
@@ -258,7 +258,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Appends a new member list for control. If that is not possible now, nothing changes, and the
     /// requester tries again.
-    pub(in crate::replica) fn append_member_list(&mut self, order: &ListOrder, now: Now) {
+    pub(in crate::replica) fn append_member_list(&mut self, order: &ListRequest, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => {
                 leading.opened && leading.accepts(now.at) && leading.transfer_target.is_none()
@@ -285,7 +285,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             leading.wanted[peer] |= to_vote;
         }
         let heard = progress.verified > Position(0);
-        let known = Weighed {
+        let known = MemberProgress {
             node,
             term_opened: leading.term_opened,
             commit: self.commit,

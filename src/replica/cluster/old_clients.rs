@@ -8,7 +8,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use crate::journal::SegmentMemory;
 use crate::replica::core::Core;
 use crate::service::Service;
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::network::Network;
 
 /// The channels that one step looks at.
@@ -25,16 +25,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(in crate::replica) fn publish_old_clients(&mut self) {
         let (pass, clients, words) =
             (&mut self.cluster.old_clients, &self.clients, self.shared.words());
-        let channels = (pass.next_channel as u32..).map(LaneIndex);
-        for (lane, ingress) in
+        let channels = (pass.next_channel as u32..).map(ChannelIndex);
+        for (channel, ingress) in
             channels.zip(&clients.ingress[pass.next_channel..]).take(STEP_CHANNELS)
         {
             let may_be_old = ingress.session.0 != 0 && ingress.claimant.is_old();
-            if !may_be_old || clients.lanes.find(ingress.session) != Some(lane) {
+            if !may_be_old || clients.channels.find(ingress.session) != Some(channel) {
                 continue;
             }
             if let Some(row) = words.old_clients.get(pass.found) {
-                let peer = clients.lanes.sending_end(lane).peer();
+                let peer = clients.channels.sending_end(channel).peer();
                 let ip = match peer.ip() {
                     IpAddr::V4(ip) => ip.to_ipv6_mapped().to_bits(),
                     IpAddr::V6(ip) => ip.to_bits(),

@@ -12,7 +12,7 @@
 //! * Stream data is stored, verified, acknowledged and committed only in the `Streaming` state.
 
 use super::matching::{self, Verdict};
-use super::truncation_rule::{self, Answerable, Meeting};
+use super::truncation_rule::{self, LogComparison, PossiblyCommitted};
 use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{BadFrame, HotLog, Refusal};
@@ -122,7 +122,7 @@ impl Entering {
     pub fn on_answer<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
-        (theirs, answerable): (Generation, Answerable),
+        (theirs, possibly_committed): (Generation, PossiblyCommitted),
         answer: &MatchAnswer,
         next_request: u64,
         mutants: Mutants,
@@ -140,7 +140,7 @@ impl Entering {
                 *self = Self::Matching { request: next_request, limit };
                 Step::AskAgain
             }
-            Verdict::Match(at) => self.matched(log, theirs, answerable, at, mutants),
+            Verdict::Match(at) => self.matched(log, theirs, possibly_committed, at, mutants),
             Verdict::Gone(lowest) => {
                 *self = Self::Stuck;
                 Step::Gone(lowest)
@@ -157,7 +157,7 @@ impl Entering {
         &mut self,
         log: &HotLog<M>,
         theirs: Generation,
-        answerable: Answerable,
+        possibly_committed: PossiblyCommitted,
         at: Predecessor,
         mutants: Mutants,
     ) -> Step {
@@ -166,8 +166,8 @@ impl Entering {
             return Step::Cut(log.predecessor_at(log.hot_base()).unwrap_or(at));
         }
         let own = log.last_leadership().generation;
-        let meeting = Meeting { own, tail: log.tail().position, theirs, common: at.position };
-        match truncation_rule::judge(meeting, answerable, mutants) {
+        let meeting = LogComparison { own, tail: log.tail().position, theirs, common: at.position };
+        match truncation_rule::judge(meeting, possibly_committed, mutants) {
             truncation_rule::Verdict::Follow => Step::Stream,
             truncation_rule::Verdict::Cut => {
                 *self = Self::Cutting;
@@ -181,7 +181,8 @@ impl Entering {
                 // The leader lacks a committed entry of its own generation, which Raft rules out, or
                 // its generation is older. Truncate nothing.
                 *self = Self::Stuck;
-                let own = log.predecessor_at(answerable.commit.0).map_or(at.chain, |p| p.chain);
+                let own =
+                    log.predecessor_at(possibly_committed.commit.0).map_or(at.chain, |p| p.chain);
                 Step::Diverged { position: at.position, own, leaders: at.chain }
             }
         }

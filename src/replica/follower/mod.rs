@@ -22,16 +22,16 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
 
 use self::entering::{Arrived, Entering, Step};
-use self::transfer_state::TakeOver;
+use self::transfer_state::LogTransfer;
 use self::truncation::Truncation;
-use self::truncation_rule::Answerable;
+use self::truncation_rule::PossiblyCommitted;
 use super::core::{Core, Deadlines, Now, Start, Work};
 use super::counters::Counters;
 use super::settings::CoreSettings;
 use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{BadFrame, HotLog};
-use crate::link::{CoreEvent, CoreToControl, LaneFact, Stage};
+use crate::link::{CoreEvent, CoreToControl, Stage, TransferNotice};
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::stream::transport::datagram::{
@@ -141,7 +141,7 @@ struct Behind {
     lowest: Position,
     /// When to notify control again, unless a transfer is in progress.
     report_at: Nanos,
-    taking: Option<TakeOver>,
+    taking: Option<LogTransfer>,
 }
 
 /// How often a follower asks control for a catch-up until one starts, ns.
@@ -191,11 +191,11 @@ impl Following {
     }
 
     /// The catch-up transfer in progress, if any.
-    fn taking(&mut self) -> Option<&mut TakeOver> {
+    fn taking(&mut self) -> Option<&mut LogTransfer> {
         self.behind.as_mut().and_then(|behind| behind.taking.as_mut())
     }
 
-    pub(super) fn take_over(&mut self, begun: TakeOver) {
+    pub(super) fn take_over(&mut self, begun: LogTransfer) {
         if let Some(behind) = &mut self.behind {
             behind.taking = Some(begun);
         }
@@ -344,10 +344,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Acts on the leader's answer in the divergence search. A follower's truncation starts here.
     pub(super) fn on_match_answer(&mut self, now: Now, answer: &MatchAnswer) {
-        let answerable = self.answerable();
+        let possibly_committed = self.possibly_committed();
         let Work::Follower(following) = &mut self.work else { return };
         let (next, mutants) = (self.as_follower.match_requests + 1, self.settings.mutants);
-        let own = (following.leadership.generation, answerable);
+        let own = (following.leadership.generation, possibly_committed);
         let step = following.entering.on_answer(&self.log, own, answer, next, mutants);
         if step != Step::Ignored
             && let Some(asked_at) = following.asking.once_at
@@ -372,14 +372,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// How much of the log this node may have reported as committed. This limits truncation.
-    fn answerable(&self) -> Answerable {
-        let pact = self.list().list.pact();
+    fn possibly_committed(&self) -> PossiblyCommitted {
+        let primary = self.list().list.pact();
         // A designated primary that continued alone has every committed entry, so `unsure_to` need
         // not be protected from it. The agreement says nothing about any other leader, such as one
         // from a forced recovery.
-        let agreed = pact.is_some_and(|pact| self.leader() == Some(pact.alone));
+        let agreed = primary.is_some_and(|primary| self.leader() == Some(primary.alone));
         let sure = agreed && self.as_follower.covered == self.fence;
-        Answerable {
+        PossiblyCommitted {
             commit: self.commit,
             unsure_to: if sure { Position(0) } else { self.as_follower.unsure_to },
         }
@@ -396,10 +396,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Its stream may arrive before its announcement, so this node may already have refused to
     /// truncate. If less of the log is protected now, the search is repeated.
     pub(super) fn on_covered(&mut self, by: Leadership, now: Now) {
-        let before = self.answerable();
+        let before = self.possibly_committed();
         self.as_follower.covered = by;
         if let Work::Follower(Following { entering: Entering::Stuck, behind: None, .. }) = self.work
-            && self.answerable().unsure_to < before.unsure_to
+            && self.possibly_committed().unsure_to < before.unsure_to
         {
             self.start_matching(now);
         }
@@ -433,7 +433,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             *report_at = now.at.plus(BEHIND_REPORT_INTERVAL_NS);
             let lowest = *lowest;
-            self.lane(LaneFact::Behind { leadership, leader, lowest, tail });
+            self.notify_transfer(TransferNotice::Behind { leadership, leader, lowest, tail });
         }
     }
 
@@ -619,7 +619,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) if leading.over => None,
             Work::Leader(_) => Some(self.settings.identity.node),
             Work::Follower(following) => Some(following.leader),
-            Work::Idle | Work::Puller(_) | Work::Halted => None,
+            Work::Idle | Work::LogSync(_) | Work::Halted => None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! The core's part in a log transfer (`TakeOver`): copying another node's log over TCP.
+//! The core's part in a log transfer (`LogTransfer`): copying another node's log over TCP.
 //!
 //! Control carries the questions and the bytes, and `transfer_state.rs` makes the decisions. The core
 //! searches for the match point as a follower does, truncates if necessary, and then appends the
@@ -15,10 +15,11 @@
 //! * For a catch-up, a source offers only committed entries, unless it is the asker's leader.
 
 use super::matching;
-use super::transfer_state::{Placed, Reply, TakeOver};
+use super::transfer_state::{LogTransfer, Placed, Reply};
 use crate::journal::SegmentMemory;
 use crate::link::{
-    CoreEvent, CoreToControl, LaneFact, LaneRefusal, LogChunk, MatchQuestion, MatchReply, Purpose,
+    CoreEvent, CoreToControl, LogChunk, MatchQuestion, MatchReply, Purpose, TransferNotice,
+    TransferRefusal,
 };
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
@@ -27,9 +28,9 @@ use crate::types::{Commit, Leadership, NodeId, Position};
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The log transfer in progress, for either purpose.
-    fn taking(work: &mut Work) -> Option<&mut TakeOver> {
+    fn taking(work: &mut Work) -> Option<&mut LogTransfer> {
         match work {
-            Work::Puller(taking) => Some(taking),
+            Work::LogSync(taking) => Some(taking),
             Work::Follower(following) => following.taking(),
             Work::Idle | Work::Leader(_) | Work::Halted => None,
         }
@@ -48,18 +49,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             (_, Purpose::CatchUp(_) | Purpose::Repair) => false,
             (work, Purpose::LeaderSync) => !matches!(work, Work::Halted),
         };
-        let void = may.then_some(()).ok_or(LaneRefusal::Void);
+        let void = may.then_some(()).ok_or(TransferRefusal::Void);
         let begun =
-            void.and_then(|()| TakeOver::begin(&self.log, self.fence, number, last, purpose));
+            void.and_then(|()| LogTransfer::begin(&self.log, self.fence, number, last, purpose));
         let begun = match begun {
             Ok(begun) => begun,
-            Err(why) => return self.lane(LaneFact::Refuses { number, why }),
+            Err(why) => return self.notify_transfer(TransferNotice::Refuses { number, why }),
         };
         if let (Work::Follower(following), Purpose::CatchUp(_)) = (&mut self.work, purpose) {
             following.take_over(begun);
         } else {
             self.leave_role();
-            self.work = Work::Puller(begun);
+            self.work = Work::LogSync(begun);
         }
         self.log.forget_above_tail();
         self.request_match_point();
@@ -68,7 +69,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn request_match_point(&mut self) {
         let taking = Self::taking(&mut self.work);
         if let Some(question) = taking.and_then(|taking| taking.question(&self.log)) {
-            self.lane(LaneFact::Asks(question));
+            self.notify_transfer(TransferNotice::Asks(question));
         }
     }
 
@@ -94,7 +95,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Purpose::Repair => false,
         };
         let end = if all { self.log.tail().position } else { self.commit.0 };
-        self.lane(LaneFact::Answers { asker, number: question.number, reply, end });
+        self.notify_transfer(TransferNotice::Answers {
+            asker,
+            number: question.number,
+            reply,
+            end,
+        });
     }
 
     /// Acts on the source's reply in the divergence search. The source offers its log up to `end`.
@@ -104,11 +110,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         reply: MatchReply,
         end: Position,
     ) {
-        let answerable = self.answerable();
+        let possibly_committed = self.possibly_committed();
         let Some(taking) = Self::taking(&mut self.work) else { return };
-        match taking.on_reply(&self.log, answerable, number, reply, end) {
+        match taking.on_reply(&self.log, possibly_committed, number, reply, end) {
             Reply::Ignored => {}
-            Reply::AskAgain(question) => self.lane(LaneFact::Asks(question)),
+            Reply::AskAgain(question) => self.notify_transfer(TransferNotice::Asks(question)),
             Reply::Cut(at) => self.start_truncation(at),
             Reply::Take => self.start_receiving(),
             Reply::Refuse => self.refuse_log(number),
@@ -135,7 +141,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let tail = self.log.tail().position;
         if let Some(taking) = Self::taking(&mut self.work) {
             let number = taking.number();
-            self.lane(LaneFact::Stands { number, tail, received: tail });
+            self.notify_transfer(TransferNotice::Stands { number, tail, received: tail });
         }
     }
 
@@ -159,7 +165,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if known > self.commit.0 {
             self.set_commit(Commit(known));
         }
-        self.lane(LaneFact::Stands { number, tail, received });
+        self.notify_transfer(TransferNotice::Stands { number, tail, received });
     }
 
     /// Ends a catch-up and repeats the divergence search with the leader. The stream delivers the
@@ -177,10 +183,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Follower(following) => following.stop_transfer(),
             _ => self.work = Work::Idle,
         }
-        self.lane(LaneFact::Refuses { number, why: LaneRefusal::Log });
+        self.notify_transfer(TransferNotice::Refuses { number, why: TransferRefusal::Log });
     }
 
-    pub(in crate::replica) fn lane(&mut self, fact: LaneFact) {
-        self.notify_control(CoreToControl::Lane(fact));
+    pub(in crate::replica) fn notify_transfer(&mut self, notice: TransferNotice) {
+        self.notify_control(CoreToControl::Lane(notice));
     }
 }

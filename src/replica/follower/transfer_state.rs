@@ -12,17 +12,20 @@
 //! * Only frames that continue the checksum chain join the log.
 
 use super::matching::{self, Verdict};
-use super::truncation_rule::{self, Answerable, Meeting};
+use super::truncation_rule::{self, LogComparison, PossiblyCommitted};
 use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{HotLog, Verification};
-use crate::link::{LaneRefusal, MatchQuestion, MatchReply, Purpose};
+use crate::link::{MatchQuestion, MatchReply, Purpose, TransferRefusal};
 use crate::mutants::Mutants;
 use crate::types::{Chain, Leadership, Position, Received};
 
+#[doc(hidden)]
+pub use self::LogTransfer as TakeOver;
+
 /// A log transfer in progress, on the receiving node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct TakeOver {
+pub struct LogTransfer {
     number: u64,
     purpose: Purpose,
     /// The newest leadership that the copied entries may have.
@@ -82,7 +85,7 @@ pub struct Placed {
     pub received: Position,
 }
 
-impl TakeOver {
+impl LogTransfer {
     /// Starts a transfer from a log with no entry newer than `last`.
     ///
     /// # Errors
@@ -94,19 +97,19 @@ impl TakeOver {
         number: u64,
         last: Leadership,
         purpose: Purpose,
-    ) -> Result<Self, LaneRefusal> {
+    ) -> Result<Self, TransferRefusal> {
         let may = match purpose {
             Purpose::CatchUp(leadership) => leadership == fence && last == fence,
             Purpose::LeaderSync => last <= fence,
             Purpose::Repair => false, // repairs change files, not the hot log
         };
         if !may {
-            return Err(LaneRefusal::Void);
+            return Err(TransferRefusal::Void);
         }
         let own = log.last_leadership();
         let empty = log.tail().position == Position(0);
         if !empty && own.generation > last.generation {
-            return Err(LaneRefusal::Log);
+            return Err(TransferRefusal::Log);
         }
         Ok(Self { number, purpose, last, phase: Phase::Asking(own) })
     }
@@ -129,7 +132,7 @@ impl TakeOver {
     pub fn on_reply<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
-        answerable: Answerable,
+        possibly_committed: PossiblyCommitted,
         number: u64,
         reply: MatchReply,
         end: Position,
@@ -150,7 +153,7 @@ impl TakeOver {
                 let next = matching::next_after(log, leadership);
                 Reply::AskAgain(MatchQuestion { number, purpose, leadership, end, next })
             }
-            Verdict::Match(at) => self.matched(log, answerable, at, end),
+            Verdict::Match(at) => self.matched(log, possibly_committed, at, end),
             Verdict::Contradiction { position, own, leaders } => {
                 Reply::Diverged { position, own, leaders }
             }
@@ -163,7 +166,7 @@ impl TakeOver {
     fn matched<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
-        answerable: Answerable,
+        possibly_committed: PossiblyCommitted,
         at: Predecessor,
         end: Position,
     ) -> Reply {
@@ -171,8 +174,8 @@ impl TakeOver {
         // Below this position only the segment files describe the log, and they may be out of date.
         // They never justify a truncation.
         let remembered = log.forgot_terms_below().unwrap_or_default().max(log.hot_base());
-        let meeting = Meeting { own, tail: log.tail().position, theirs, common: at.position };
-        match truncation_rule::judge(meeting, answerable, Mutants::NONE) {
+        let meeting = LogComparison { own, tail: log.tail().position, theirs, common: at.position };
+        match truncation_rule::judge(meeting, possibly_committed, Mutants::NONE) {
             truncation_rule::Verdict::Follow => {
                 self.phase = Phase::Taking(at.position);
                 Reply::Take
@@ -192,7 +195,8 @@ impl TakeOver {
             truncation_rule::Verdict::Refuse(_) if at.position < log.hot_base() => Reply::Refuse,
             truncation_rule::Verdict::Refuse(_) => {
                 // The source lacks a committed entry. Truncate nothing.
-                let own = log.predecessor_at(answerable.commit.0).map_or(at.chain, |p| p.chain);
+                let own =
+                    log.predecessor_at(possibly_committed.commit.0).map_or(at.chain, |p| p.chain);
                 Reply::Diverged { position: at.position, own, leaders: at.chain }
             }
         }

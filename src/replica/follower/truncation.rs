@@ -125,7 +125,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.resume_transfer_after_truncation();
             }
             Work::Follower(_) => self.enter_stream(now),
-            Work::Puller(_) => self.resume_transfer_after_truncation(),
+            Work::LogSync(_) => self.resume_transfer_after_truncation(),
             Work::Leader(_) | Work::Idle | Work::Halted => {}
         }
     }

@@ -11,14 +11,17 @@
 //!
 //! * A node never follows a generation older than that of its own log.
 //! * A node never truncates below its commit position.
-//! * For a newer generation, a node never truncates below `Answerable::bound`.
+//! * For a newer generation, a node never truncates below `PossiblyCommitted::bound`.
 
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, Generation, Position};
 
+#[doc(hidden)]
+pub use self::{LogComparison as Meeting, PossiblyCommitted as Answerable};
+
 /// How much of its log a node may have reported to clients as committed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Answerable {
+pub struct PossiblyCommitted {
     /// The commit position that the node knows.
     pub commit: Commit,
     /// The end of the log at the last start after an unclean stop. The node does not know how much of
@@ -26,7 +29,7 @@ pub struct Answerable {
     pub unsure_to: Position,
 }
 
-impl Answerable {
+impl PossiblyCommitted {
     /// For a node that has reported nothing beyond `commit` as committed.
     #[must_use]
     pub const fn sure(commit: Commit) -> Self {
@@ -44,7 +47,7 @@ impl Answerable {
 
 /// This node's log compared with the log that it is asked to adopt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Meeting {
+pub struct LogComparison {
     /// Generation of this node's last entry.
     pub own: Generation,
     /// End of this node's log.
@@ -71,15 +74,20 @@ pub enum Verdict {
 
 /// Applies the truncation rule.
 #[must_use]
-pub fn judge(meeting: Meeting, answerable: Answerable, mutants: Mutants) -> Verdict {
-    let Meeting { own, tail, theirs, common } = meeting;
+pub fn judge(
+    meeting: LogComparison,
+    possibly_committed: PossiblyCommitted,
+    mutants: Mutants,
+) -> Verdict {
+    let LogComparison { own, tail, theirs, common } = meeting;
     if theirs < own {
         return Verdict::Older;
     }
     if common >= tail {
         return Verdict::Follow;
     }
-    let bound = if own == theirs { answerable.commit.0 } else { answerable.bound(mutants) };
+    let bound =
+        if own == theirs { possibly_committed.commit.0 } else { possibly_committed.bound(mutants) };
     if common < bound && !mutants.has(Mutant::NeverRefuse) {
         return Verdict::Refuse(bound);
     }
@@ -93,39 +101,39 @@ mod tests {
     const OLD: Generation = Generation { counter: 1, random: 1 };
     const NEW: Generation = Generation { counter: 2, random: 9 };
 
-    fn meeting(theirs: Generation, common: u64) -> Meeting {
-        Meeting { own: OLD, tail: Position(128), theirs, common: Position(common) }
+    fn meeting(theirs: Generation, common: u64) -> LogComparison {
+        LogComparison { own: OLD, tail: Position(128), theirs, common: Position(common) }
     }
 
-    fn answerable(commit: u64, unsure_to: u64) -> Answerable {
-        Answerable { commit: Commit(Position(commit)), unsure_to: Position(unsure_to) }
+    fn possibly_committed(commit: u64, unsure_to: u64) -> PossiblyCommitted {
+        PossiblyCommitted { commit: Commit(Position(commit)), unsure_to: Position(unsure_to) }
     }
 
     #[test]
     fn log_that_is_a_prefix_follows_without_truncation() {
-        let reported = judge(meeting(NEW, 128), answerable(128, 112), Mutants::NONE);
+        let reported = judge(meeting(NEW, 128), possibly_committed(128, 112), Mutants::NONE);
         assert_eq!(reported, Verdict::Follow);
     }
 
     #[test]
     fn suffix_above_the_protected_bound_is_truncated() {
-        let reported = judge(meeting(NEW, 96), answerable(96, 0), Mutants::NONE);
+        let reported = judge(meeting(NEW, 96), possibly_committed(96, 0), Mutants::NONE);
         assert_eq!(reported, Verdict::Cut);
     }
 
     #[test]
     fn truncation_below_the_protected_bound_is_refused() {
-        let reported = judge(meeting(NEW, 64), answerable(96, 0), Mutants::NONE);
+        let reported = judge(meeting(NEW, 64), possibly_committed(96, 0), Mutants::NONE);
         assert_eq!(reported, Verdict::Refuse(Position(96)));
-        let reported = judge(meeting(NEW, 96), answerable(64, 112), Mutants::NONE);
+        let reported = judge(meeting(NEW, 96), possibly_committed(64, 112), Mutants::NONE);
         assert_eq!(reported, Verdict::Refuse(Position(112)), "it does not know what was committed");
-        let reported = judge(meeting(OLD, 96), answerable(64, 112), Mutants::NONE);
+        let reported = judge(meeting(OLD, 96), possibly_committed(64, 112), Mutants::NONE);
         assert_eq!(reported, Verdict::Cut, "its own generation's leader knows");
     }
 
     #[test]
     fn an_older_generation_is_not_followed() {
-        let older = Meeting { own: NEW, theirs: OLD, ..meeting(NEW, 128) };
-        assert_eq!(judge(older, answerable(0, 0), Mutants::NONE), Verdict::Older);
+        let older = LogComparison { own: NEW, theirs: OLD, ..meeting(NEW, 128) };
+        assert_eq!(judge(older, possibly_committed(0, 0), Mutants::NONE), Verdict::Older);
     }
 }

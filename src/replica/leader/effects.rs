@@ -10,7 +10,7 @@ use super::event_pacer::{EventLoad, EventPacer};
 use crate::frame::Kind;
 use crate::frame::payload::{EventCursor, TimerFired};
 use crate::journal::SegmentMemory;
-use crate::link::Outlet;
+use crate::link::EventSender;
 use crate::mutants::Mutant;
 use crate::replica::core::{Core, Deadlines, Now, Work};
 use crate::service::Service;
@@ -32,7 +32,7 @@ const HELD_CHECK_NS: u64 = 200 * Nanos::MICROSECOND;
 /// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Outgoing {
-    outlet: Option<Outlet>,
+    outlet: Option<EventSender>,
     /// Number of the last event delivered.
     delivered: u64,
     /// Ends of the last timer entry and the last cursor entry. No further entry of the same kind is
@@ -51,11 +51,11 @@ pub(in crate::replica) struct Outgoing {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the channel for service events. Without one, events stay queued for another leader.
-    pub fn set_outlet(&mut self, outlet: Option<Outlet>) {
+    pub fn set_outlet(&mut self, outlet: Option<EventSender>) {
         self.as_leader.outgoing.outlet = outlet;
     }
 
-    pub(in crate::replica) fn outlet(&self) -> Option<&Outlet> {
+    pub(in crate::replica) fn outlet(&self) -> Option<&EventSender> {
         self.as_leader.outgoing.outlet.as_ref()
     }
 
@@ -83,7 +83,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Updates [`Core::event_room`]. Returns 1 if that lets waiting requests continue.
     #[inline(never)]
     fn pace_intake(&mut self, now: Now, opened: bool) -> usize {
-        let Some(taken) = self.as_leader.outgoing.outlet.as_ref().map(Outlet::taken) else {
+        let Some(taken) = self.as_leader.outgoing.outlet.as_ref().map(EventSender::taken) else {
             return 0;
         };
         let (was_held, burst) = (self.event_room() == 0, self.state.take_event_burst());
@@ -94,7 +94,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
         let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
         let has_consumer =
-            self.as_leader.outgoing.outlet.as_ref().is_some_and(Outlet::has_consumer);
+            self.as_leader.outgoing.outlet.as_ref().is_some_and(EventSender::has_consumer);
         let load =
             EventLoad { capacity, last, cursor, taken, has_consumer, burst, applied, appended };
         let budget = self.as_leader.outgoing.pacer.budget(now.at, &load);

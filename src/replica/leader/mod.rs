@@ -40,10 +40,10 @@ use crate::frame::controls::GroupControl;
 use crate::frame::lineage::UncertainTail;
 use crate::frame::payload::{GroupSetting, TermStart};
 use crate::journal::SegmentMemory;
-use crate::link::{CoreEvent, CoreToControl, Durability, Rung, Stage};
+use crate::link::{CoreEvent, CoreToControl, Durability, DurabilityLevel, Stage};
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchRequest, NakRange,
     STATUS_ENTERING, STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
@@ -101,7 +101,7 @@ pub(super) struct Leading {
     /// Until the next fence, the core appends, replicates and commits nothing, and refuses clients.
     pub(super) over: bool,
     /// Client channels below this index have been notified that the leadership has ended.
-    pub(super) channels_notified: LaneIndex,
+    pub(super) channels_notified: ChannelIndex,
     /// The peer to which leadership is being transferred. No commands are accepted meanwhile.
     pub(super) transfer_target: Option<usize>,
     /// Control has been notified that the transfer target has the whole log.
@@ -217,7 +217,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             opened_at: now.at,
             quorum: false,
             over: false,
-            channels_notified: LaneIndex(0),
+            channels_notified: ChannelIndex(0),
             transfer_target: None,
             transfer_reported: false,
             closing: None,
@@ -244,7 +244,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let tail = self.log.tail();
         // Only a later leader can have replaced entries, and one that syncs would have won again.
         let may_be_replaced = self.fence.term.0 > tail.term.0.saturating_add(1)
-            && self.cluster.durability.leader == Rung::Memory;
+            && self.cluster.durability.leader == DurabilityLevel::Memory;
         let uncertain = if may_be_replaced {
             UncertainTail::after(self.state.sequence(), self.applied.0, tail)
         } else {
@@ -332,7 +332,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         let mut work = self.serve_clients(now);
-        if self.cluster.durability.leader == Rung::Disk {
+        if self.cluster.durability.leader == DurabilityLevel::Disk {
             // The commit waits longer for this disk than for the followers, so the disk starts first.
             self.wake_sync();
         }

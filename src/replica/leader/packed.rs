@@ -18,7 +18,7 @@ use crate::replica::core::{Core, Now};
 use crate::service::{CloseReason, Service};
 use crate::stream::channel::message::RequestHeader;
 use crate::stream::channel::packed::holds_commands;
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::network::Network;
 use crate::types::ClientSequence;
 
@@ -34,52 +34,52 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn take_packed(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
     ) -> Option<usize> {
-        let Some(bytes) = self.load_packed(lane, request) else {
-            return self.close_session(now, lane, CloseReason::Protocol).then_some(1);
+        let Some(bytes) = self.load_packed(channel, request) else {
+            return self.close_session(now, channel, CloseReason::Protocol).then_some(1);
         };
-        if self.has_given_up(lane, request.received_through.get()) {
-            return self.close_session(now, lane, CloseReason::GivenUp).then_some(1);
+        if self.has_given_up(channel, request.received_through.get()) {
+            return self.close_session(now, channel, CloseReason::GivenUp).then_some(1);
         }
         let first = request.client_sequence.get();
         let last = first + u64::from(request.flags);
-        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
         ingress.packs = true;
         ingress.answered.get_or_insert(ClientSequence(first - 1));
         let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
         let known = ingress.appended.0.max(applied);
         let mut start = (known + 1).clamp(first, last);
         if start > first {
-            self.clients.settle(lane, &self.state);
+            self.clients.settle(channel, &self.state);
         }
         let length = (size_of::<RequestHeader>() as u32).into();
         let next = RequestHeader { length, client_sequence: start.into(), ..*request };
-        let appended = self.admit(now, lane, &next).and_then(|room| {
+        let appended = self.admit(now, channel, &next).and_then(|room| {
             if self.planted(Mutant::RepeatRunPrefix) {
                 start = first;
             }
             let room = room.min(self.event_room());
             if self.packs() {
-                self.append_packed(now, lane, request, bytes, start, room)
+                self.append_packed(now, channel, request, bytes, start, room)
             } else {
-                self.append_singly(now, lane, request, bytes, start, room)
+                self.append_singly(now, channel, request, bytes, start, room)
             }
         });
         let count = match appended {
             Ok(count) => count,
-            Err(why) => return self.drop_request(now, lane, &next, why),
+            Err(why) => return self.drop_request(now, channel, &next, why),
         };
         if self.settings.mutants.asserts_hot_path() {
             assert_eq!(start, known + 1, "commands are appended in order, once each");
             assert!(count > 0 && start + count <= last + 1, "they are all from this request");
-            assert!(!self.clients.ingress[lane.0 as usize].closing, "none follows the close");
+            assert!(!self.clients.ingress[channel.0 as usize].closing, "none follows the close");
         }
         if start + count > last {
-            self.clients.lanes.consume(now.at, lane);
+            self.clients.channels.consume(now.at, channel);
         } else {
-            self.clients.lanes.put_back(lane);
+            self.clients.channels.put_back(channel);
         }
         Some(count as usize)
     }
@@ -88,10 +88,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// `None` if the request is malformed.
     pub(in crate::replica) fn load_packed(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
     ) -> Option<usize> {
-        let payload = self.clients.lanes.messages(lane).next()?.payload;
+        let payload = self.clients.channels.messages(channel).next()?.payload;
         let items = self.clients.run.get_mut(..LENGTH_BYTES + payload.len())?;
         items[..LENGTH_BYTES].copy_from_slice(&u32::from(request.reserved.get()).to_le_bytes());
         payload.copy_to(&mut items[LENGTH_BYTES..]);
@@ -104,7 +104,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn append_packed(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
         bytes: usize,
         start: u64,
@@ -123,7 +123,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             body = &body[LENGTH_BYTES..];
         }
         let prefix = CommandPrefix {
-            session: self.clients.ingress[lane.0 as usize].session.0.into(),
+            session: self.clients.ingress[channel.0 as usize].session.0.into(),
             client_sequence: start.into(),
             received_through: request.received_through,
         };
@@ -138,7 +138,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         appended.map_err(|_| self.no_room())?;
         self.frames_joined(before, now);
-        self.clients.ingress[lane.0 as usize].appended = ClientSequence(start + count - 1);
+        self.clients.ingress[channel.0 as usize].appended = ClientSequence(start + count - 1);
         Ok(count)
     }
 
@@ -147,7 +147,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn append_singly(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
         bytes: usize,
         start: u64,
@@ -156,7 +156,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut commands = Items(&self.clients.run[..bytes]);
         commands.by_ref().take((start - request.client_sequence.get()) as usize).for_each(drop);
         let first_bytes = COMMAND_PREFIX_BYTES + commands.clone().next().map_or(0, <[u8]>::len);
-        let session = self.clients.ingress[lane.0 as usize].session.0.into();
+        let session = self.clients.ingress[channel.0 as usize].session.0.into();
         let received_through = request.received_through;
         let (before, time) = (self.log.tail(), self.cluster_time(now));
         let mut next = start;
@@ -177,7 +177,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         appended.map_err(|_| self.no_room())?;
         self.frames_joined(before, now);
-        self.clients.ingress[lane.0 as usize].appended = ClientSequence(next - 1);
+        self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
         Ok(next - start)
     }
 }

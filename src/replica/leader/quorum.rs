@@ -11,7 +11,7 @@
 //! * Observers and stateless nodes never count. A provisional node counts only with synced entries.
 //! * Only acknowledgements from the newest known incarnation of a node count.
 
-use crate::link::Rung;
+use crate::link::DurabilityLevel;
 use crate::stream::transport::flow::nth_highest;
 use crate::types::{Commit, Incarnation, Nanos, Position};
 
@@ -57,13 +57,13 @@ impl Progress {
         true
     }
 
-    /// The position with which this peer counts towards commit when followers are at level `rung`.
+    /// The position with which this peer counts towards commit when followers are at level `level`.
     ///
     /// At the `disk` level it is capped at the synced position: the peer may still acknowledge from
     /// memory because it has not yet applied a change of the level.
-    fn counts(&self, rung: Rung) -> Position {
+    fn counts(&self, level: DurabilityLevel) -> Position {
         match (self.voter && !self.stateless, self.provisional) {
-            (true, false) if rung == Rung::Disk => self.promised.min(self.durable),
+            (true, false) if level == DurabilityLevel::Disk => self.promised.min(self.durable),
             (false, _) => Position(0),
             (true, true) => self.durable,
             (true, false) => self.promised,
@@ -85,7 +85,7 @@ pub struct LeaderSide {
     /// End of the term start entry. Counting replicas never commits a lower position (Raft §5.4.2).
     pub term_opened: Position,
     /// The durability level that followers must reach.
-    pub followers: Rung,
+    pub followers: DurabilityLevel,
 }
 
 /// The highest position that the leader and enough voters for a majority have acknowledged.
@@ -137,7 +137,7 @@ mod tests {
         let side = LeaderSide {
             promised: Position(leader),
             term_opened: Position(opened),
-            followers: Rung::Memory,
+            followers: DurabilityLevel::Memory,
         };
         commit_position(side, others, others.len() + 1, Commit::default()).map(|commit| commit.0.0)
     }
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn unsynced_acknowledgements_do_not_count_at_the_disk_level() {
         let on_disk = |durable| Progress { durable: Position(durable), ..voter(100) };
-        let followers = Rung::Disk;
+        let followers = DurabilityLevel::Disk;
         let side = LeaderSide { promised: Position(100), term_opened: Position(0), followers };
         let commit = |others: &[Progress]| commit_position(side, others, 3, Commit::default());
         assert_eq!(commit(&[on_disk(0), on_disk(0)]), None);
@@ -184,7 +184,7 @@ mod tests {
         let side = LeaderSide {
             promised: Position(100),
             term_opened: Position(0),
-            followers: Rung::Memory,
+            followers: DurabilityLevel::Memory,
         };
         assert_eq!(commit_position(side, &[observer, voter(0)], 2, Commit::default()), None);
     }
@@ -197,7 +197,7 @@ mod tests {
         let side = LeaderSide {
             promised: Position(96),
             term_opened: Position(0),
-            followers: Rung::Memory,
+            followers: DurabilityLevel::Memory,
         };
         let commit = commit_position(side, &others, NODES_MAX, Commit::default());
         assert_eq!(commit, Some(Commit(Position(64))));

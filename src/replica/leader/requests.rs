@@ -1,4 +1,4 @@
-//! The leader takes requests from the client channels (*lanes*) and appends their commands to the log.
+//! The leader takes requests from the client channels and appends their commands to the log.
 //!
 //! A channel's consecutive commands form a burst. The session, the quorum and the space are checked once
 //! for the burst, the log publishes it with one store, and the channel's window moves once. A single
@@ -22,7 +22,7 @@ use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::{CloseReason, Service};
 use crate::stream::channel::message::{AnswerKind, Request, RequestHeader, RequestKind};
-use crate::stream::channel::table::LaneIndex;
+use crate::stream::channel::table::ChannelIndex;
 use crate::stream::transport::network::Network;
 use crate::types::ClientSequence;
 
@@ -39,9 +39,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if self.event_room() == 0 {
                 break;
             }
-            let Some(lane) = self.clients.lanes.next_ready() else { break };
-            let Some(taken) = self.take_front(now, lane) else {
-                self.clients.lanes.put_back(lane);
+            let Some(channel) = self.clients.channels.next_ready() else { break };
+            let Some(taken) = self.take_front(now, channel) else {
+                self.clients.channels.put_back(channel);
                 requests += 1;
                 break;
             };
@@ -59,39 +59,40 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes the request at the front of a channel, and the rest of its burst. Returns the number of
     /// requests, or `None` if there is no room for the request or its answer now.
     #[inline(never)]
-    fn take_front(&mut self, now: Now, lane: LaneIndex) -> Option<usize> {
-        let Some(request) = self.clients.lanes.messages(lane).next().map(|first| first.request())
+    fn take_front(&mut self, now: Now, channel: ChannelIndex) -> Option<usize> {
+        let Some(request) =
+            self.clients.channels.messages(channel).next().map(|first| first.request())
         else {
-            let malformed = self.clients.lanes.message(lane).is_err();
-            return (!malformed || self.close_session(now, lane, CloseReason::Protocol))
+            let malformed = self.clients.channels.message(channel).is_err();
+            return (!malformed || self.close_session(now, channel, CloseReason::Protocol))
                 .then_some(1);
         };
-        if self.clients.ingress[lane.0 as usize].comparison.is_some()
-            && self.compare_resent(now, lane, &request)
+        if self.clients.ingress[channel.0 as usize].comparison.is_some()
+            && self.compare_resent(now, channel, &request)
         {
             return Some(1);
         }
         let taken = match request.decode() {
-            Request::Packed => return self.take_packed(now, lane, &request),
+            Request::Packed => return self.take_packed(now, channel, &request),
             Request::Command | Request::Batch
-                if self.has_given_up(lane, request.received_through.get()) =>
+                if self.has_given_up(channel, request.received_through.get()) =>
             {
-                self.close_session(now, lane, CloseReason::GivenUp)
+                self.close_session(now, channel, CloseReason::GivenUp)
             }
-            Request::Command | Request::Batch => return self.take_commands(now, lane, &request),
-            Request::Query => self.take_query(now, lane),
-            Request::Close => self.close_session(now, lane, CloseReason::Asked),
+            Request::Command | Request::Batch => return self.take_commands(now, channel, &request),
+            Request::Query => self.take_query(now, channel),
+            Request::Close => self.close_session(now, channel, CloseReason::Asked),
             Request::KeepAlive => {
-                self.clients.lanes.consume(now.at, lane);
+                self.clients.channels.consume(now.at, channel);
                 true
             }
-            Request::Recall => self.take_recall(now, lane),
-            Request::Gateway if self.clients.lanes.make_gateway(lane) => {
-                self.serve_gateway(now, lane);
+            Request::Recall => self.take_recall(now, channel),
+            Request::Gateway if self.clients.channels.make_gateway(channel) => {
+                self.serve_gateway(now, channel);
                 true
             }
             Request::Gateway | Request::Unknown => {
-                self.close_session(now, lane, CloseReason::Protocol)
+                self.close_session(now, channel, CloseReason::Protocol)
             }
         };
         taken.then_some(1)
@@ -99,8 +100,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Whether the client has replies to commands that this leader lacks although its term is open.
     /// A forced recovery has discarded them, so the session cannot continue.
-    pub(super) fn has_given_up(&self, lane: LaneIndex, received_through: u64) -> bool {
-        let ingress = &self.clients.ingress[lane.0 as usize];
+    pub(super) fn has_given_up(&self, channel: ChannelIndex, received_through: u64) -> bool {
+        let ingress = &self.clients.ingress[channel.0 as usize];
         if received_through <= ingress.appended.0 {
             return false;
         }
@@ -110,18 +111,23 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Appends the burst that starts with `first`, or drops or refuses that one command.
-    fn take_commands(&mut self, now: Now, lane: LaneIndex, first: &RequestHeader) -> Option<usize> {
+    fn take_commands(
+        &mut self,
+        now: Now,
+        channel: ChannelIndex,
+        first: &RequestHeader,
+    ) -> Option<usize> {
         let appended = self
-            .admit(now, lane, first)
-            .and_then(|room| self.append_commands(now, lane, first, room));
-        appended.map_or_else(|why| self.drop_request(now, lane, first, why), Some)
+            .admit(now, channel, first)
+            .and_then(|room| self.append_commands(now, channel, first, room));
+        appended.map_or_else(|why| self.drop_request(now, channel, first, why), Some)
     }
 
     /// Consumes a request that is not appended. Returns `None` if there is no room for its refusal.
     pub(super) fn drop_request(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         request: &RequestHeader,
         why: NotAppended,
     ) -> Option<usize> {
@@ -129,10 +135,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             NotAppended::Duplicate => self.counters.duplicates += 1,
             NotAppended::Closing => {}
             NotAppended::Refused(why) => {
-                self.notify_client(lane, why, request.client_sequence()).then_some(())?;
+                self.notify_client(channel, why, request.client_sequence()).then_some(())?;
             }
         }
-        self.clients.lanes.consume(now.at, lane);
+        self.clients.channels.consume(now.at, channel);
         Some(1)
     }
 
@@ -141,10 +147,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn admit(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         first: &RequestHeader,
     ) -> Result<u64, NotAppended> {
-        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
         let command = first.client_sequence();
         let Some(info) = self.state.sessions().info(ingress.session) else {
             return Err(NotAppended::Refused(AnswerKind::UnknownSession));
@@ -157,7 +163,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if command <= appended && !again {
             // An applied command gets its stored reply now. Otherwise the reply follows when it is applied.
             if command <= info.last {
-                self.clients.settle(lane, &self.state);
+                self.clients.settle(channel, &self.state);
             }
             return Err(NotAppended::Duplicate);
         }
@@ -189,18 +195,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn append_commands(
         &mut self,
         now: Now,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         first: &RequestHeader,
         room: u64,
     ) -> Result<usize, NotAppended> {
         let room = room.min(self.event_room());
         // An entry whose latency is sampled ends its burst.
         let room = room.min(self.stages.until_next(self.log.tail().sequence) as u64);
-        let session = U64::new(self.clients.ingress[lane.0 as usize].session.0);
+        let session = U64::new(self.clients.ingress[channel.0 as usize].session.0);
         let (start, longest) = (first.client_sequence.get(), self.settings.command_bytes_max);
         let (mut next, end, mut bytes) = (start, start + room, 0);
         let time = self.cluster_time(now);
-        let messages = self.clients.lanes.messages(lane);
+        let messages = self.clients.channels.messages(channel);
         let first_bytes = COMMAND_PREFIX_BYTES + payload_bytes(first);
         let appended = self.log.append_burst(self.fence.term, time, first_bytes, |burst| {
             for message in messages {
@@ -236,8 +242,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return Err(self.no_room());
         }
         self.joined(now);
-        self.clients.ingress[lane.0 as usize].appended = ClientSequence(next - 1);
-        self.clients.lanes.consume_burst(now.at, lane, bytes);
+        self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
+        self.clients.channels.consume_burst(now.at, channel, bytes);
         Ok((next - start) as usize)
     }
 

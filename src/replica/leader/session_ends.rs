@@ -28,8 +28,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !self.append_entry(now, Kind::SessionClose, &[close.as_bytes()]) {
             return false;
         }
-        match self.clients.lanes.find(session) {
-            Some(lane) => self.clients.ingress[lane.0 as usize].closing = true,
+        match self.clients.channels.find(session) {
+            Some(channel) => self.clients.ingress[channel.0 as usize].closing = true,
             None => self.clients.untracked_end = self.log.tail().position,
         }
         true

@@ -14,8 +14,8 @@ use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::frame::{Predecessor, run};
 use crate::journal::Disk;
-use crate::journal::segment::files::{LogFiles, Standing, gone_below};
-use crate::journal::segment::reader::{Cause, Found, FrameWalker, Trouble};
+use crate::journal::segment::files::{LogFiles, Presence, gone_below};
+use crate::journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
 use crate::replica::apply::current_entry;
 use crate::service::Service;
@@ -80,7 +80,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         commit: Commit,
         tail: Position,
         state: &mut State<S>,
-    ) -> Result<Replayed, Trouble> {
+    ) -> Result<Replayed, ReadFailure> {
         let newest_first = snapshots(self.disk).unwrap_or_default().into_iter().rev();
         let above = newest_first.take_while(|&position| position > tail);
         let mut refused: Vec<_> =
@@ -106,7 +106,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         limit: Position,
         bytes: u64,
         state: &mut State<S>,
-    ) -> Result<Place, Trouble> {
+    ) -> Result<Place, ReadFailure> {
         self.apply_with(from, limit, bytes, state, |_, _| {})
     }
 
@@ -119,7 +119,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         bytes: u64,
         state: &mut State<S>,
         mut applied: impl FnMut(&mut State<S>, Predecessor),
-    ) -> Result<Place, Trouble> {
+    ) -> Result<Place, ReadFailure> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
         let mut generation = from.generation;
@@ -145,7 +145,7 @@ impl<D: Disk> ReplayLog<'_, D> {
                         Err(stopped(position, why))
                     });
                 }
-                Err(trouble) => return Err(self.gone(trouble)),
+                Err(failure) => return Err(self.gone(failure)),
             };
             if found.header.is_run() {
                 apply_run(state, &found, found.header.sequence(), &mut applied);
@@ -171,10 +171,10 @@ impl<D: Disk> ReplayLog<'_, D> {
         from: Place,
         limit: Position,
         skipped: &mut Skipped,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ReadFailure> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
-        while let Some(found) = walker.next_frame(limit).map_err(|trouble| self.gone(trouble))? {
+        while let Some(found) = walker.next_frame(limit).map_err(|failure| self.gone(failure))? {
             skipped.note(&found.header, found.payload);
         }
         Ok(())
@@ -198,12 +198,12 @@ impl<D: Disk> ReplayLog<'_, D> {
     }
 
     /// Changes the cause to `Gone` if the entry is missing because retention has deleted it.
-    fn gone(&self, trouble: Trouble) -> Trouble {
-        match gone_below(self.disk, trouble.position) {
-            Ok(Some(first)) if trouble.may_be_end() => {
-                Trouble { cause: Cause::Gone(first), ..trouble }
+    fn gone(&self, failure: ReadFailure) -> ReadFailure {
+        match gone_below(self.disk, failure.position) {
+            Ok(Some(first)) if failure.may_be_end() => {
+                ReadFailure { cause: Cause::Gone(first), ..failure }
             }
-            _ => trouble,
+            _ => failure,
         }
     }
 
@@ -295,10 +295,10 @@ impl<D: Disk> ReplayLog<'_, D> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let found = log.look_at(self.group, stamped.position);
         match found.map_err(SnapshotError::Host)? {
-            Standing::Entry(found) if found == stamped => Ok(()),
-            Standing::Entry(found) => Err(SnapshotError::OtherLog { stamped, log: Some(found) }),
-            Standing::Nothing => Err(SnapshotError::OtherLog { stamped, log: None }),
-            Standing::Unknown => Err(SnapshotError::Unconfirmed { stamped }),
+            Presence::Entry(found) if found == stamped => Ok(()),
+            Presence::Entry(found) => Err(SnapshotError::OtherLog { stamped, log: Some(found) }),
+            Presence::Nothing => Err(SnapshotError::OtherLog { stamped, log: None }),
+            Presence::Unknown => Err(SnapshotError::Unconfirmed { stamped }),
         }
     }
 }
@@ -321,14 +321,14 @@ fn apply_run<S: Service>(
     }
 }
 
-fn stopped(position: Position, why: ApplyStop) -> Trouble {
-    Trouble { position, cause: Cause::Host(io::Error::other(why)) }
+fn stopped(position: Position, why: ApplyStop) -> ReadFailure {
+    ReadFailure { position, cause: Cause::Host(io::Error::other(why)) }
 }
 
 /// The reason, if a replay ended because this build must not go on.
 #[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) fn stop_in(trouble: &Trouble) -> Option<ApplyStop> {
-    let Cause::Host(error) = &trouble.cause else { return None };
+pub(crate) fn stop_in(failure: &ReadFailure) -> Option<ApplyStop> {
+    let Cause::Host(error) = &failure.cause else { return None };
     error.get_ref()?.downcast_ref().copied()
 }
 

@@ -7,7 +7,7 @@ use super::skip_files::{
 };
 use crate::frame::Predecessor;
 use crate::journal::Disk;
-use crate::journal::segment::reader::Trouble;
+use crate::journal::segment::reader::ReadFailure;
 use crate::replica::{Place, ReplayLog};
 use crate::service::Service;
 use crate::session::State;
@@ -16,7 +16,7 @@ use crate::types::Position;
 /// Why the replay failed.
 #[derive(Debug)]
 pub(crate) enum ReplayFailure {
-    Log(Trouble),
+    Log(ReadFailure),
     File(io::Error),
     Output(io::Error),
 }

@@ -27,7 +27,7 @@ use super::replay::{Place, ReplayLog};
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
 use crate::journal::output::OutputFloor;
-use crate::journal::segment::reader::Trouble;
+use crate::journal::segment::reader::ReadFailure;
 use crate::journal::snapshot::{
     SnapshotError, SnapshotReader, SnapshotWriter, Stamp, remove_unfinished, set_aside,
     set_aside_for, snapshot_name, snapshots, verify,
@@ -342,9 +342,9 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     fn follow(&self, work: &mut Work<S>) -> io::Result<u64> {
         let from = work.at.before.position;
         let at = self.log().apply(work.at, work.goal, STEP_BYTES, &mut work.state);
-        work.at = at.map_err(|trouble| match work.state.stopped() {
+        work.at = at.map_err(|failure| match work.state.stopped() {
             Some(why) => io::Error::other(why),
-            None => broken(trouble),
+            None => broken(failure),
         })?;
         let done = work.at.before.position.since(from);
         if done == 0 {
@@ -462,6 +462,6 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     }
 }
 
-fn broken(trouble: Trouble) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, trouble)
+fn broken(failure: ReadFailure) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, failure)
 }

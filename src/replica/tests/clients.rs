@@ -14,7 +14,7 @@ use crate::replica::leader::unapplied::FRAMES_MAX;
 use crate::service::CloseReason;
 use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, WelcomeBody, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, WelcomeBody, parse,
 };
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{ClientSequence, Leadership, Nanos, NodeId, SessionId, Timestamp};
@@ -171,7 +171,7 @@ struct Raw {
     network: TestNetwork,
     /// The node that it is connected to.
     node: u16,
-    lane: LaneHeader,
+    channel: ChannelHeader,
     welcomed: bool,
     sent_bytes: u64,
     /// The answers received: command number and kind.
@@ -180,11 +180,11 @@ struct Raw {
 
 impl Raw {
     fn open(world: &mut World) -> Self {
-        let lane = LaneHeader { session: 0.into(), epoch: 0.into() };
+        let channel = ChannelHeader { session: 0.into(), epoch: 0.into() };
         let mut raw = Self {
             network: network(world),
             node: 0,
-            lane,
+            channel,
             welcomed: false,
             sent_bytes: 0,
             answers: vec![],
@@ -194,10 +194,10 @@ impl Raw {
     }
     /// Opens a new channel for its session to `node`.
     fn begin(&mut self, world: &mut World, node: u16) {
-        let epoch = self.lane.epoch.get() + 1;
-        let session = self.lane.session;
+        let epoch = self.channel.epoch.get() + 1;
+        let session = self.channel.session;
         (self.node, self.sent_bytes, self.welcomed) = (node, 0, false);
-        self.lane.epoch = epoch.into();
+        self.channel.epoch = epoch.into();
         let hello = HelloBody {
             nonce: 5.into(),
             session,
@@ -220,8 +220,8 @@ impl Raw {
         header.length = U32::new((size_of::<RequestHeader>() + payload.len()) as u32);
         let mut bytes = [header.as_bytes(), payload].concat();
         bytes.resize(bytes.len().next_multiple_of(8), 0);
-        let lane = self.lane;
-        self.send(DatagramKind::Data, FLAG_LANE, lane.as_bytes(), &bytes);
+        let channel = self.channel;
+        self.send(DatagramKind::Data, FLAG_LANE, channel.as_bytes(), &bytes);
         self.sent_bytes += bytes.len() as u64;
     }
     /// Receives pending answers, which have no payload. Always returns true, for use in a condition.
@@ -231,10 +231,10 @@ impl Raw {
             let (header, kind, body) = parse(bytes, GROUP).expect("a node's");
             if kind == DatagramKind::Welcome {
                 let (welcome, _) = WelcomeBody::read_from_prefix(body).expect("whole");
-                self.lane.session = welcome.session;
-                self.welcomed = welcome.epoch == self.lane.epoch;
+                self.channel.session = welcome.session;
+                self.welcomed = welcome.epoch == self.channel.epoch;
             } else if kind == DatagramKind::Data && header.flags & FLAG_LANE != 0 {
-                let mut rest = &body[size_of::<LaneHeader>()..];
+                let mut rest = &body[size_of::<ChannelHeader>()..];
                 while let Ok((answer, _)) = AnswerHeader::read_from_prefix(rest) {
                     let kind = answer.outcome().expect("a known one");
                     let said = (answer.client_sequence().0, kind);
@@ -572,7 +572,7 @@ fn no_command_is_appended_after_its_sessions_close() {
     stall(&mut world, true);
     let now = Now { at: world.now, time: Timestamp(0) };
     let reason = CloseReason::Operator;
-    assert!(world.nodes[0].core.append_close(now, SessionId(raw.lane.session.get()), reason));
+    assert!(world.nodes[0].core.append_close(now, SessionId(raw.channel.session.get()), reason));
     raw.command(2, b"too late");
     world.run(100, |_| false);
     stall(&mut world, false);

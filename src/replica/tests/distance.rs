@@ -5,7 +5,7 @@ use super::local_reads::reader;
 use super::runs::{client_settings, world};
 use super::{Faults, STEP_NS, TestNetwork, World, address};
 use crate::client::{
-    Client, ClientState, CloseCause, Demand, Gateway, Outcome, ReadOutcome, SessionEvent,
+    Client, ClientState, CloseCause, Gateway, Outcome, ReadConsistency, ReadOutcome, SessionEvent,
     SessionOptions,
 };
 use crate::frame::levels::LEVEL_4;
@@ -222,7 +222,7 @@ fn distant_reader_is_answered_and_notices_a_silent_node() {
     let mut world = cluster(ROUND_TRIP_NS, Faults::default());
     let mut reader = reader(&world);
     let mut read = |world: &mut World| {
-        reader.ask(world.now, address(1), b"", Demand::default()).unwrap();
+        reader.ask(world.now, address(1), b"", ReadConsistency::default()).unwrap();
         let mut outcome = None;
         until(world, |now| {
             reader.poll(now, |reading| outcome = Some(reading.outcome));

@@ -9,7 +9,7 @@ use crate::client::{Client, ClientSettings, ClientState, Outcome, Request};
 use crate::limits::LANE_WINDOW_BYTES_DEFAULT;
 use crate::replica::clients::forward::ROUTES_MAX;
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, LaneHeader, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, parse,
 };
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Leadership, Nanos, NodeId};
@@ -162,12 +162,12 @@ fn forwarded_client_survives_failures_of_leaders_and_forwarders() {
         }
         // The forwarding node goes silent twice, and misses less than the leader's hot log holds.
         for _ in 0..2 {
-            let door = users[0].client.node().expect("it has a lane");
-            assert_ne!(door, address(0));
-            world.wire.borrow_mut().cut_off = vec![door];
+            let forwarder = users[0].client.node().expect("it has a lane");
+            assert_ne!(forwarder, address(0));
+            world.wire.borrow_mut().cut_off = vec![forwarder];
             assert!(turn(&mut world, &mut users, 100_000, 10), "seed {seed}");
             let next = users[0].client.node().expect("through the other one");
-            assert!(next != door && next != address(0), "seed {seed}: {next}");
+            assert!(next != forwarder && next != address(0), "seed {seed}: {next}");
             world.wire.borrow_mut().cut_off.clear();
             assert!(world.run(50_000, |world| world.all_at(0)), "seed {seed}");
         }
@@ -192,8 +192,9 @@ fn datagrams_of_a_deposed_leader_are_not_forwarded() {
     let mut user = User::new(&world, 0);
     assert!(world.run(50_000, |world| user.poll(world.now) == ClientState::Open));
     let session = user.client.session().expect("it is open").0;
-    let lane = world.nodes[0].core.channel_of(user.client.session().expect("open"));
-    let lane = LaneHeader { session: session.into(), epoch: lane.expect("it has one").into() };
+    let channel = world.nodes[0].core.channel_of(user.client.session().expect("open"));
+    let channel =
+        ChannelHeader { session: session.into(), epoch: channel.expect("it has one").into() };
     world.run(5_000, |_| false);
     let say = |world: &mut World, term: u32, from: u16| {
         let before = forwarded(world, 2);
@@ -204,7 +205,7 @@ fn datagrams_of_a_deposed_leader_are_not_forwarded() {
         let mut header = DatagramHeader::new(DatagramKind::Data, GROUP, node, leadership(term));
         header.flags = FLAG_LANE;
         header.position = (1_u64 << 40).into();
-        network.send(Destination::Address(address(2)), &header, lane.as_bytes(), &[7; 32]);
+        network.send(Destination::Address(address(2)), &header, channel.as_bytes(), &[7; 32]);
         // The client is not polled, so its channel carries only heartbeats.
         let stale = world.nodes[2].core.counters.dropped_stale;
         world.run(2, |_| false);

@@ -3,7 +3,7 @@
 use super::local_reads::{ask, reader};
 use super::transfer::behind;
 use super::{Faults, World, address, leadership};
-use crate::client::{Demand, ReadOutcome};
+use crate::client::{ReadConsistency, ReadOutcome};
 use crate::frame::Kind;
 use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, MatchReply, Purpose};
@@ -29,7 +29,7 @@ impl World {
     }
 
     fn keeps(&self, node: usize) -> Option<CoreEvent> {
-        self.nodes[node].facts.iter().find_map(|fact| match fact {
+        self.nodes[node].facts.iter().find_map(|notice| match notice {
             CoreToControl::Event(event @ CoreEvent::KeepsLog { .. }) => Some(*event),
             _ => None,
         })
@@ -91,7 +91,7 @@ fn log_is_matched_again_when_the_solo_announcement_arrives_after_the_stream() {
             .at(at, at, at)
     };
     let list = MemberList::of([member(0), member(1).agreed(Solo::May)]).unwrap();
-    assert_eq!(list.pact().map(|pact| pact.alone), Some(NodeId(1)));
+    assert_eq!(list.pact().map(|primary| primary.alone), Some(NodeId(1)));
     assert!(world.run(20_000, |world| world.all_applied() && world.tail(0).sequence.0 > 0));
     let (core, time) = (&mut world.nodes[0].core, Timestamp(world.now.0));
     core.log.append(Kind::Membership, Term(1), time, &[list.payload()]).unwrap();
@@ -140,10 +140,13 @@ fn a_diverged_node_refuses_queries_until_it_enters_a_term() {
     for mut world in [kept, contradicted] {
         world.cut_off(&[]);
         let mut reader = reader(&world);
-        let (outcome, _, reply) = ask(&mut world, &mut reader, 0, Demand::default());
+        let (outcome, _, reply) = ask(&mut world, &mut reader, 0, ReadConsistency::default());
         assert_eq!(outcome, ReadOutcome::Rejected { code: Rejection::DIVERGED.0 });
         assert!(reply.is_empty());
         world.nodes[0].order(ControlToCore::Lead(newer()));
-        assert_eq!(ask(&mut world, &mut reader, 0, Demand::default()).0, ReadOutcome::Answered);
+        assert_eq!(
+            ask(&mut world, &mut reader, 0, ReadConsistency::default()).0,
+            ReadOutcome::Answered
+        );
     }
 }

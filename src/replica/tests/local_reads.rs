@@ -6,7 +6,9 @@ use std::rc::Rc;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address, leadership};
-use crate::client::{Client, ClientSettings, ClientState, Demand, Lag, ReadOutcome, Reader};
+use crate::client::{
+    Client, ClientSettings, ClientState, Lag, ReadConsistency, ReadOutcome, Reader,
+};
 use crate::limits::LOCAL_QUERIES_MAX;
 use crate::link::ControlToCore;
 use crate::mutants::{Mutant, Mutants};
@@ -40,7 +42,7 @@ pub(super) fn ask(
     world: &mut World,
     reader: &mut Reader<TestNetwork>,
     node: u16,
-    demand: Demand,
+    demand: ReadConsistency,
 ) -> (ReadOutcome, Lag, Vec<u8>) {
     let number = reader.ask(world.now, address(node), b"", demand).expect("room");
     let mut end = None;
@@ -56,8 +58,8 @@ pub(super) fn ask(
     (outcome, lag.expect("the node said something"), reply)
 }
 
-fn fresh(within_ns: u64) -> Demand {
-    Demand { within_ns, wait_ns: 50 * MS, ..Demand::default() }
+fn fresh(within_ns: u64) -> ReadConsistency {
+    ReadConsistency { within_ns, wait_ns: 50 * MS, ..ReadConsistency::default() }
 }
 
 fn whole(seed: u64) -> World {
@@ -79,7 +81,7 @@ fn any_node_answers_locally_and_reports_its_applied_position() {
     assert!(world.run(5000, |world| world.all_applied()));
     let mut reader = reader(&world);
     for node in 0..3 {
-        let (outcome, lag, reply) = ask(&mut world, &mut reader, node, Demand::default());
+        let (outcome, lag, reply) = ask(&mut world, &mut reader, node, ReadConsistency::default());
         let core = &world.nodes[usize::from(node)].core;
         assert_eq!((outcome, reply.len()), (ReadOutcome::Answered, 24));
         assert_eq!((lag.node, lag.leadership), (Some(NodeId(node)), leadership(1)));
@@ -89,7 +91,7 @@ fn any_node_answers_locally_and_reports_its_applied_position() {
         assert_eq!(core.counters.local_answers, 1);
         // The first query made each node fetch a read index.
         world.run(50, |_| false);
-        let (_, lag, _) = ask(&mut world, &mut reader, node, Demand::default());
+        let (_, lag, _) = ask(&mut world, &mut reader, node, ReadConsistency::default());
         assert!(lag.lag_ns.expect("it knows") < 20 * MS, "{lag:?}");
     }
 }
@@ -106,7 +108,7 @@ fn fresh_follower_read_includes_every_earlier_commit() {
             world.run(20, |_| false);
             let (before, at) = (committed(&world), world.now);
             let node = round % 3;
-            let demand = Demand { wait_ns: Nanos::SECOND, ..fresh(0) };
+            let demand = ReadConsistency { wait_ns: Nanos::SECOND, ..fresh(0) };
             let (outcome, lag, _) = ask(&mut world, &mut reader, node, demand);
             assert_eq!(outcome, ReadOutcome::Answered, "seed {seed}, round {round}");
             assert!(lag.applied >= before, "seed {seed}, round {round}: {lag:?} and {before:?}");
@@ -132,7 +134,7 @@ fn earlier_read_index_serves_queries_within_their_staleness_bound() {
     assert!(lag.lag_ns.expect("it knows, from before") > 70 * MS, "{lag:?}");
     assert_eq!(world.nodes[1].core.counters.local_refusals, 1);
     // A query without a bound is always answered, and the answer reports the staleness.
-    let (outcome, lag, _) = ask(&mut world, &mut reader, 1, Demand::default());
+    let (outcome, lag, _) = ask(&mut world, &mut reader, 1, ReadConsistency::default());
     assert_eq!(outcome, ReadOutcome::Answered);
     assert!(lag.lag_ns > Some(70 * MS) && lag.heard_ns > Some(70 * MS), "{lag:?}");
 }
@@ -145,7 +147,7 @@ fn node_that_has_heard_no_leader_reports_no_staleness_bound() {
     let mut reader = reader(&world);
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, fresh(u64::MAX - 1));
     assert_eq!((outcome, lag.lag_ns, lag.heard_ns), (ReadOutcome::TooStale, None, None));
-    let (outcome, lag, _) = ask(&mut world, &mut reader, 2, Demand::default());
+    let (outcome, lag, _) = ask(&mut world, &mut reader, 2, ReadConsistency::default());
     assert_eq!((outcome, lag.lag_ns, lag.heard_ns), (ReadOutcome::Answered, None, None));
     // Following a silent leader gives no bound either.
     let order = ControlToCore::Follow { leadership: leadership(2), leader: NodeId(1) };
@@ -154,7 +156,7 @@ fn node_that_has_heard_no_leader_reports_no_staleness_bound() {
     assert_eq!((outcome, lag.lag_ns, lag.heard_ns), (ReadOutcome::TooStale, None, None));
     world.nodes[2].order(ControlToCore::Stop);
     world.run(2, |_| false);
-    let (outcome, ..) = ask(&mut world, &mut reader, 2, Demand::default());
+    let (outcome, ..) = ask(&mut world, &mut reader, 2, ReadConsistency::default());
     assert_eq!(outcome, ReadOutcome::Stopping);
 }
 
@@ -203,7 +205,7 @@ fn delayed_datagram_does_not_make_the_state_fresh() {
         world.wire.borrow_mut().flying.append(&mut held);
         world.wire.borrow_mut().parted = vec![[address(0), address(2)]];
         world.run(5, |_| false);
-        let demand = Demand::default();
+        let demand = ReadConsistency::default();
         let (_, lag, _) = ask(&mut world, &mut reader, 2, demand);
         assert!(lag.heard_ns.expect("just now") < MS);
         (lag.lag_ns.expect("from before"), world.now.since(begun))
@@ -236,18 +238,18 @@ fn client_reads_its_own_writes_on_any_node_or_is_refused() {
         // The followers do not know yet that the command is committed.
         let node = 1 + round % 2;
         assert!(world.nodes[node as usize].core.state.sequence() < at_least);
-        let at_once = Demand { at_least, ..Demand::default() };
+        let at_once = ReadConsistency { at_least, ..ReadConsistency::default() };
         let (outcome, lag, _) = ask(&mut world, &mut reader, node, at_once);
         assert!(outcome == ReadOutcome::Behind || lag.sequence >= at_least, "{lag:?}");
         let (outcome, lag, reply) =
-            ask(&mut world, &mut reader, node, Demand { wait_ns: 50 * MS, ..at_once });
+            ask(&mut world, &mut reader, node, ReadConsistency { wait_ns: 50 * MS, ..at_once });
         assert_eq!(outcome, ReadOutcome::Answered);
         assert!(lag.sequence >= at_least);
         assert_eq!(reply[..8], u64::from(round).to_le_bytes(), "commands that took effect");
     }
     // A sequence that was never written is never reached.
     let at_least = Sequence(1 << 40);
-    let demand = Demand { at_least, wait_ns: 5 * MS, ..Demand::default() };
+    let demand = ReadConsistency { at_least, wait_ns: 5 * MS, ..ReadConsistency::default() };
     let before = world.now;
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, demand);
     assert_eq!(outcome, ReadOutcome::Behind);
@@ -310,7 +312,7 @@ fn staleness_bound_survives_a_leader_change() {
     world.run(2, |_| false);
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, fresh(u64::MAX - 1));
     assert_eq!((outcome, lag.lag_ns), (SUPERSEDED, None));
-    assert_eq!(ask(&mut world, &mut reader, 2, Demand::default()).0, SUPERSEDED);
+    assert_eq!(ask(&mut world, &mut reader, 2, ReadConsistency::default()).0, SUPERSEDED);
 }
 
 #[test]
@@ -360,7 +362,7 @@ fn read_index_beyond_the_next_leaders_log_is_requested_again() {
     };
     world.append(20, 200);
     world.led_by(0, 2);
-    let demand = Demand { wait_ns: 9 * Nanos::SECOND, ..fresh(0) };
+    let demand = ReadConsistency { wait_ns: 9 * Nanos::SECOND, ..fresh(0) };
     reader.ask(world.now, address(2), b"", demand).expect("room");
     let mut answered = false;
     let heard = world.run(20_000, |world| {
@@ -395,7 +397,7 @@ fn staleness_includes_a_stall_between_clock_read_and_receive() {
     world.wire.borrow_mut().parted = vec![[address(0), address(1)]];
     for within_ns in [20 * MS, u64::MAX] {
         // The query is sent 50 ms after the receiving duty cycle read its clock.
-        let demand = Demand { within_ns, wait_ns: 0, ..Demand::default() };
+        let demand = ReadConsistency { within_ns, wait_ns: 0, ..ReadConsistency::default() };
         let taken = world.nodes[1].core.counters.local_answers;
         reader.ask(world.now, address(1), b"", demand).expect("room");
         world.run(1, |_| false);

@@ -27,8 +27,8 @@ use crate::frame::Kind;
 use crate::journal::HotTier;
 use crate::journal::storage::heap::{HeapHotTier, HeapMemory, HeapView};
 use crate::link::{
-    ControlLink, ControlToCore, CoreToControl, CoreToSync, Durability, KeeperLink, LogChunk, Rung,
-    SegmentReady, Shared, SyncLink, SyncToCore,
+    AllocatorLink, ControlLink, ControlToCore, CoreToControl, CoreToSync, Durability,
+    DurabilityLevel, LogChunk, SegmentReady, Shared, SyncLink, SyncToCore,
 };
 use crate::node::{CoreParts, test_settings};
 use crate::service::built_in::echo::Echo;
@@ -171,7 +171,7 @@ pub(crate) struct Node {
     pub(crate) core: Core<TestNetwork, HeapMemory, Echo>,
     pub(crate) control: ControlLink,
     sync: SyncLink<HeapView>,
-    keeper: KeeperLink<HeapMemory, HeapView>,
+    allocator: AllocatorLink<HeapMemory, HeapView>,
     shared: Shared,
     tier: HeapHotTier,
     next_segment: Position,
@@ -202,7 +202,7 @@ fn settings(node: u16, nodes: u16) -> CoreSettings {
         segment_bytes: SEGMENT_BYTES,
         window_bytes: WINDOW_BYTES,
         command_bytes_max: 8192,
-        durability: Durability { leader: Rung::Disk, follower: Rung::Memory },
+        durability: Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory },
         multicast: true,
         hash_interval: 16,
         in_flight_max: 64,
@@ -319,7 +319,7 @@ impl Node {
         let own = address(settings.identity.node.0);
         let members = settings.peers.iter().map(|peer| (peer.node, peer.address)).collect();
         let network = TestNetwork { own, members, wire: Rc::clone(wire), batch: Vec::new() };
-        let CoreParts { core, control, sync, allocator: keeper, shared } =
+        let CoreParts { core, control, sync, allocator, shared } =
             CoreParts::empty(settings, Echo::new(), network, None);
         let tier = HeapHotTier::new(SEGMENT_BYTES, 1);
         let facts = Vec::new();
@@ -328,7 +328,7 @@ impl Node {
             core,
             control,
             sync,
-            keeper,
+            allocator,
             shared,
             tier,
             next_segment,
@@ -354,10 +354,10 @@ impl Node {
             self.tier.create(base).unwrap();
             self.tier.populate(base, 0, 4096 + SEGMENT_BYTES).unwrap();
             let (memory, _) = self.tier.open(base).unwrap();
-            self.keeper.to_core.try_send(SegmentReady { base, memory }).unwrap();
+            self.allocator.to_core.try_send(SegmentReady { base, memory }).unwrap();
             self.next_segment = base.plus(SEGMENT_BYTES);
         }
-        self.keeper.from_core.try_iter().for_each(drop);
+        self.allocator.from_core.try_iter().for_each(drop);
         if self.stalled {
             return;
         }
@@ -431,8 +431,8 @@ fn follower_truncates_a_conflicting_suffix_and_follows() {
     assert!(world.run(20_000, |world| world.all_applied()
         && world.nodes[0].core.log.tail().term == Term(3)));
     world.assert_equal_logs();
-    let cut = |fact: &CoreToControl| {
-        matches!(fact, CoreToControl::Event(crate::link::CoreEvent::Cut { entries: 1, .. }))
+    let cut = |notice: &CoreToControl| {
+        matches!(notice, CoreToControl::Event(crate::link::CoreEvent::Cut { entries: 1, .. }))
     };
     assert!(world.nodes[2].facts.iter().any(cut), "{:?}", world.nodes[2].facts);
 }
@@ -552,7 +552,7 @@ fn every_node_reports_state_hashes_for_the_same_entries() {
     let applied = world.now;
     assert!(world.run(50_000, |world| world.now.since(applied) > 20_000_000));
     let hashes = |node: &Node| -> Vec<_> {
-        let hash = |fact: &CoreToControl| match fact {
+        let hash = |notice: &CoreToControl| match notice {
             CoreToControl::StateHash { sequence, hash } => Some((*sequence, *hash)),
             _ => None,
         };

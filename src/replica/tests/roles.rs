@@ -6,7 +6,7 @@ use zerocopy::{FromZeros, IntoBytes};
 use super::{Faults, GROUP, Node, World, address, leadership};
 use crate::frame::controls::Who;
 use crate::frame::{Kind, Predecessor};
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Durability, Recency, Rung};
+use crate::link::{ControlToCore, CoreEvent, CoreToControl, Durability, DurabilityLevel, Recency};
 use crate::mutants::{Mutant, Mutants};
 use crate::replica::core::Work;
 use crate::stream::prng::Prng;
@@ -82,7 +82,7 @@ impl World {
 
 impl Node {
     fn fenced(&self, term: u32) -> Option<Recency> {
-        self.facts.iter().rev().find_map(|fact| match fact {
+        self.facts.iter().rev().find_map(|notice| match notice {
             CoreToControl::Fenced { leadership: at, recency, .. } if *at == leadership(term) => {
                 Some(*recency)
             }
@@ -129,7 +129,7 @@ fn deposed_leader_truncates_and_reports_its_unreplicated_suffix() {
     world.follow(0, 2, 1);
     assert!(world.run(20_000, |world| world.agree(&[0, 1, 2])));
     world.assert_equal_logs();
-    let cut = world.nodes[0].facts.iter().find_map(|fact| match fact {
+    let cut = world.nodes[0].facts.iter().find_map(|notice| match notice {
         CoreToControl::Event(CoreEvent::Cut { to, entries, .. }) => Some((*to, *entries)),
         _ => None,
     });
@@ -345,7 +345,7 @@ fn a_provisional_node_is_readmitted_by_an_entry_appended_after_it_came_back() {
     world.elect(1, &[0, 1, 2]);
     world.run(5000, |_| false);
     let readmit = |world: &World| {
-        world.nodes[0].facts.iter().find_map(|fact| match fact {
+        world.nodes[0].facts.iter().find_map(|notice| match notice {
             CoreToControl::Readmit { node, needed, .. } => Some((*node, *needed)),
             _ => None,
         })
@@ -466,12 +466,12 @@ fn raise_of_the_durability_never_lowers_a_pending_policy() {
     let mut world = World::new(3, Faults::default(), 1);
     world.elect(1, &[0, 1, 2]);
     world.run(2000, |_| false);
-    for follower in [Rung::Disk, Rung::Memory] {
-        let to = Durability { leader: Rung::Disk, follower };
+    for follower in [DurabilityLevel::Disk, DurabilityLevel::Memory] {
+        let to = Durability { leader: DurabilityLevel::Disk, follower };
         world.nodes[0].order(ControlToCore::RaiseDurability { to, by: Who::default() });
     }
     world.run(2000, |_| false);
-    assert_eq!(world.nodes[0].core.counted_durability().follower, Rung::Disk);
+    assert_eq!(world.nodes[0].core.counted_durability().follower, DurabilityLevel::Disk);
 }
 
 #[test]
@@ -484,6 +484,6 @@ fn cluster_stop_right_after_an_election_waits_for_the_term_to_open() {
     world.nodes[0].order(ControlToCore::StopWithout(NodeId(2)));
     world.run(20, |_| false);
     world.cut_off(&[2]);
-    let stops = |fact: &CoreToControl| matches!(fact, CoreToControl::GroupStops { .. });
+    let stops = |notice: &CoreToControl| matches!(notice, CoreToControl::GroupStops { .. });
     assert!(world.run(20_000, |world| world.nodes[0].facts.iter().any(stops)));
 }

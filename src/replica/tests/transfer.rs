@@ -1,4 +1,4 @@
-//! Log transfers between cores. The tests carry the messages themselves, in place of `control::lane`.
+//! Log transfers between cores. The tests carry the messages themselves, in place of `control::catch_up`.
 
 use std::sync::Arc;
 
@@ -6,7 +6,8 @@ use super::{Faults, SEGMENT_BYTES, World, leadership};
 use crate::frame::Predecessor;
 use crate::limits::FRAME_HEADER_BYTES;
 use crate::link::{
-    ControlToCore, CoreEvent, CoreToControl, LaneFact, LaneRefusal, LogChunk, MatchReply, Purpose,
+    ControlToCore, CoreEvent, CoreToControl, LogChunk, MatchReply, Purpose, TransferNotice,
+    TransferRefusal,
 };
 use crate::types::{Commit, NodeId, Position};
 
@@ -31,16 +32,18 @@ impl World {
     fn carry(&mut self, node: usize, source: usize, mut change: impl FnMut(&mut Vec<u8>)) -> bool {
         for _ in 0..10_000 {
             self.run(1, |_| true);
-            if let Some(LaneFact::Answers { asker, number, reply, end }) = self.lane_fact(source) {
+            if let Some(TransferNotice::Answers { asker, number, reply, end }) =
+                self.transfer_notice(source)
+            {
                 assert_eq!(asker, NodeId(node as u16));
                 self.nodes[node].order(ControlToCore::MatchReply { number, reply, end });
             }
-            match self.lane_fact(node) {
-                Some(LaneFact::Asks(question)) => {
+            match self.transfer_notice(node) {
+                Some(TransferNotice::Asks(question)) => {
                     let asker = NodeId(node as u16);
                     self.nodes[source].order(ControlToCore::MatchQuestion { asker, question });
                 }
-                Some(LaneFact::Stands { number, tail, received }) => {
+                Some(TransferNotice::Stands { number, tail, received }) => {
                     let end = self.tail(source).position;
                     if tail == end {
                         return true;
@@ -55,18 +58,18 @@ impl World {
                         committed: Commit(Position(0)),
                     });
                 }
-                Some(LaneFact::Refuses { .. }) => return false,
-                Some(LaneFact::Answers { .. } | LaneFact::Behind { .. }) | None => {}
+                Some(TransferNotice::Refuses { .. }) => return false,
+                Some(TransferNotice::Answers { .. } | TransferNotice::Behind { .. }) | None => {}
             }
         }
         panic!("neither taken over nor refused");
     }
 
-    fn lane_fact(&mut self, node: usize) -> Option<LaneFact> {
+    fn transfer_notice(&mut self, node: usize) -> Option<TransferNotice> {
         let facts = &mut self.nodes[node].facts;
-        let at = facts.iter().position(|fact| matches!(fact, CoreToControl::Lane(_)))?;
-        let CoreToControl::Lane(fact) = facts.remove(at) else { return None };
-        Some(fact)
+        let at = facts.iter().position(|notice| matches!(notice, CoreToControl::Lane(_)))?;
+        let CoreToControl::Lane(notice) = facts.remove(at) else { return None };
+        Some(notice)
     }
 
     fn bytes(&self, node: usize, from: Position, to: Position) -> Vec<u8> {
@@ -167,7 +170,9 @@ fn a_chunk_that_comes_after_the_fence_is_refused() {
         last,
     });
     world.run(10, |_| false);
-    let Some(LaneFact::Asks(question)) = world.lane_fact(1) else { panic!("it asks first") };
+    let Some(TransferNotice::Asks(question)) = world.transfer_notice(1) else {
+        panic!("it asks first")
+    };
     let reply = crate::replica::follower::matching::reply(world.nodes[2].core.log(), &question);
     world.nodes[1].order(ControlToCore::MatchReply {
         number: NUMBER,
@@ -243,9 +248,9 @@ fn log_sync_never_truncates_committed_entries() {
     let diverged =
         |f: &CoreToControl| matches!(f, CoreToControl::Event(CoreEvent::Diverged { .. }));
     assert!(world.nodes[1].facts.iter().any(diverged));
-    assert!(world.nodes[1].facts.contains(&CoreToControl::Lane(LaneFact::Refuses {
+    assert!(world.nodes[1].facts.contains(&CoreToControl::Lane(TransferNotice::Refuses {
         number: NUMBER,
-        why: LaneRefusal::Log
+        why: TransferRefusal::Log
     })));
     assert_eq!((world.tail(1), world.cuts(1)), (tail, 0));
 }
@@ -306,8 +311,8 @@ impl World {
         let committed = self.nodes[0].core.commit;
         self.nodes[1].give(LogChunk { number: NUMBER, from, bytes: bytes.into(), committed });
         self.run(10, |_| false);
-        match self.lane_fact(1) {
-            Some(LaneFact::Stands { received, .. }) => received,
+        match self.transfer_notice(1) {
+            Some(TransferNotice::Stands { received, .. }) => received,
             other => panic!("the piece was not accepted: {other:?}"),
         }
     }

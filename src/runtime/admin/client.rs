@@ -14,7 +14,7 @@ use super::members::{ChangeAccepted, ChangeState, Members};
 use super::protocol::codec::Reply;
 use super::protocol::response::{Queued, Transferring};
 use super::protocol::{MemberAction, MemberRequest, Request, Route, Setting};
-use super::status::{Snapshot, Standing, Status};
+use super::status::{Snapshot, Status, VoterStatus};
 use crate::frame::versions::SERVICE_VERSION_NAME;
 use crate::text::escape;
 use crate::types::NodeId;
@@ -273,7 +273,7 @@ impl AdminClient<'_> {
             let reply = self.reply(&Request::Members, Route::Leader)?;
             match self.accept::<Members>(reply.clone()).map(|list| list.change) {
                 // The leader does not answer a removed node, so that node's own list is the result.
-                Err(_) if self.status()?.standing == Standing::Removed => {
+                Err(_) if self.status()?.standing == VoterStatus::Removed => {
                     return Ok((node, self.ask(&Request::Members)?));
                 }
                 Err(error) if begin.elapsed() >= timeout => return Err(error),

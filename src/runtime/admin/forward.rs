@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
 use super::protocol::{Answer, Refusal, Response};
-use crate::control::lane::{LaneAnswer, LaneInput};
+use crate::control::catch_up::{CatchUpAnswer, CatchUpInput};
 use crate::frame::{FrameHeader, Kind};
 use crate::io::random::random_u64;
 use crate::types::{Nanos, NodeId};
@@ -74,19 +74,19 @@ impl Forwarded {
     }
 
     /// Picks the answers to `frame` out of the catch-up traffic.
-    pub(crate) fn on_catch_up(&mut self, input: &LaneInput) {
-        let LaneInput::Answered { from, answer } = input else { return };
+    pub(crate) fn on_catch_up(&mut self, input: &CatchUpInput) {
+        let CatchUpInput::Answered { from, answer } = input else { return };
         match answer {
-            LaneAnswer::Bytes { number, end, bytes, .. } => {
+            CatchUpAnswer::Bytes { number, end, bytes, .. } => {
                 let frame =
                     FrameHeader::read_from_bytes(bytes).ok().map(|header| frame_json(&header));
                 let answer = json!({"frame": frame, "end": end.0});
                 self.answered(*from, *number, answer.to_string());
             }
-            LaneAnswer::Gone { number, first } => {
+            CatchUpAnswer::Gone { number, first } => {
                 self.answered(*from, *number, json!({"begins": first.0}).to_string());
             }
-            LaneAnswer::Match(_) | LaneAnswer::Part { .. } => {}
+            CatchUpAnswer::Match(_) | CatchUpAnswer::Part { .. } => {}
         }
     }
 }

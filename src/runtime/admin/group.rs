@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::members::Member;
 use super::sites::Site;
-use super::status::{Role, Standing, Status};
+use super::status::{Role, Status, VoterStatus};
 use crate::runtime::security::certificates::EXPIRY_WARNING;
 
 /// The whole group, as one node sees it.
@@ -34,7 +34,7 @@ pub(crate) struct MemberRow {
     pub(crate) voter: bool,
     pub(crate) priority: u8,
     pub(crate) role: Option<Role>,
-    pub(crate) standing: Option<Standing>,
+    pub(crate) standing: Option<VoterStatus>,
     pub(crate) reachable: bool,
     /// Time since the collecting node last heard an unreachable member.
     pub(crate) silent_ms: Option<u64>,
@@ -136,8 +136,8 @@ impl Context<'_> {
             Some(status) => self.fill_from_status(&mut row, status),
             None => self.fill_from_others(&mut row),
         }
-        if histories.diverged.contains(&row.node) && row.standing != Some(Standing::Diverged) {
-            (row.role, row.standing) = (Some(Role::None), Some(Standing::Diverged));
+        if histories.diverged.contains(&row.node) && row.standing != Some(VoterStatus::Diverged) {
+            (row.role, row.standing) = (Some(Role::None), Some(VoterStatus::Diverged));
             row.problems.push("diverged".to_owned());
         }
         if self.one_voter_left && row.voter {
@@ -213,8 +213,8 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         status.diverged.as_ref().map(|event| format!("diverged ({})", event.code)),
         when(status.health.as_ref().is_some_and(|health| !health.alive), "core thread is stuck"),
         when(!status.quorum, "no quorum"),
-        when(status.standing == Standing::Provisional, "cannot vote until it has caught up"),
-        when(status.standing == Standing::Stateless, "has no stored state"),
+        when(status.standing == VoterStatus::Provisional, "cannot vote until it has caught up"),
+        when(status.standing == VoterStatus::Stateless, "has no stored state"),
         when(status.catch_up.behind || status.catch_up.taking.is_some(), "catching up"),
         status.paused_before.as_ref().map(|entry| format!("paused before entry {entry}")),
         (disk != "good").then(|| format!("disk {disk}")),

@@ -4,7 +4,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::control::message::Opinion;
+use crate::control::message::PreVoteReply;
 use crate::frame::members::ListedMember;
 use crate::link::Recency;
 use crate::text::escape;
@@ -63,7 +63,7 @@ pub(crate) struct PlannedMember {
 }
 
 impl PlannedMember {
-    pub(crate) fn new(member: &ListedMember, reply: Option<Opinion>, own: Recency) -> Self {
+    pub(crate) fn new(member: &ListedMember, reply: Option<PreVoteReply>, own: Recency) -> Self {
         Self {
             node: member.node().0,
             name: member.name().to_owned(),

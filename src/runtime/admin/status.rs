@@ -10,6 +10,9 @@ use serde_json::{Map, Value};
 pub use super::sites::Site;
 use super::upgrade::UpgradeState;
 
+#[doc(hidden)]
+pub use self::VoterStatus as Standing;
+
 /// Counts by reason, in a fixed order.
 pub type Counts = Map<String, Value>;
 
@@ -39,7 +42,7 @@ pub struct Status {
     pub generation: String,
     pub term: u64,
     pub handing_to: Option<u16>,
-    pub standing: Standing,
+    pub standing: VoterStatus,
     pub durability: Durability,
     pub sequence: u64,
     pub positions: Positions,
@@ -381,7 +384,7 @@ pub enum Role {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
-pub enum Standing {
+pub enum VoterStatus {
     Voter,
     Observer,
     Provisional,

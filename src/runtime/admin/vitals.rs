@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::status::Health;
-use crate::control::disk::{DiskFacts, DiskSettings, DiskState, DiskWatch};
-use crate::io::clock::HostClock;
+use crate::control::disk::{DiskSample, DiskSettings, DiskState, DiskWatch};
+use crate::io::clock::SystemClock;
 use crate::link::Shared;
 use crate::runtime::telemetry::liveness::{STALL_NS, core_age_ns, core_problem};
 use crate::types::{Nanos, Position};
@@ -106,7 +106,7 @@ impl Vitals {
 
     pub(crate) fn read(&self) -> Reading {
         let mut state = self.lock();
-        let (now, phase, at) = (HostClock.now(), state.phase, self.replayed.load(Relaxed));
+        let (now, phase, at) = (SystemClock.now(), state.phase, self.replayed.load(Relaxed));
         let replay = state.replay.map(|(from, to)| (at.clamp(from, to) - from, to - from));
         let (done, total) = replay.unwrap_or_default();
         let problems = Vec::from_iter(describe(phase, done, total));
@@ -114,7 +114,7 @@ impl Vitals {
         let (mut control_age_ns, mut disk_stalled) = (None, false);
         if let Some((shared, disk)) = &mut state.running {
             let words = shared.words();
-            disk.look(now, DiskFacts::of(words));
+            disk.look(now, DiskSample::of(words));
             while disk.poll().is_some() {}
             let cycled = words.clock.load(Relaxed);
             control_age_ns = (cycled != 0).then(|| now.0.saturating_sub(cycled));

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::host_process::{at_exit, in_forked_child, write_to_stderr};
 use crate::types::Nanos;
 
@@ -75,7 +75,7 @@ impl Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        let now = HostClock.now().0;
+        let now = SystemClock.now().0;
         let postpone = |due| (now >= due).then_some(now + WARNING_INTERVAL_NS);
         if *self.0.get_mut() && NEXT_WARNING_NS.fetch_update(Relaxed, Relaxed, postpone).is_ok() {
             warn("a command was not sent or not answered, and the program discarded its result");
@@ -87,7 +87,7 @@ impl Drop for Unread {
 /// Returns how many are unanswered, or failed without the program reading their result, and warns
 /// of them on standard error.
 ///
-/// A normal exit calls it. Call it yourself before `exec` or `_exit`. It does not cover a `HostClient`.
+/// A normal exit calls it. Call it yourself before `exec` or `_exit`. It does not cover a `UdpClient`.
 #[allow(clippy::must_use_candidate)] // the warning is enough for most programs
 pub fn finish() -> u64 {
     let accepted = ACCEPTED.load(Acquire);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::background::nanoseconds;
 use super::member_watch::MemberWatch;
-use super::reader::HostReader;
-use super::session::{ConnectError, ConnectOptions, HostClient};
+use super::reader::UdpReader;
+use super::session::{ConnectError, ConnectOptions, UdpClient};
 use crate::client::{
     ClientSettings, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT, SeenHistory,
     SessionTicket,
@@ -326,21 +326,21 @@ impl ClientConfig {
         self.trust.as_ref().map(read).transpose()
     }
 
-    /// Creates a polled client. Call [`HostClient::connect`] next. A thread follows the member list.
+    /// Creates a polled client. Call [`UdpClient::connect`] next. A thread follows the member list.
     ///
     /// # Errors
     /// If no member's name resolves, the key or credential file cannot be read, or the socket cannot be opened.
-    pub fn polled_client(&self) -> Result<HostClient, ConnectError> {
+    pub fn polled_client(&self) -> Result<UdpClient, ConnectError> {
         self.polled_client_with(|_| {})
     }
 
     pub(crate) fn polled_client_with(
         &self,
         adjust: impl FnOnce(&mut ConnectOptions),
-    ) -> Result<HostClient, ConnectError> {
+    ) -> Result<UdpClient, ConnectError> {
         let (mut options, addresses) = self.resolve(self.live_addresses()?)?;
         adjust(&mut options);
-        let mut client = HostClient::create(&Host, options, self.take_over)?;
+        let mut client = UdpClient::create(&Host, options, self.take_over)?;
         client.client.set_seen_history(self.seen.clone());
         client.set_shared_memory(self.shared_memory);
         client.set_path(self.datagram_bytes, addresses);
@@ -351,7 +351,7 @@ impl ClientConfig {
     }
 
     /// A reader, and the members that it can ask: at least one.
-    pub(crate) fn reader(&self) -> Result<(HostReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
+    pub(crate) fn reader(&self) -> Result<(UdpReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
         self.reader_at(self.live_addresses()?, IdleKind::Adaptive)
     }
 
@@ -359,7 +359,7 @@ impl ClientConfig {
     pub(super) fn sleeping_reader(
         &self,
         members: Vec<(NodeId, Endpoint)>,
-    ) -> Result<(HostReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
+    ) -> Result<(UdpReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
         self.reader_at(MemberAddresses::of(members), IdleKind::Park)
     }
 
@@ -367,10 +367,10 @@ impl ClientConfig {
         &self,
         addresses: MemberAddresses,
         idle: IdleKind,
-    ) -> Result<(HostReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
+    ) -> Result<(UdpReader, Vec<(NodeId, SocketAddr)>), ConnectError> {
         let (options, addresses) = self.resolve(addresses)?;
         let options = ConnectOptions { idle, ..options };
-        let mut reader = HostReader::new(&options)?;
+        let mut reader = UdpReader::new(&options)?;
         reader.reader.set_seen_history(self.seen.clone());
         reader.set_path(self.datagram_bytes, addresses);
         Ok((reader, options.members))

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use super::session::{
-    ConnectError, ConnectOptions, HostClient, check_credential, diagnose, follow_names,
+    ConnectError, ConnectOptions, UdpClient, check_credential, diagnose, follow_names,
 };
 use crate::client::{ClientState, Gateway, SessionEvent, SessionKey, SessionOptions};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::net::udp::UdpNetwork;
 use crate::link::Wake;
 use crate::runtime::environment::LiveNetwork;
@@ -39,7 +39,7 @@ const NEEDS_UPGRADE: &str = "a gateway needs cluster feature level 4; upgrade ev
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
-pub struct HostGateway<N = UdpNetwork> {
+pub struct UdpGateway<N = UdpNetwork> {
     /// The underlying gateway, with `open`, `send`, `query` and `close`.
     pub gateway: Gateway<N>,
     group: GroupId,
@@ -62,31 +62,31 @@ impl std::task::Wake for Alarm {
     }
 }
 
-impl<N: LiveNetwork> HostClient<N> {
+impl<N: LiveNetwork> UdpClient<N> {
     /// Makes this client's channel carry many sessions. Its own unanswered requests are dropped.
     #[must_use]
-    pub fn into_gateway(self) -> HostGateway<N> {
+    pub fn into_gateway(self) -> UdpGateway<N> {
         let Self { client, group, named, idler, wake, .. } = self;
         let alarm = Arc::new(Alarm { raised: AtomicBool::new(false), thread: wake });
-        HostGateway { gateway: Gateway::over(client), group, named, idler, alarm }
+        UdpGateway { gateway: Gateway::over(client), group, named, idler, alarm }
     }
 }
 
-impl HostGateway {
+impl UdpGateway {
     /// Creates a gateway with its own UDP socket.
     ///
     /// # Errors
-    /// As [`HostClient::new`].
+    /// As [`UdpClient::new`].
     pub fn new(options: ConnectOptions) -> Result<Self, ConnectError> {
-        HostClient::new(options).map(HostClient::into_gateway)
+        UdpClient::new(options).map(UdpClient::into_gateway)
     }
 }
 
-impl<N: LiveNetwork> HostGateway<N> {
+impl<N: LiveNetwork> UdpGateway<N> {
     /// Polls until the channel is open. It drops events, so call it before you open sessions.
     ///
     /// # Errors
-    /// As [`HostClient::connect`], or the group is still below feature level 4 after `timeout_ns`.
+    /// As [`UdpClient::connect`], or the group is still below feature level 4 after `timeout_ns`.
     pub fn connect(&mut self, timeout_ns: u64) -> Result<(), ConnectError> {
         let (deadline, mut is_old) = (self.now().plus(timeout_ns), false);
         while self.gateway.channel_state() != ClientState::Open {
@@ -140,7 +140,7 @@ impl<N: LiveNetwork> HostGateway<N> {
         work
     }
 
-    /// Lets another thread end the current or the next wait of [`HostGateway::turn_within`].
+    /// Lets another thread end the current or the next wait of [`UdpGateway::turn_within`].
     #[must_use]
     pub fn waker(&self) -> std::task::Waker {
         Arc::clone(&self.alarm).into()
@@ -149,10 +149,10 @@ impl<N: LiveNetwork> HostGateway<N> {
     /// Returns the time on the gateway's monotonic clock.
     #[must_use]
     pub fn now(&self) -> Nanos {
-        HostClock.now()
+        SystemClock.now()
     }
 
-    /// See [`HostClient::diagnosis`].
+    /// See [`UdpClient::diagnosis`].
     #[must_use]
     pub fn diagnosis(&self) -> Option<String> {
         let upgrade = self.gateway.awaits_upgrade().then(|| NEEDS_UPGRADE.to_owned());

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use super::file::ClientConfig;
-use super::reader::{HostReader, ReadError};
-use crate::client::{Demand, ReadOutcome};
+use super::reader::{ReadError, UdpReader};
+use crate::client::{ReadConsistency, ReadOutcome};
 use crate::frame::members::MemberList;
 use crate::io::process::host_process::spawn_without_signals;
 use crate::runtime::names::{KnownMembers, LiveMembers, data_endpoints};
@@ -71,9 +71,9 @@ fn watch(config: &ClientConfig, live: &Weak<LiveMembers>) {
 }
 
 /// Returns a node's list and its age.
-fn ask(reader: &mut HostReader, node: NodeId) -> Result<(Age, MemberList), ReadError> {
+fn ask(reader: &mut UdpReader, node: NodeId) -> Result<(Age, MemberList), ReadError> {
     // A node of an earlier release cannot meet this demand, so its service never sees the query.
-    let demand = Demand { at_least: Sequence(u64::MAX), ..Demand::default() };
+    let demand = ReadConsistency { at_least: Sequence(u64::MAX), ..ReadConsistency::default() };
     let read = reader.ask(node, MEMBERS_QUERY, demand)?;
     let forced = Some(read.lag.leadership.generation).filter(|it| it.counter > 1);
     Ok(((forced, read.lag.sequence), MemberList::read(&read.reply)))

@@ -9,7 +9,7 @@ use rustls::ClientConnection;
 
 use super::file::ClientConfig;
 use crate::frame::output::StreamName;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::runtime::environment::socket::{self, Socket};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::certificates::Trust;
@@ -75,7 +75,7 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
     let (user, password) = login(config, StreamName::public("schema"))?;
     let (request, trust) = (request(&user, &password), config.trust()?);
     let mut addresses = MemberAddresses::of(config.outputs.clone());
-    addresses.wait_at_most(Duration::from_nanos(SILENCE_NS.min(deadline.since(HostClock.now()))));
+    addresses.wait_at_most(Duration::from_nanos(SILENCE_NS.min(deadline.since(SystemClock.now()))));
     let mut reasons = Vec::new();
     for (node, address) in addresses.located() {
         match ask(node, address, trust.as_ref(), &request, deadline) {
@@ -98,9 +98,9 @@ fn ask(
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1));
     let mut socket = dial(node, address, trust, poll.registry(), Token(0))?;
     let (mut reader, mut bytes, mut heard_at) =
-        (SchemaReader::default(), [0; 4096], HostClock.now());
+        (SchemaReader::default(), [0; 4096], SystemClock.now());
     loop {
-        let left_ns = deadline.min(heard_at.plus(SILENCE_NS)).since(HostClock.now());
+        let left_ns = deadline.min(heard_at.plus(SILENCE_NS)).since(SystemClock.now());
         if left_ns == 0 {
             return Err(io::Error::other("it did not answer in time"));
         }
@@ -110,7 +110,7 @@ fn ask(
         match unless_blocked(socket.read(&mut bytes))? {
             Some(0) => return Err(io::Error::other("it closed the connection")),
             Some(count) => {
-                heard_at = HostClock.now();
+                heard_at = SystemClock.now();
                 if let Some(answer) = reader.receive(&bytes[..count]).map_err(io::Error::other)? {
                     return Ok(answer);
                 }

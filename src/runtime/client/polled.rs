@@ -9,7 +9,7 @@ use super::background::{Background, Next, Task, nanoseconds};
 use super::events::{ClientEvent, ClientEvents, EventSender, Status};
 use super::exit::{self, Unread};
 use super::file::ClientConfig;
-use super::session::{ConnectError, HostClient};
+use super::session::{ConnectError, UdpClient};
 use super::stop::StopCause;
 use crate::client::{
     Answer, ClientState, CloseCause, Outcome, Refusal, Request, SessionTicket, Takeover,
@@ -23,7 +23,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(2);
 /// How long closing waits for the group.
 const CLOSE_NS: u64 = Nanos::SECOND;
 
-/// A session for one thread, which does the work in [`poll`](Self::poll) as a [`HostClient`] does.
+/// A session for one thread, which does the work in [`poll`](Self::poll) as a [`UdpClient`] does.
 ///
 /// When the program has not polled for 20 ms, a background thread transmits, reconnects and stores
 /// the answers. Dropping the client closes the session, and waits up to 1 s for that.
@@ -43,7 +43,7 @@ pub struct PolledClient {
 }
 
 struct Session {
-    host: HostClient,
+    host: UdpClient,
     answers: Answers,
     events: EventSender,
     /// The program has yet to read the result of its takeover, so the session is not its to close.
@@ -218,7 +218,7 @@ impl PolledClient {
         }
     }
 
-    /// See [`HostClient::diagnosis`].
+    /// See [`UdpClient::diagnosis`].
     #[must_use]
     pub fn diagnosis(&self) -> Option<String> {
         self.session.lock().host.diagnosis()
@@ -250,7 +250,7 @@ impl PolledClient {
 
     fn submit(
         &mut self,
-        queue: impl FnOnce(&mut HostClient) -> Result<Request, Refusal>,
+        queue: impl FnOnce(&mut UdpClient) -> Result<Request, Refusal>,
     ) -> Result<Request, Refusal> {
         let mut session = self.session.lock();
         // Bounds the answers that the thread stores for a program that only sends.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::session::{ConnectError, ConnectOptions, key_obstacle};
-use crate::client::{Demand, Lag, ReadOutcome, ReadRefusal, Reader, Reading};
-use crate::io::clock::HostClock;
+use crate::client::{Lag, ReadConsistency, ReadOutcome, ReadRefusal, Reader, Reading};
+use crate::io::clock::SystemClock;
 use crate::io::net::udp::UdpNetwork;
 use crate::io::wake::parking;
 use crate::runtime::config::Settings;
@@ -17,14 +17,14 @@ use crate::types::{Nanos, NodeId};
 
 /// Queries single nodes over UDP without a session. Each answer reports how stale it may be.
 #[derive(Debug)]
-pub struct HostReader<N = UdpNetwork> {
+pub struct UdpReader<N = UdpNetwork> {
     /// The underlying reader, for keeping several queries in flight.
     pub reader: Reader<N>,
     members: Vec<(NodeId, SocketAddr)>,
     /// The members, if some have DNS names.
     named: Option<MemberAddresses>,
     idler: Idler,
-    clock: HostClock,
+    clock: SystemClock,
 }
 
 /// One node's answer to a query.
@@ -57,7 +57,7 @@ pub enum ReadError {
     Unanswered(ReadOutcome, Option<Lag>),
 }
 
-impl HostReader {
+impl UdpReader {
     /// Creates a reader with its own UDP socket.
     ///
     /// # Errors
@@ -67,8 +67,8 @@ impl HostReader {
     }
 }
 
-impl<N: LiveNetwork> HostReader<N> {
-    /// Like [`HostReader::new`], with a custom transport.
+impl<N: LiveNetwork> UdpReader<N> {
+    /// Like [`UdpReader::new`], with a custom transport.
     ///
     /// # Errors
     /// See [`ConnectError`].
@@ -81,7 +81,13 @@ impl<N: LiveNetwork> HostReader<N> {
         let seed = crate::io::random::random_u64();
         let reader = Reader::new(options.group, seed, network);
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
-        Ok(Self { reader, members: options.members.clone(), named: None, idler, clock: HostClock })
+        Ok(Self {
+            reader,
+            members: options.members.clone(),
+            named: None,
+            idler,
+            clock: SystemClock,
+        })
     }
 
     /// Applies `transport.datagram_bytes` and the members' DNS names, which are resolved again
@@ -121,17 +127,17 @@ impl<N: LiveNetwork> HostReader<N> {
         &mut self,
         node: NodeId,
         question: &[u8],
-        demand: Demand,
+        demand: ReadConsistency,
     ) -> Result<Read, ReadError> {
         self.ask_with_payload(node, question, demand, &mut Vec::new())
     }
 
-    /// Like [`HostReader::ask`], and stores the payload of a rejection in `payload`.
+    /// Like [`UdpReader::ask`], and stores the payload of a rejection in `payload`.
     pub(crate) fn ask_with_payload(
         &mut self,
         node: NodeId,
         question: &[u8],
-        demand: Demand,
+        demand: ReadConsistency,
         payload: &mut Vec<u8>,
     ) -> Result<Read, ReadError> {
         let found = self.members.iter().find(|(member, _)| *member == node);

@@ -7,8 +7,8 @@ use super::file::ClientConfig;
 use super::output_port::from_outputs;
 use super::reader::ReadError;
 use super::shared::Client;
-use crate::client::{Demand, ReadOutcome};
-use crate::io::clock::HostClock;
+use crate::client::{ReadConsistency, ReadOutcome};
+use crate::io::clock::SystemClock;
 use crate::service::Rejection;
 use crate::typed::Schema;
 use crate::types::Nanos;
@@ -28,7 +28,7 @@ pub(crate) fn ask_once(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>
 /// As [`ask_once`], and repeats that until `deadline`.
 pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
     let mut answer = ask_once(config, deadline);
-    while answer.is_err() && HostClock.now().plus(nanoseconds(RETRY)) < deadline {
+    while answer.is_err() && SystemClock.now().plus(nanoseconds(RETRY)) < deadline {
         std::thread::sleep(RETRY);
         // The deadline may cut the last attempt short, so the first one has the better reasons.
         answer = ask_once(config, deadline).or(answer);
@@ -39,8 +39,8 @@ pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, S
 fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
     let (mut reader, members) = config.reader().map_err(|error| error.to_string())?;
     let mut failure = "the time ran out".to_owned();
-    for (node, _) in members.into_iter().take_while(|_| HostClock.now() < deadline) {
-        match reader.ask(node, Schema::QUERY, Demand::default()) {
+    for (node, _) in members.into_iter().take_while(|_| SystemClock.now() < deadline) {
+        match reader.ask(node, Schema::QUERY, ReadConsistency::default()) {
             Ok(read) => return Ok(read.reply),
             Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _))
                 if code != Rejection::DIVERGED.0 =>
@@ -59,7 +59,7 @@ fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, St
 fn large(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
     from_outputs(config, deadline).or_else(|_| {
         let mut config = config.clone();
-        config.timeout = Duration::from_nanos(deadline.since(HostClock.now()));
+        config.timeout = Duration::from_nanos(deadline.since(SystemClock.now()));
         (config.resume, config.take_over) = (None, None);
         let client: Client = Client::unconnected(config).map_err(|error| error.to_string())?;
         client.query(Schema::QUERY).wait().map_err(|error| error.to_string())

@@ -12,7 +12,7 @@ use crate::client::{
     FORWARD_AFTER_NS_DEFAULT, Obstacle, Outcome, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT,
     SessionTicket,
 };
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::net::error::NetworkError;
 use crate::io::net::faults::FaultSettings;
 use crate::io::net::udp::UdpNetwork;
@@ -24,7 +24,7 @@ use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::credential::{Credential, CredentialError};
 use crate::runtime::security::key_file::{KeyFileError, read_keys};
-use crate::stream::auth::authenticator::{Guard, KeyRefusal};
+use crate::stream::auth::authenticator::{Authenticator, KeyRefusal};
 use crate::stream::auth::keys::{Encryption, KeyKind};
 use crate::types::{GroupId, Nanos, NodeId, Sequence};
 
@@ -59,7 +59,7 @@ pub struct ConnectOptions {
 
 impl ConnectOptions {
     /// A client of the group that a node's settings describe. DNS names are resolved once, here;
-    /// see [`Settings::resolved`] and [`HostClient::configure`].
+    /// see [`Settings::resolved`] and [`UdpClient::configure`].
     #[must_use]
     pub fn of(settings: &Settings, name: &str) -> Self {
         let settings = &settings.resolved();
@@ -81,10 +81,10 @@ impl ConnectOptions {
     ///
     /// # Errors
     /// [`ConnectError::Keys`] if the file cannot be read.
-    pub fn guard(&self) -> Result<Guard, ConnectError> {
+    pub fn guard(&self) -> Result<Authenticator, ConnectError> {
         let keys = self.keys.as_deref().map(|path| read_keys(path, &[KeyKind::Client]));
         let keys = keys.transpose().map_err(ConnectError::Keys)?;
-        Ok(Guard::new(self.group, keys, 0, None))
+        Ok(Authenticator::new(self.group, keys, 0, None))
     }
 
     /// A network over this transport, with its guard.
@@ -178,7 +178,7 @@ fn no_leader(state: ClientState, waited_ns: u64) -> String {
 /// requests on [`client`](Self::client), and call [`turn`](Self::turn) or [`poll`](Self::poll) to
 /// transmit them and receive the answers.
 #[derive(Debug)]
-pub struct HostClient<N = UdpNetwork> {
+pub struct UdpClient<N = UdpNetwork> {
     /// The underlying client, with `send`, `query` and `close`.
     pub client: Client<N>,
     pub(super) group: GroupId,
@@ -186,11 +186,11 @@ pub struct HostClient<N = UdpNetwork> {
     pub(super) named: Option<MemberAddresses>,
     pub(super) idler: Idler,
     pub(super) wake: Arc<dyn Wake>,
-    clock: HostClock,
+    clock: SystemClock,
     observer: Observer,
 }
 
-impl HostClient {
+impl UdpClient {
     /// Creates a client with its own UDP socket. Call [`connect`](Self::connect) next.
     ///
     /// # Errors
@@ -203,14 +203,14 @@ impl HostClient {
     /// [`connect`](Self::connect), and then read [`Client::takeover`].
     ///
     /// # Errors
-    /// As [`HostClient::new`].
+    /// As [`UdpClient::new`].
     pub fn take_over(options: ConnectOptions, ticket: SessionTicket) -> Result<Self, ConnectError> {
         Self::create(&Host, options, Some(ticket))
     }
 }
 
-impl<N: LiveNetwork> HostClient<N> {
-    /// Like [`HostClient::new`], with a custom transport.
+impl<N: LiveNetwork> UdpClient<N> {
+    /// Like [`UdpClient::new`], with a custom transport.
     ///
     /// # Errors
     /// See [`ConnectError`].
@@ -248,7 +248,7 @@ impl<N: LiveNetwork> HostClient<N> {
         // A client's thread is not pinned, so assume that it shares its CPU.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
         let (group, observer) = (options.group, Observer::default());
-        Ok(Self { client, group, named: None, idler, wake, clock: HostClock, observer })
+        Ok(Self { client, group, named: None, idler, wake, clock: SystemClock, observer })
     }
 
     /// Makes the client prove an identity, which the service sees as
@@ -344,7 +344,7 @@ impl<N: LiveNetwork> HostClient<N> {
         self.turn_within(100 * Nanos::MILLISECOND, handler)
     }
 
-    /// Like [`HostClient::turn`], but waits at most `wait_ns` nanoseconds.
+    /// Like [`UdpClient::turn`], but waits at most `wait_ns` nanoseconds.
     pub fn turn_within(&mut self, wait_ns: u64, handler: impl FnMut(Answer<'_>)) -> usize {
         let work = self.poll(handler);
         let now = self.clock.now();

@@ -8,14 +8,14 @@ use serde_json::Value;
 use super::enums::TransportKind;
 use super::error::ConfigErrors;
 use super::inherit::{Sibling, data_addresses};
-use super::layers::Layers;
+use super::layers::ConfigBuilder;
 use super::settings::Settings;
 use super::show::chosen_toml;
 use crate::types::{GroupId, NodeId};
 
 /// The description of a new group, from which each node's configuration is derived.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Founding {
+pub struct Bootstrap {
     /// The group id: random, and not 0.
     pub group: GroupId,
     /// The value of `transport.kind`.
@@ -23,7 +23,7 @@ pub struct Founding {
     /// The port of the multicast address; unused with unicast.
     pub multicast_port: u16,
     /// The nodes, preferred leader first. A node's id is its index.
-    pub members: Vec<FoundingMember>,
+    pub members: Vec<BootstrapMember>,
     /// Further keys and values for every node, as for `--set`.
     pub settings: Vec<(String, String)>,
 }
@@ -36,14 +36,14 @@ pub fn certificate_name(node: NodeId) -> String {
 
 /// The addresses of one node of a new group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FoundingMember {
+pub struct BootstrapMember {
     /// The UDP address for replication and clients.
     pub data: SocketAddr,
     /// The address for control messages (UDP) and catch-up (TCP).
     pub control: SocketAddr,
 }
 
-impl Founding {
+impl Bootstrap {
     /// The file name of a node's configuration: `node-<id>.toml`.
     #[must_use]
     pub fn file_name(node: usize) -> String {
@@ -70,7 +70,7 @@ impl Founding {
     /// An address or an entry of `settings` is invalid.
     pub fn settings(&self, folder: &Path, node: usize) -> Result<Settings, ConfigErrors> {
         let data_dir = folder.join(format!("node-{node}"));
-        let mut layers = Layers::new()
+        let mut layers = ConfigBuilder::new()
             .set("group.id", &format!("{:016x}", self.group.0))
             .set("node.id", &node.to_string())
             .set("node.data_dir", &data_dir.to_string_lossy())
@@ -94,7 +94,7 @@ impl Founding {
     /// The text of one node's configuration file, to be stored in `folder`. Defaults are omitted.
     ///
     /// # Errors
-    /// As for [`Founding::settings`].
+    /// As for [`Bootstrap::settings`].
     pub fn file(&self, folder: &Path, node: usize) -> Result<String, ConfigErrors> {
         let settings = self.settings(folder, node)?;
         let head = format!(
@@ -113,7 +113,7 @@ impl Founding {
 /// The resulting configuration is invalid.
 #[allow(clippy::needless_pass_by_value)] // a released signature
 pub fn joining_file(
-    like: Layers,
+    like: ConfigBuilder,
     folder: &Path,
     node: NodeId,
     list: &Value,

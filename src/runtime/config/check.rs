@@ -8,7 +8,7 @@ use super::cpu_list;
 use super::enums::{Idle, RungName, Scheduling, TransportKind};
 use super::error::{ConfigError, ConfigErrors, Rule};
 use super::keys::{Default, KEYS, Key, find};
-use super::layers::{Layers, is_auto};
+use super::layers::{ConfigBuilder, is_auto};
 use super::settings::{
     AccessSettings, CatchUpSettings, EdgeSettings, GroupSettings, KeySettings, MemberSettings,
     NodeSettings, RetentionSettings, ScrubbingSettings, Settings, SnapshotSettings, SyncSettings,
@@ -29,7 +29,7 @@ use crate::types::{GroupId, Nanos, NodeId};
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// Returns the settings, or every error.
-pub(super) fn check(mut layers: Layers) -> Result<Settings, ConfigErrors> {
+pub(super) fn check(mut layers: ConfigBuilder) -> Result<Settings, ConfigErrors> {
     let (mut errors, readable) = layers.take_errors();
     if !readable {
         return Err(ConfigErrors(errors));
@@ -78,7 +78,7 @@ fn names(members: usize) -> Vec<String> {
     names
 }
 
-fn missing(layers: &Layers, name: &str, errors: &mut Vec<ConfigError>) {
+fn missing(layers: &ConfigBuilder, name: &str, errors: &mut Vec<ConfigError>) {
     let key = find(name).expect("of the table");
     let wrong_already = errors.iter().any(|error| error.key == name);
     if key.default == Default::Required && layers.get(name).is_none() && !wrong_already {
@@ -86,7 +86,7 @@ fn missing(layers: &Layers, name: &str, errors: &mut Vec<ConfigError>) {
     }
 }
 
-fn refuse(layers: &Layers, name: &str, rule: Rule, errors: &mut Vec<ConfigError>) {
+fn refuse(layers: &ConfigBuilder, name: &str, rule: Rule, errors: &mut Vec<ConfigError>) {
     let found = layers.get(name).map(|assigned| assigned.value.to_string());
     errors.push(ConfigError { origin: layers.origin(name), key: name.into(), found, rule });
 }
@@ -98,7 +98,7 @@ const fn frame_bytes(command_bytes: u64) -> u64 {
 }
 
 /// Checks the constraints between keys.
-fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
+fn fit(layers: &ConfigBuilder, values: &Values, errors: &mut Vec<ConfigError>) {
     let mut wrong = |name: &str, rule: Rule| refuse(layers, name, rule, errors);
     let group = &values.group;
     let command_bytes_max = group.command_bytes_max as u64;
@@ -198,7 +198,7 @@ fn member_rules(values: &Values) -> Vec<(String, Rule)> {
 }
 
 /// Addresses must be unique per protocol and of one family, with one DNS name per member.
-fn address_rules(layers: &Layers, values: &Values) -> Vec<(String, Rule)> {
+fn address_rules(layers: &ConfigBuilder, values: &Values) -> Vec<(String, Rule)> {
     let reader = Reader(layers);
     let mut wrong = Vec::new();
     let (mut udp, mut tcp) = (Vec::new(), Vec::new());
@@ -238,7 +238,7 @@ fn address_rules(layers: &Layers, values: &Values) -> Vec<(String, Rule)> {
 }
 
 /// Reads values that are known to be there and of their type.
-struct Reader<'a>(&'a Layers);
+struct Reader<'a>(&'a ConfigBuilder);
 
 impl Reader<'_> {
     fn values(&self, members: usize, node: usize) -> Values {
@@ -312,7 +312,7 @@ impl Reader<'_> {
     }
 
     fn group(&self) -> GroupSettings {
-        let rung = |name: &str| self.word(name, RungName::from_name).into();
+        let level = |name: &str| self.word(name, RungName::from_name).into();
         GroupSettings {
             id: GroupId(self.identity("group.id")),
             name: self.text("group.name"),
@@ -327,8 +327,8 @@ impl Reader<'_> {
             window_bytes: self.number("group.window_bytes"),
             command_bytes_max: self.number("group.command_bytes_max") as usize,
             durability: Durability {
-                leader: rung("group.durability.leader"),
-                follower: rung("group.durability.follower"),
+                leader: level("group.durability.leader"),
+                follower: level("group.durability.follower"),
             },
             state_hash_interval: self.number("group.state_hash_interval"),
             sessions_max: self.number("group.sessions_max") as usize,

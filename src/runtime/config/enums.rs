@@ -1,6 +1,6 @@
 //! Keys whose value is one of a few names.
 
-use crate::link::Rung;
+use crate::link::DurabilityLevel;
 
 macro_rules! words {
     ($(#[$doc:meta])* $type:ident { $($(#[$about:meta])* $variant:ident = $word:literal,)* }) => {
@@ -62,7 +62,7 @@ RungName {
     Disk = "disk",
 });
 
-impl From<RungName> for Rung {
+impl From<RungName> for DurabilityLevel {
     fn from(name: RungName) -> Self {
         match name {
             RungName::Memory => Self::Memory,

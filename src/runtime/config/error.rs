@@ -4,7 +4,7 @@ use core::fmt;
 use core::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::keys::Takes;
+use super::keys::ValueKind;
 use super::members::MemberLineError;
 use crate::runtime::names::BadEndpoint;
 use crate::text::escape;
@@ -90,12 +90,12 @@ pub enum Rule {
     /// The key must be set.
     Required {
         /// Its valid values.
-        takes: Takes,
+        takes: ValueKind,
     },
     /// The value must have the key's type and be in its range.
     Takes {
         /// The valid values.
-        takes: Takes,
+        takes: ValueKind,
     },
     /// A group has 1 to this many members.
     MemberCount {
@@ -232,7 +232,7 @@ impl fmt::Display for NoFile {
 }
 
 impl Rule {
-    pub(super) const fn takes(takes: Takes) -> Self {
+    pub(super) const fn takes(takes: ValueKind) -> Self {
         Self::Takes { takes }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::addresses::endpoint;
 use super::error::Origin;
-use super::layers::Layers;
+use super::layers::ConfigBuilder;
 use super::settings::Settings;
 use super::value::Value;
 use crate::runtime::names::Endpoint;
@@ -71,7 +71,12 @@ impl<'a> Sibling<'a> {
 
     /// Sets in `layers` the member's counterpart of each key of `template` that belongs to one
     /// node. `folder` holds the member's configuration file.
-    pub(super) fn inherit(&self, template: &Layers, mut layers: Layers, folder: &Path) -> Layers {
+    pub(super) fn inherit(
+        &self,
+        template: &ConfigBuilder,
+        mut layers: ConfigBuilder,
+        folder: &Path,
+    ) -> ConfigBuilder {
         let value = |key: &str| template.get(key).map(|assigned| &assigned.value);
         let own = &self.like.node;
         let data_dir = if self.has_generated_data_dir(template) {
@@ -110,7 +115,7 @@ impl<'a> Sibling<'a> {
     }
 
     /// Whether the data directory is `node-N` beside the node's files, where `init` puts it.
-    fn has_generated_data_dir(&self, template: &Layers) -> bool {
+    fn has_generated_data_dir(&self, template: &ConfigBuilder) -> bool {
         let file = match template.origin("node.data_dir") {
             Origin::File { path, .. } => std::path::absolute(path).ok(),
             _ => None,
@@ -157,7 +162,10 @@ impl<'a> Sibling<'a> {
 
 /// The keys of `template` whose values for another node cannot be derived.
 #[cfg(feature = "main")]
-pub(crate) fn underived_keys(template: &Layers, derived: &Layers) -> Vec<&'static str> {
+pub(crate) fn underived_keys(
+    template: &ConfigBuilder,
+    derived: &ConfigBuilder,
+) -> Vec<&'static str> {
     let keys =
         ["node.bind", "transport.interface", "http.listen", "edge.listen", "output.mold.stream"];
     let is_underived = |key: &&str| match (template.get(key), derived.get(key)) {

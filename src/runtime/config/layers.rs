@@ -33,9 +33,9 @@ pub struct Assigned {
 }
 
 /// A configuration builder. Each method overrides earlier values key by key, and errors are
-/// reported by [`Layers::check`].
+/// reported by [`ConfigBuilder::check`].
 #[derive(Clone, Default, Debug)]
-pub struct Layers {
+pub struct ConfigBuilder {
     values: BTreeMap<String, Assigned>,
     /// Where each member's table starts.
     members: BTreeMap<usize, Origin>,
@@ -46,7 +46,7 @@ pub struct Layers {
     errors: Vec<ConfigError>,
 }
 
-impl Layers {
+impl ConfigBuilder {
     /// Starts with the defaults.
     #[must_use]
     pub fn new() -> Self {
@@ -69,7 +69,7 @@ impl Layers {
         self
     }
 
-    /// Adds the text of a TOML file, like [`Layers::file`]. `path` names the file in errors and
+    /// Adds the text of a TOML file, like [`ConfigBuilder::file`]. `path` names the file in errors and
     /// anchors relative paths.
     #[must_use]
     pub fn text(mut self, path: &Path, text: &str) -> Self {
@@ -250,7 +250,7 @@ impl Layers {
 
 /// Walks the tables of one file.
 struct FileReader<'a> {
-    layers: &'a mut Layers,
+    layers: &'a mut ConfigBuilder,
     path: &'a Path,
     text: &'a str,
 }

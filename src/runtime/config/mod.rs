@@ -1,13 +1,13 @@
 //! Loads and validates a node's configuration.
 //!
-//! [`Layers`] collects values from files, the environment and the program; a later value overrides
-//! an earlier one. [`Layers::check`] validates them and returns read-only [`Settings`], or every
+//! [`ConfigBuilder`] collects values from files, the environment and the program; a later value overrides
+//! an earlier one. [`ConfigBuilder::check`] validates them and returns read-only [`Settings`], or every
 //! error with its file, line and key. [`KEYS`] describes all keys.
 //!
 //! ```no_run
-//! use quorate::runtime::config::Layers;
+//! use quorate::runtime::config::ConfigBuilder;
 //!
-//! let settings = Layers::new()
+//! let settings = ConfigBuilder::new()
 //!     .file("node-0.toml".as_ref())
 //!     .environment(std::env::vars_os())
 //!     .set("timing.heartbeat_ms", "5")
@@ -37,11 +37,11 @@ pub(crate) mod subscription;
 pub mod units;
 mod value;
 
-pub use self::bootstrap::{Founding, FoundingMember, certificate_name, joining_file};
+pub use self::bootstrap::{Bootstrap, BootstrapMember, certificate_name, joining_file};
 pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
 pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
-pub use keys::{Default, KEYS, Key, SERVICES, Takes, VARIABLE_PREFIX, nearest, variable};
-pub use layers::{Assigned, Layers, default_file};
+pub use keys::{Default, KEYS, Key, SERVICES, VARIABLE_PREFIX, ValueKind, nearest, variable};
+pub use layers::{Assigned, ConfigBuilder, default_file};
 #[cfg(feature = "main")]
 pub(crate) use members::read_members_and_sites;
 pub use members::{
@@ -54,3 +54,9 @@ pub use settings::{
 };
 pub use show::{reference_json, reference_markdown, settings_json, settings_toml};
 pub use value::Value;
+
+#[doc(hidden)]
+pub use self::{
+    Bootstrap as Founding, BootstrapMember as FoundingMember, ConfigBuilder as Layers,
+    ValueKind as Takes,
+};

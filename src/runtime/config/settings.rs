@@ -1,4 +1,4 @@
-//! Validated, read-only settings. Only [`Layers::check`](super::Layers::check) creates them.
+//! Validated, read-only settings. Only [`ConfigBuilder::check`](super::ConfigBuilder::check) creates them.
 
 use core::net::{IpAddr, SocketAddr};
 use core::ops::Deref;

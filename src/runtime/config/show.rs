@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Map, Number, Value as Json, json};
 
 use super::error::Origin;
-use super::keys::{Default, KEYS, Key, Takes};
+use super::keys::{Default, KEYS, Key, ValueKind};
 use super::layers::FILE_BYTES_MAX;
 use super::settings::Settings;
 use super::value::{Bytes, Value};
@@ -185,11 +185,11 @@ pub fn reference_markdown() -> String {
         let default = match (key.default, key.takes) {
             (Default::Required, _) => "required".to_owned(),
             (Default::Absent(effect), _) => format!("unset: {effect}"),
-            (Default::Number(bytes), Takes::Bytes { .. }) => format!("`{}`", Bytes(bytes)),
+            (Default::Number(bytes), ValueKind::Bytes { .. }) => format!("`{}`", Bytes(bytes)),
             _ => format!("`{}`", default_text(key)),
         };
         let values = match key.takes {
-            Takes::Flag | Takes::Path => String::new(),
+            ValueKind::Flag | ValueKind::Path => String::new(),
             takes => format!(" Values: {takes}."),
         };
         writeln!(text, "| `{}` | {default} | {}{values} |", key.name, key.meaning)

@@ -172,12 +172,14 @@ fn invalid(key: &'static str, message: impl core::fmt::Display) -> Invalid {
 
 #[cfg(test)]
 mod tests {
-    use crate::runtime::config::{Layers, Settings};
+    use crate::runtime::config::{ConfigBuilder, Settings};
 
     /// Node 1 of three, of which node 2 shares its host.
     fn settings(set: &[(&str, &str)]) -> Result<Settings, String> {
-        let mut layers =
-            Layers::new().set("group.id", "1").set("node.id", "1").set("node.data_dir", "/q");
+        let mut layers = ConfigBuilder::new()
+            .set("group.id", "1")
+            .set("node.id", "1")
+            .set("node.data_dir", "/q");
         for (place, host) in ["10.0.0.1", "10.0.0.2", "10.0.0.2"].iter().enumerate() {
             layers = layers
                 .set(&format!("members.{place}.data"), &format!("{host}:70{place}0"))

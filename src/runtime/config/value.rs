@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use toml::de::DeValue;
 
 use super::error::Rule;
-use super::keys::Takes;
+use super::keys::ValueKind;
 use super::paths;
 use super::priority;
 use super::units;
@@ -17,23 +17,23 @@ use crate::runtime::names::{BadEndpoint, Endpoint};
 /// A valid value of a key.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Value {
-    /// Of [`Takes::Flag`].
+    /// Of [`ValueKind::Flag`].
     Flag(bool),
-    /// Of [`Takes::Number`] and [`Takes::Bytes`].
+    /// Of [`ValueKind::Number`] and [`ValueKind::Bytes`].
     Number(u64),
-    /// Of [`Takes::Identity`].
+    /// Of [`ValueKind::Identity`].
     Identity(u64),
-    /// Of [`Takes::Probability`].
+    /// Of [`ValueKind::Probability`].
     Probability(f64),
-    /// Of [`Takes::Word`] and [`Takes::Text`], and of [`Takes::Address`] with a DNS name.
+    /// Of [`ValueKind::Word`] and [`ValueKind::Text`], and of [`ValueKind::Address`] with a DNS name.
     Text(String),
-    /// Of [`Takes::Path`].
+    /// Of [`ValueKind::Path`].
     Path(PathBuf),
-    /// Of [`Takes::Address`] and [`Takes::MulticastAddress`].
+    /// Of [`ValueKind::Address`] and [`ValueKind::MulticastAddress`].
     Address(SocketAddr),
-    /// Of [`Takes::Interface`]; `None` is `auto`.
+    /// Of [`ValueKind::Interface`]; `None` is `auto`.
     Interface(Option<IpAddr>),
-    /// Of [`Takes::Cpu`]; `None` is `any`.
+    /// Of [`ValueKind::Cpu`]; `None` is `any`.
     Cpu(Option<usize>),
 }
 
@@ -41,49 +41,52 @@ pub enum Value {
 pub(super) const CPU_MAX: u64 = 1023;
 
 /// Converts a TOML value.
-pub(super) fn from_file(takes: Takes, value: &DeValue<'_>) -> Result<Value, Rule> {
+pub(super) fn from_file(takes: ValueKind, value: &DeValue<'_>) -> Result<Value, Rule> {
     match (takes, value) {
-        (Takes::Flag, DeValue::Boolean(flag)) => Ok(Value::Flag(*flag)),
-        (Takes::Number { .. } | Takes::Bytes { .. } | Takes::Cpu, DeValue::Integer(integer)) => {
+        (ValueKind::Flag, DeValue::Boolean(flag)) => Ok(Value::Flag(*flag)),
+        (
+            ValueKind::Number { .. } | ValueKind::Bytes { .. } | ValueKind::Cpu,
+            DeValue::Integer(integer),
+        ) => {
             let number = i128::from_str_radix(integer.as_str(), integer.radix());
             number_in_range(takes, number.map_err(|_| Rule::takes(takes))?)
         }
-        (Takes::Probability, DeValue::Integer(integer)) => from_text(takes, integer.as_str()),
-        (Takes::Probability, DeValue::Float(float)) => from_text(takes, float.as_str()),
+        (ValueKind::Probability, DeValue::Integer(integer)) => from_text(takes, integer.as_str()),
+        (ValueKind::Probability, DeValue::Float(float)) => from_text(takes, float.as_str()),
         (_, DeValue::String(text)) => from_text(takes, text),
         _ => Err(Rule::takes(takes)),
     }
 }
 
 /// Parses the text of a variable, a flag or a value set by the program.
-pub(super) fn from_text(takes: Takes, text: &str) -> Result<Value, Rule> {
+pub(super) fn from_text(takes: ValueKind, text: &str) -> Result<Value, Rule> {
     let wrong = || Rule::takes(takes);
     match takes {
-        Takes::Flag => match text.to_ascii_lowercase().as_str() {
+        ValueKind::Flag => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "1" => Ok(Value::Flag(true)),
             "false" | "no" | "off" | "0" => Ok(Value::Flag(false)),
             _ => Err(wrong()),
         },
-        Takes::Number { unit: priority::UNIT, .. } => {
+        ValueKind::Number { unit: priority::UNIT, .. } => {
             priority::parse(text).map(|number| Value::Number(number.into())).map_err(|_| wrong())
         }
-        Takes::Number { unit, .. } => {
+        ValueKind::Number { unit, .. } => {
             let number = text.parse().ok().or_else(|| Some(time_parser(unit)?(text).ok()?.into()));
             number_in_range(takes, number.ok_or_else(wrong)?)
         }
-        Takes::Bytes { .. } => {
+        ValueKind::Bytes { .. } => {
             number_in_range(takes, units::size(text).map_err(|_| wrong())?.into())
         }
-        Takes::Probability => match text.parse::<f64>() {
+        ValueKind::Probability => match text.parse::<f64>() {
             Ok(share) if (0.0..=1.0).contains(&share) => Ok(Value::Probability(share)),
             _ => Err(wrong()),
         },
-        Takes::Word(words) => {
+        ValueKind::Word(words) => {
             let word = words.iter().find(|word| word.eq_ignore_ascii_case(text));
             word.map(|&word| Value::Text(word.into())).ok_or_else(wrong)
         }
-        Takes::Identity => identity(text).map(Value::Identity).ok_or_else(wrong),
-        Takes::Text(longest) => {
+        ValueKind::Identity => identity(text).map(Value::Identity).ok_or_else(wrong),
+        ValueKind::Text(longest) => {
             let fits = (1..=longest).contains(&text.len());
             if fits && !text.chars().any(char::is_control) {
                 Ok(Value::Text(text.into()))
@@ -91,36 +94,36 @@ pub(super) fn from_text(takes: Takes, text: &str) -> Result<Value, Rule> {
                 Err(wrong())
             }
         }
-        Takes::Path => {
+        ValueKind::Path => {
             if text.is_empty() || text.contains('\0') {
                 Err(wrong())
             } else {
                 Ok(Value::Path(text.into()))
             }
         }
-        Takes::Address | Takes::MulticastAddress => address(takes, text),
-        Takes::Interface => match text.parse::<IpAddr>() {
+        ValueKind::Address | ValueKind::MulticastAddress => address(takes, text),
+        ValueKind::Interface => match text.parse::<IpAddr>() {
             Ok(ip) if !ip.is_multicast() => Ok(Value::Interface(Some(ip))),
             _ if text.eq_ignore_ascii_case("auto") => Ok(Value::Interface(None)),
             _ => Err(wrong()),
         },
-        Takes::Cpu if text.eq_ignore_ascii_case("any") => Ok(Value::Cpu(None)),
-        Takes::Cpu => number_in_range(takes, text.parse().map_err(|_| wrong())?),
+        ValueKind::Cpu if text.eq_ignore_ascii_case("any") => Ok(Value::Cpu(None)),
+        ValueKind::Cpu => number_in_range(takes, text.parse().map_err(|_| wrong())?),
     }
 }
 
-fn number_in_range(takes: Takes, number: i128) -> Result<Value, Rule> {
+fn number_in_range(takes: ValueKind, number: i128) -> Result<Value, Rule> {
     let (min, max) = match takes {
-        Takes::Number { min, max, .. } | Takes::Bytes { min, max, .. } => (min, max),
+        ValueKind::Number { min, max, .. } | ValueKind::Bytes { min, max, .. } => (min, max),
         _ => (0, CPU_MAX),
     };
     let number = u64::try_from(number).ok().filter(|number| (min..=max).contains(number));
     let number = number.ok_or(Rule::takes(takes))?;
     match takes {
-        Takes::Bytes { power_of_two: true, .. } if !number.is_power_of_two() => {
+        ValueKind::Bytes { power_of_two: true, .. } if !number.is_power_of_two() => {
             Err(Rule::takes(takes))
         }
-        Takes::Cpu => Ok(Value::Cpu(Some(number as usize))),
+        ValueKind::Cpu => Ok(Value::Cpu(Some(number as usize))),
         _ => Ok(Value::Number(number)),
     }
 }
@@ -141,16 +144,16 @@ fn identity(text: &str) -> Option<u64> {
     plain.then(|| u64::from_str_radix(digits, 16).ok()).flatten().filter(|&number| number != 0)
 }
 
-fn address(takes: Takes, text: &str) -> Result<Value, Rule> {
+fn address(takes: ValueKind, text: &str) -> Result<Value, Rule> {
     match text.parse::<SocketAddr>() {
         Ok(address)
             if address.port() != 0
                 && !address.ip().is_unspecified()
-                && address.ip().is_multicast() == (takes == Takes::MulticastAddress) =>
+                && address.ip().is_multicast() == (takes == ValueKind::MulticastAddress) =>
         {
             Ok(Value::Address(address))
         }
-        Err(_) if takes == Takes::Address => match text.parse::<Endpoint>() {
+        Err(_) if takes == ValueKind::Address => match text.parse::<Endpoint>() {
             Ok(named) => Ok(Value::Text(named.to_string())),
             Err(BadEndpoint::Port | BadEndpoint::Host) => Err(Rule::takes(takes)),
             Err(error) => Err(Rule::Address(error)),
@@ -184,7 +187,7 @@ fn quoted(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
 }
 
 /// Describes the valid values.
-impl fmt::Display for Takes {
+impl fmt::Display for ValueKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Flag => write!(f, "true or false"),
@@ -245,7 +248,7 @@ impl fmt::Display for Bytes {
 mod tests {
     use super::*;
 
-    const SIZE: Takes = Takes::Bytes { min: 4096, max: 1 << 30, power_of_two: true };
+    const SIZE: ValueKind = ValueKind::Bytes { min: 4096, max: 1 << 30, power_of_two: true };
 
     #[test]
     fn sizes_take_units_and_keep_their_bounds() {
@@ -258,29 +261,29 @@ mod tests {
 
     #[test]
     fn unicast_and_multicast_addresses_are_told_apart() {
-        assert!(from_text(Takes::Address, "127.0.0.1:7000").is_ok());
-        assert!(from_text(Takes::MulticastAddress, "239.1.2.3:7000").is_ok());
-        let named = from_text(Takes::Address, "localhost:7000");
+        assert!(from_text(ValueKind::Address, "127.0.0.1:7000").is_ok());
+        assert!(from_text(ValueKind::MulticastAddress, "239.1.2.3:7000").is_ok());
+        let named = from_text(ValueKind::Address, "localhost:7000");
         assert_eq!(named, Ok(Value::Text("localhost:7000".to_owned())));
         for bad in ["127.0.0.1:0", "0.0.0.0:7000", "239.1.2.3:7000", "localhost:0", "127.0.0.1"] {
-            assert!(from_text(Takes::Address, bad).is_err(), "{bad}");
+            assert!(from_text(ValueKind::Address, bad).is_err(), "{bad}");
         }
-        assert!(from_text(Takes::MulticastAddress, "127.0.0.1:7000").is_err());
+        assert!(from_text(ValueKind::MulticastAddress, "127.0.0.1:7000").is_err());
     }
 
     #[test]
     fn probabilities_are_numbers_between_0_and_1() {
         for bad in ["-0.1", "1.1", "nan", "inf", "5%", ""] {
-            assert!(from_text(Takes::Probability, bad).is_err(), "{bad}");
+            assert!(from_text(ValueKind::Probability, bad).is_err(), "{bad}");
         }
-        assert_eq!(from_text(Takes::Probability, "0.05"), Ok(Value::Probability(0.05)));
+        assert_eq!(from_text(ValueKind::Probability, "0.05"), Ok(Value::Probability(0.05)));
     }
 
     #[test]
     fn identities_are_hexadecimal_and_not_zero() {
-        assert_eq!(from_text(Takes::Identity, "0x00ff"), Ok(Value::Identity(255)));
+        assert_eq!(from_text(ValueKind::Identity, "0x00ff"), Ok(Value::Identity(255)));
         for bad in ["", "0x", "0", "0000000000000000", "11112222333344445", "xyz", "+1"] {
-            assert!(from_text(Takes::Identity, bad).is_err(), "{bad}");
+            assert!(from_text(ValueKind::Identity, bad).is_err(), "{bad}");
         }
     }
 }

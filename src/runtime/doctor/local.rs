@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::time::SystemTime;
 
-use super::host::{Facts, check_host};
+use super::host::{HostInfo, check_host};
 use super::report::{Check, Verdict};
 use crate::io::net::port::{self, Protocol};
 use crate::runtime::admin::peers::Peer;
@@ -21,7 +21,7 @@ const ESSENTIAL: [&str; 3] = ["receive buffers", "send buffers", "open files"];
 
 /// Checks the kernel settings. Those that only affect latency need `tuning`, and are at most notes.
 pub(super) fn host(settings: &Settings, tuning: bool) -> Vec<Check> {
-    let mut facts = if tuning { Facts::watch() } else { Facts::read() };
+    let mut facts = if tuning { HostInfo::watch() } else { HostInfo::read() };
     facts.socket_buffer_bytes = Some(settings.transport.socket_buffer_bytes);
     let checks = check_host(&facts).into_iter().filter_map(|check| {
         let essential = ESSENTIAL.contains(&check.name);

@@ -19,7 +19,7 @@ use crate::io::net::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypte
 use crate::io::net::multicast::MulticastSettings;
 use crate::io::net::probe_socket;
 use crate::limits::DATAGRAM_BYTES_MIN;
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 use crate::stream::channel::local_read::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody,
@@ -101,8 +101,8 @@ impl Prober {
         self.nonces.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn guard(&self) -> Guard {
-        Guard::new(self.group, self.keys.clone(), 0, None)
+    fn guard(&self) -> Authenticator {
+        Authenticator::new(self.group, self.keys.clone(), 0, None)
     }
 
     /// A cipher with a new salt, if the key file turns encryption on.

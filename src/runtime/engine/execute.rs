@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Engine;
 use crate::client::{Client, ClientState, Outcome, Refusal, Request};
-use crate::runtime::client::session::{ConnectError, Executed, HostClient};
+use crate::runtime::client::session::{ConnectError, Executed, UdpClient};
 use crate::runtime::environment::{Environment, LiveNetwork};
 use crate::types::{Nanos, Sequence};
 
@@ -46,7 +46,7 @@ pub enum ExecuteError {
 /// The engine's own client.
 #[derive(Debug)]
 pub(super) struct OwnClient<N> {
-    client: HostClient<N>,
+    client: UdpClient<N>,
     used: Nanos,
 }
 

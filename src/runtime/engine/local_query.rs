@@ -3,8 +3,8 @@
 use std::sync::PoisonError;
 
 use super::Engine;
-use crate::client::Demand;
-use crate::runtime::client::reader::{HostReader, Read, ReadError};
+use crate::client::ReadConsistency;
+use crate::runtime::client::reader::{Read, ReadError, UdpReader};
 use crate::runtime::client::session::ConnectOptions;
 use crate::runtime::environment::Environment;
 
@@ -12,19 +12,19 @@ impl<E: Environment> Engine<E> {
     /// Queries this node's copy of the service, whether or not the node is the leader. `demand`
     /// bounds the staleness, and the result reports it.
     ///
-    /// Calls are serialized. Use a [`HostReader`] to query other nodes or to keep several queries
+    /// Calls are serialized. Use a [`UdpReader`] to query other nodes or to keep several queries
     /// in flight.
     ///
     /// # Errors
     /// [`ReadError::Unanswered`] if the node cannot meet `demand`, for example because it has no
     /// contact with a leader.
-    pub fn query_local(&self, question: &[u8], demand: Demand) -> Result<Read, ReadError> {
+    pub fn query_local(&self, question: &[u8], demand: ReadConsistency) -> Result<Read, ReadError> {
         let mut slot = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
         let mut reader = if let Some(reader) = slot.take() {
             reader
         } else {
             let options = ConnectOptions::of(&self.settings, "engine");
-            let reader = HostReader::new_in(&self.environment, &options);
+            let reader = UdpReader::new_in(&self.environment, &options);
             let mut reader = reader.map_err(ReadError::Connect)?;
             reader.configure(&self.settings);
             reader

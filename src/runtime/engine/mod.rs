@@ -26,20 +26,20 @@ pub use self::execute::ExecuteError;
 use self::execute::OwnClient;
 pub use self::single_node::ENGINE_FILE;
 use self::supervisor::{Supervisor, Watch, restarting};
-use super::config::{ConfigErrors, Layers, Settings};
+use super::config::{ConfigBuilder, ConfigErrors, Settings};
 use super::environment::{Environment, Host, Transport};
 use super::node::recovery::accept_loss;
-use super::node::recovery::force_new_cluster::SurvivorError;
+use super::node::recovery::force_new_cluster::ForcedRecoveryError;
 use super::node::start::application::Application;
 use super::node::start::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
 use super::telemetry::event_sink::NodeEvent;
 use crate::control::event::Event;
 use crate::journal::recovery::AcceptedLoss;
-use crate::link::{CoreRole, Inlet, SharedWords, outlet};
-use crate::runtime::client::reader::HostReader;
+use crate::link::{CoreRole, EventReceiver, SharedWords, outlet};
+use crate::runtime::client::reader::UdpReader;
 pub use crate::runtime::client::session::Executed;
-use crate::runtime::client::session::{ConnectError, ConnectOptions, HostClient};
+use crate::runtime::client::session::{ConnectError, ConnectOptions, UdpClient};
 use crate::runtime::edge::supervisor::OwnModules;
 use crate::runtime::node::control::Ended;
 use crate::service::{Role, Service};
@@ -80,9 +80,9 @@ pub struct Engine<E: Environment = Host> {
     environment: E,
     settings: Settings,
     events: Receiver<Event>,
-    service_events: Inlet,
+    service_events: EventReceiver,
     asker: Mutex<Option<OwnClient<<E as Transport>::Network>>>,
-    reader: Mutex<Option<HostReader<<E as Transport>::Network>>>,
+    reader: Mutex<Option<UdpReader<<E as Transport>::Network>>>,
     /// The node is the only one of its group, and its folder was chosen by the program.
     own_folder: bool,
 }
@@ -116,7 +116,7 @@ enum Base {
     /// A group of one node in this folder.
     Folder(PathBuf),
     /// A node that these describe.
-    Node(Layers),
+    Node(ConfigBuilder),
 }
 
 /// Why an engine failed to start. No thread is left running.
@@ -249,14 +249,14 @@ impl<E: Environment> EngineBuilder<E> {
             Base::Folder(folder) => {
                 let path = folder.join(ENGINE_FILE);
                 let file = std::path::absolute(&path);
-                Layers::new().file(&file.map_err(|error| EngineError::File { path, error })?)
+                ConfigBuilder::new().file(&file.map_err(|error| EngineError::File { path, error })?)
             }
             Base::Node(layers) => layers.clone(),
         };
         let settings = self.start.lay(layers).check().map_err(EngineError::Config)?;
         accept_loss::accept(&self.environment, &settings, "the program").map_err(|error| {
             EngineError::Node(match error {
-                SurvivorError::Node(error) => *error,
+                ForcedRecoveryError::Node(error) => *error,
                 other => {
                     let error = io::Error::other(other.to_string());
                     NodeError::Host { action: "accepting the loss", error }
@@ -309,7 +309,7 @@ impl<E: Environment> EngineBuilder<E> {
 
 impl StartOptions {
     /// Lays what the program said over what is there.
-    fn lay(&self, layers: Layers) -> Layers {
+    fn lay(&self, layers: ConfigBuilder) -> ConfigBuilder {
         let layers = self.files.iter().fold(layers, |layers, file| layers.file(file));
         self.keys.iter().fold(layers, |layers, (key, text)| layers.set(key, text))
     }
@@ -339,8 +339,8 @@ impl Engine {
     /// Runs one member of a group that `quorate init` created. Every member must run the same
     /// service.
     ///
-    /// Example: `Engine::node_of(Layers::new().file(Path::new("group/node-0.toml")))`.
-    pub fn node_of(layers: Layers) -> EngineBuilder {
+    /// Example: `Engine::node_of(ConfigBuilder::new().file(Path::new("group/node-0.toml")))`.
+    pub fn node_of(layers: ConfigBuilder) -> EngineBuilder {
         EngineBuilder::new(Base::Node(layers))
     }
 }
@@ -361,7 +361,7 @@ impl<E: Environment> Engine<E> {
     ///
     /// # Errors
     /// [`ConnectError::NoLeader`] if the group has no leader or no quorum.
-    pub fn client(&self) -> Result<HostClient<E::Network>, ConnectError> {
+    pub fn client(&self) -> Result<UdpClient<E::Network>, ConnectError> {
         self.client_within("engine", CONNECT_NS)
     }
 
@@ -369,9 +369,9 @@ impl<E: Environment> Engine<E> {
         &self,
         name: &str,
         timeout_ns: u64,
-    ) -> Result<HostClient<E::Network>, ConnectError> {
+    ) -> Result<UdpClient<E::Network>, ConnectError> {
         let options = ConnectOptions::of(&self.settings, name);
-        let mut client = HostClient::new_in(&self.environment, options)?;
+        let mut client = UdpClient::new_in(&self.environment, options)?;
         client.configure(&self.settings);
         client.connect(timeout_ns)?;
         Ok(client)
@@ -450,11 +450,11 @@ impl<E: Environment> Engine<E> {
     /// [`Context::emit`](crate::service::Context::emit).
     ///
     /// The leader delivers them in order and at least once. Acknowledge them with
-    /// [`Inlet::taken_through`]; the next leader delivers unacknowledged events again. The leader
+    /// [`EventReceiver::taken_through`]; the next leader delivers unacknowledged events again. The leader
     /// takes commands only as fast as events are acknowledged. If none is for a second, it continues,
     /// and rejects a command that would exceed 4,096 unacknowledged events.
     #[must_use]
-    pub fn service_events(&self) -> Inlet {
+    pub fn service_events(&self) -> EventReceiver {
         self.service_events.clone()
     }
 

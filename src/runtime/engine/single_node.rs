@@ -5,13 +5,13 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::{EngineError, StartOptions};
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::io::disk::ownership::Owner;
 use crate::io::memory::hot_tier::told_tier;
 use crate::journal::Disk;
 use crate::journal::state::node_state::NODE_STATE_NAME;
 use crate::runtime::config::{
-    Founding, FoundingMember, Layers, Origin, Settings, TransportKind, Value,
+    Bootstrap, BootstrapMember, ConfigBuilder, Origin, Settings, TransportKind, Value,
 };
 use crate::runtime::erased::AnyEnvironment;
 use crate::runtime::node::NodeError;
@@ -33,7 +33,7 @@ pub(super) fn settings(
     let (file, data_dir) = (folder.join(ENGINE_FILE), folder.join(NODE_FOLDER));
     // Whoever has the node has the file too. The node takes the lock again: nothing but a refusal can come in between.
     let lock =
-        HostDisk::open(&data_dir).map_err(|error| EngineError::Node(NodeError::Disk(error)))?;
+        FileDisk::open(&data_dir).map_err(|error| EngineError::Node(NodeError::Disk(error)))?;
     match fs::read_to_string(&file) {
         Ok(text) => reopen(&file, &text, environment, start),
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -53,7 +53,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> EngineError {
 }
 
 fn check(file: &Path, text: &str, start: &StartOptions) -> Result<Settings, EngineError> {
-    start.lay(Layers::new().text(file, text)).check().map_err(EngineError::Config)
+    start.lay(ConfigBuilder::new().text(file, text)).check().map_err(EngineError::Config)
 }
 
 /// Draws a group, and writes down what holds for all of its life.
@@ -64,14 +64,14 @@ fn found(
     start: &StartOptions,
     service: &str,
 ) -> Result<Settings, EngineError> {
-    let mut founding = Founding {
+    let mut founding = Bootstrap {
         group: GroupId(crate::io::random::random_u64().max(1)),
         transport: TransportKind::Unicast,
         multicast_port: 0, // of unicast there is none
         members: vec![transport.addresses(None).map_err(at(folder))?],
         settings: Vec::new(),
     };
-    let text = |founding: &Founding| founding.file(folder, 0).map_err(EngineError::Config);
+    let text = |founding: &Bootstrap| founding.file(folder, 0).map_err(EngineError::Config);
     let chosen = check(file, &text(&founding)?, start)?;
     // Tools decode the commands of the built-in services; those of others are bytes.
     if service.parse::<crate::service::ServiceKind>().is_ok() {
@@ -90,7 +90,7 @@ fn found(
     check(file, &text, start)
 }
 
-/// A value as [`Layers::set`] takes it.
+/// A value as [`ConfigBuilder::set`] takes it.
 fn plain(value: &Value) -> String {
     match value {
         Value::Text(text) => text.clone(),
@@ -116,7 +116,7 @@ fn reopen(
     if fixed || settings.members.len() > 1 {
         return Ok(settings);
     }
-    let last = FoundingMember { data: settings.own().data, control: settings.own().control };
+    let last = BootstrapMember { data: settings.own().data, control: settings.own().control };
     let fresh = transport.addresses(Some(last)).map_err(at(file))?;
     if fresh == last {
         return Ok(settings);
@@ -142,7 +142,7 @@ pub(super) fn tidy(settings: &Settings) {
         return;
     }
     // Whoever has started a node there since then needs them.
-    let Ok(lock) = HostDisk::open(&settings.node.data_dir) else { return };
+    let Ok(lock) = FileDisk::open(&settings.node.data_dir) else { return };
     if let Ok(tier) = told_tier(&settings.node.data_dir) {
         // What stays is used again at the next start.
         let _ = fs::remove_dir_all(tier);

@@ -9,7 +9,7 @@ use crate::io::memory::hot_tier::HotTierError;
 use crate::io::net::error::NetworkError;
 use crate::io::net::port::{self, Holder, Protocol};
 use crate::journal::recovery::RecoveryError;
-use crate::journal::segment::reader::Trouble;
+use crate::journal::segment::reader::ReadFailure;
 use crate::journal::state::description::OtherSettings;
 use crate::journal::state::node_state::NodeStateError;
 use crate::journal::state::service_name::OtherService;
@@ -44,7 +44,7 @@ pub enum NodeError {
         /// The node's data directory.
         directory: PathBuf,
         /// Where and why reading failed.
-        trouble: Trouble,
+        trouble: ReadFailure,
         /// The snapshots that could have replaced that part of the log, each with the reason why it is unusable.
         refused: Vec<String>,
     },

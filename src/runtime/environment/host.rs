@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use socket2::{SockRef, Socket};
 
+use super::catch_up::TcpCatchUp;
 use super::error::{NodeError, SourceError};
-use super::lane::TcpLane;
 use super::udp::udp_settings;
-use super::{ControlNetwork, LaneNet, LiveNetwork, SharedMemoryCounters, Storage, Transport};
-use crate::io::disk::files::HostDisk;
-use crate::io::memory::hot_tier::{HostHotTier, HotTierSettings};
+use super::{CatchUpNet, ControlNetwork, LiveNetwork, SharedMemoryCounters, Storage, Transport};
+use crate::io::disk::files::FileDisk;
+use crate::io::memory::hot_tier::{HotTierSettings, MappedHotTier};
 use crate::io::memory::shared_page::MappedWords;
 use crate::io::net::send_sockets::SendSockets;
 use crate::io::net::udp::{NetworkCounters, UdpNetwork, UdpSettings};
@@ -22,9 +22,9 @@ use crate::limits::HOT_WINDOWS_MIN;
 use crate::link::{Shared, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::tls::TlsLane;
+use crate::runtime::environment::tls::TlsCatchUp;
 use crate::runtime::security::certificates::Credentials;
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::types::{GroupId, Nanos};
 
 /// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.
@@ -37,7 +37,7 @@ pub struct Host;
 
 impl Transport for Host {
     type Network = UdpNetwork;
-    type Control = HostControl;
+    type Control = UdpControl;
 
     fn network(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<UdpNetwork, NodeError> {
         let (udp, auto) = udp_settings(settings, settings.transport.kind);
@@ -58,7 +58,7 @@ impl Transport for Host {
         }
     }
 
-    fn control(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<HostControl, NodeError> {
+    fn control(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<UdpControl, NodeError> {
         let address = settings.bound(settings.own().control);
         let failed = |error| NodeError::Control(SourceError::control(address, error));
         let socket = UdpSocket::bind(address).map_err(failed)?;
@@ -67,22 +67,22 @@ impl Transport for Host {
         // Best effort, both: the data socket reports the same limits of the host.
         let enlarge = |socket: &Socket| drop(socket.set_send_buffer_size(CONTROL_BUFFER_BYTES));
         let senders = SendSockets::open(&socket, enlarge).unwrap_or_default();
-        Ok(HostControl { socket: socket.into(), senders })
+        Ok(UdpControl { socket: socket.into(), senders })
     }
 
     /// TCP, with TLS around it where the node has a certificate.
-    fn catch_up(&self, settings: &Settings) -> Result<Option<Box<dyn LaneNet>>, NodeError> {
+    fn catch_up(&self, settings: &Settings) -> Result<Option<Box<dyn CatchUpNet>>, NodeError> {
         let address = settings.bound(settings.own().catch_up);
-        let lane = TcpLane::open(address);
+        let catch_up = TcpCatchUp::open(address);
         // A group of one needs the port only once it grows, so it also starts without it.
-        if lane.is_err() && settings.members.len() < 2 {
+        if catch_up.is_err() && settings.members.len() < 2 {
             return Ok(None);
         }
-        let lane =
-            lane.map_err(|error| NodeError::Control(SourceError::catch_up(address, error)))?;
+        let catch_up =
+            catch_up.map_err(|error| NodeError::Control(SourceError::catch_up(address, error)))?;
         let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
-        let Some(credentials) = credentials else { return Ok(Some(Box::new(lane))) };
-        Ok(Some(Box::new(TlsLane::new(lane, credentials))))
+        let Some(credentials) = credentials else { return Ok(Some(Box::new(catch_up))) };
+        Ok(Some(Box::new(TlsCatchUp::new(catch_up, credentials))))
     }
 
     fn client(
@@ -126,7 +126,7 @@ impl LiveNetwork for UdpNetwork {
     fn set_datagram_bytes(&mut self, datagram_bytes: usize) {
         Self::set_datagram_bytes(self, datagram_bytes);
     }
-    fn set_guard(&mut self, guard: Guard) -> bool {
+    fn set_guard(&mut self, guard: Authenticator) -> bool {
         Self::set_guard(self, guard);
         true
     }
@@ -155,12 +155,12 @@ impl LiveNetwork for UdpNetwork {
 
 /// The control thread's UDP socket.
 #[derive(Debug)]
-pub struct HostControl {
+pub struct UdpControl {
     socket: UdpSocket,
     senders: SendSockets,
 }
 
-impl ControlNetwork for HostControl {
+impl ControlNetwork for UdpControl {
     fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
         if to.ip().is_unspecified() {
             return; // a name that is not resolved
@@ -191,19 +191,19 @@ fn hot_segments_min(settings: &Settings) -> u64 {
 }
 
 impl Storage for Host {
-    type Disk = HostDisk;
-    type HotTier = HostHotTier;
+    type Disk = FileDisk;
+    type HotTier = MappedHotTier;
 
-    fn disk(&self, folder: &HostDisk) -> Result<HostDisk, NodeError> {
+    fn disk(&self, folder: &FileDisk) -> Result<FileDisk, NodeError> {
         Ok(folder.clone())
     }
 
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
-    ) -> Result<(HostHotTier, Vec<String>), NodeError> {
-        let (tier, warning) = HostHotTier::open(&HotTierSettings {
+    ) -> Result<(MappedHotTier, Vec<String>), NodeError> {
+        let (tier, warning) = MappedHotTier::open(&HotTierSettings {
             data_directory: folder.directory().to_owned(),
             directory: settings.node.hot_dir.clone(),
             segment_bytes: settings.group.segment_bytes,
@@ -213,7 +213,7 @@ impl Storage for Host {
         Ok((tier, warning.iter().map(ToString::to_string).collect()))
     }
 
-    fn words(&self, hot: &HostHotTier) -> io::Result<Shared> {
+    fn words(&self, hot: &MappedHotTier) -> io::Result<Shared> {
         Ok(Arc::new(MappedWords::create(hot.directory())?))
     }
 }

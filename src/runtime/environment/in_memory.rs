@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Storage;
 use super::error::NodeError;
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::{Disk, HeapHotTier};
 use crate::runtime::config::Settings;
@@ -62,13 +62,13 @@ impl Storage for InMemory {
     type Disk = OwnedDisk;
     type HotTier = HeapHotTier;
 
-    fn disk(&self, _: &HostDisk) -> Result<OwnedDisk, NodeError> {
+    fn disk(&self, _: &FileDisk) -> Result<OwnedDisk, NodeError> {
         self.own().map_err(|error| NodeError::Environment(error.into()))
     }
 
     fn hot_tier(
         &self,
-        _: &HostDisk,
+        _: &FileDisk,
         settings: &Settings,
     ) -> Result<(HeapHotTier, Vec<String>), NodeError> {
         let bytes = settings.group.segment_bytes;

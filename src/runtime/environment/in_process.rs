@@ -19,7 +19,7 @@ use crate::io::net::udp::NetworkCounters;
 use crate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
 use crate::link::Wake;
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
-use crate::runtime::config::{FoundingMember, Settings};
+use crate::runtime::config::{BootstrapMember, Settings};
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::NodeId;
@@ -180,12 +180,12 @@ impl Transport for InProcess {
         network.map_err(|error| ConnectError::Environment(error.into()))
     }
 
-    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember> {
+    fn addresses(&self, last: Option<BootstrapMember>) -> io::Result<BootstrapMember> {
         let ends = self.place.ends();
-        let is_free = |last: &FoundingMember| {
+        let is_free = |last: &BootstrapMember| {
             !ends.contains_key(&last.data) && !ends.contains_key(&last.control)
         };
-        let drawn = || FoundingMember { data: self.address(), control: self.address() };
+        let drawn = || BootstrapMember { data: self.address(), control: self.address() };
         Ok(last.filter(is_free).unwrap_or_else(drawn))
     }
 }

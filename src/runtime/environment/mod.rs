@@ -1,10 +1,10 @@
 //! The traits through which a node uses the network and the disk, and their implementations.
 
+pub(crate) mod catch_up;
 pub(crate) mod error;
 mod host;
 mod in_memory;
 mod in_process;
-pub(crate) mod lane;
 pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod udp;
@@ -15,21 +15,24 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
+pub use self::catch_up::{CatchUpNet, CatchUpStream};
 use self::error::NodeError;
-pub use self::host::{Host, HostControl};
+pub use self::host::{Host, UdpControl};
 pub use self::in_memory::{InMemory, OwnedDisk};
 pub use self::in_process::{InProcess, ProcessControl, ProcessNetwork, Taken};
-pub use self::lane::{LaneNet, LaneStream};
-use super::config::{FoundingMember, Settings};
-use crate::io::disk::files::HostDisk;
+use super::config::{BootstrapMember, Settings};
+use crate::io::disk::files::FileDisk;
 use crate::io::net::udp::NetworkCounters;
 pub use crate::io::shm::SharedMemoryCounters;
 use crate::journal::{Disk, DurableFile, HotTier};
 use crate::link::{Shared, SharedWords, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::network::Network;
 use crate::types::{GroupId, Nanos};
+
+#[doc(hidden)]
+pub use self::{CatchUpNet as LaneNet, CatchUpStream as LaneStream, UdpControl as HostControl};
 
 /// A [`Transport`] and a [`Storage`]. It is implemented for every type that is both, and for pairs
 /// `(transport, storage)`.
@@ -80,7 +83,7 @@ pub trait Transport {
     ///
     /// # Errors
     /// As for [`Transport::network`].
-    fn catch_up(&self, _settings: &Settings) -> Result<Option<Box<dyn LaneNet>>, NodeError> {
+    fn catch_up(&self, _settings: &Settings) -> Result<Option<Box<dyn CatchUpNet>>, NodeError> {
         Ok(None)
     }
 
@@ -89,14 +92,14 @@ pub trait Transport {
     ///
     /// # Errors
     /// The operating system's error.
-    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember> {
+    fn addresses(&self, last: Option<BootstrapMember>) -> io::Result<BootstrapMember> {
         let is_free = |address: SocketAddr| UdpSocket::bind(address).is_ok();
         if let Some(last) = last.filter(|last| is_free(last.data) && is_free(last.control)) {
             return Ok(last);
         }
         let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
         let (data, control) = (bind()?, bind()?);
-        Ok(FoundingMember { data: data.local_addr()?, control: control.local_addr()? })
+        Ok(BootstrapMember { data: data.local_addr()?, control: control.local_addr()? })
     }
 }
 
@@ -139,7 +142,7 @@ pub trait LiveNetwork: Network + Send + 'static {
     /// Installs the authenticator that signs outgoing datagrams and verifies incoming ones, and
     /// returns whether it is used. The default ignores it, which suits only a transport that no
     /// outsider can reach.
-    fn set_guard(&mut self, _guard: Guard) -> bool {
+    fn set_guard(&mut self, _guard: Authenticator) -> bool {
         false
     }
     /// Returns whether the network encrypts when the guard's keys ask for it, as
@@ -209,7 +212,7 @@ pub trait Storage {
     ///
     /// # Errors
     /// Wrap your own errors in [`NodeError::Environment`].
-    fn disk(&self, folder: &HostDisk) -> Result<Self::Disk, NodeError>;
+    fn disk(&self, folder: &FileDisk) -> Result<Self::Disk, NodeError>;
 
     /// Opens the hot tier, and returns it with warnings that each become an event.
     ///
@@ -217,7 +220,7 @@ pub trait Storage {
     /// As for [`Storage::disk`].
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
     ) -> Result<(Self::HotTier, Vec<String>), NodeError>;
 
@@ -256,10 +259,10 @@ impl<T: Transport, S> Transport for (T, S) {
     ) -> Result<Self::Network, ConnectError> {
         self.0.client(options, wake)
     }
-    fn catch_up(&self, settings: &Settings) -> Result<Option<Box<dyn LaneNet>>, NodeError> {
+    fn catch_up(&self, settings: &Settings) -> Result<Option<Box<dyn CatchUpNet>>, NodeError> {
         self.0.catch_up(settings)
     }
-    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember> {
+    fn addresses(&self, last: Option<BootstrapMember>) -> io::Result<BootstrapMember> {
         self.0.addresses(last)
     }
 }
@@ -268,12 +271,12 @@ impl<T, S: Storage> Storage for (T, S) {
     type Disk = S::Disk;
     type HotTier = S::HotTier;
 
-    fn disk(&self, folder: &HostDisk) -> Result<Self::Disk, NodeError> {
+    fn disk(&self, folder: &FileDisk) -> Result<Self::Disk, NodeError> {
         self.1.disk(folder)
     }
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
     ) -> Result<(Self::HotTier, Vec<String>), NodeError> {
         self.1.hot_tier(folder, settings)

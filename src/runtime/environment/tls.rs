@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
 use crate::io::process::background;
-use crate::runtime::environment::lane::{LaneNet, LaneStream, TcpLane};
+use crate::runtime::environment::catch_up::{CatchUpNet, CatchUpStream, TcpCatchUp};
 use crate::runtime::security::certificates::{Credentials, explain};
 use crate::types::NodeId;
 
@@ -93,34 +93,34 @@ impl Write for NoSigpipe<'_> {
 
 /// TCP with TLS around it.
 #[derive(Debug)]
-pub(crate) struct TlsLane {
-    tcp: TcpLane,
+pub(crate) struct TlsCatchUp {
+    tcp: TcpCatchUp,
     credentials: Arc<Credentials>,
 }
 
-impl TlsLane {
-    pub(crate) fn new(tcp: TcpLane, credentials: Credentials) -> Self {
+impl TlsCatchUp {
+    pub(crate) fn new(tcp: TcpCatchUp, credentials: Credentials) -> Self {
         Self { tcp, credentials: Arc::new(credentials) }
     }
 
-    fn around(&self, tcp: TcpStream, tls: Connection) -> Box<dyn LaneStream> {
+    fn around(&self, tcp: TcpStream, tls: Connection) -> Box<dyn CatchUpStream> {
         Box::new(TlsStream::new(tcp, tls, Some(Arc::clone(&self.credentials))))
     }
 }
 
-impl LaneNet for TlsLane {
+impl CatchUpNet for TlsCatchUp {
     fn listener(&self) -> BorrowedFd<'_> {
         self.tcp.listener()
     }
 
-    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)> {
+    fn accept(&mut self) -> io::Result<(Box<dyn CatchUpStream>, Option<IpAddr>)> {
         let (tcp, from) = self.tcp.take()?;
         let tls = ServerConnection::new(Arc::clone(&self.credentials.server));
         let tls = tls.map_err(io::Error::other)?;
         Ok((self.around(tcp, tls.into()), Some(from)))
     }
 
-    fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>> {
+    fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn CatchUpStream>> {
         let name = self.credentials.name(node);
         let tls = ClientConnection::new(Arc::clone(&self.credentials.client), name);
         let tls = tls.map_err(io::Error::other)?;
@@ -290,7 +290,7 @@ impl AsFd for TlsStream {
     }
 }
 
-impl LaneStream for TlsStream {
+impl CatchUpStream for TlsStream {
     fn vouches_for(&self, node: NodeId) -> bool {
         let shown = self.tls.peer_certificates().and_then(<[_]>::first);
         let credentials = self.credentials.as_ref();

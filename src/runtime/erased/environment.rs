@@ -7,14 +7,14 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use super::{AnyDisk, AnyHotTier};
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::link::{Shared, Wake};
-use crate::runtime::config::{FoundingMember, Settings};
+use crate::runtime::config::{BootstrapMember, Settings};
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::environment::{
-    ControlNetwork, Environment, LaneNet, LiveNetwork, Storage, Transport,
+    CatchUpNet, ControlNetwork, Environment, LiveNetwork, Storage, Transport,
 };
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::network::{Network, PathOptions};
 use crate::types::GroupId;
 
@@ -25,10 +25,10 @@ type Opened<T> = Result<T, NodeError>;
 pub(crate) trait AnyEnvironment {
     fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>>;
     fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl>;
-    fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn LaneNet>>>;
-    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember>;
-    fn disk(&self, folder: &HostDisk) -> Opened<AnyDisk>;
-    fn hot_tier(&self, folder: &HostDisk, settings: &Settings)
+    fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn CatchUpNet>>>;
+    fn addresses(&self, last: Option<BootstrapMember>) -> io::Result<BootstrapMember>;
+    fn disk(&self, folder: &FileDisk) -> Opened<AnyDisk>;
+    fn hot_tier(&self, folder: &FileDisk, settings: &Settings)
     -> Opened<(AnyHotTier, Vec<String>)>;
     fn words(&self, hot: &AnyHotTier) -> io::Result<Shared>;
 }
@@ -40,18 +40,18 @@ impl<E: Environment> AnyEnvironment for E {
     fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl> {
         Ok(AnyControl(Box::new(Transport::control(self, settings, wake)?)))
     }
-    fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn LaneNet>>> {
+    fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn CatchUpNet>>> {
         Transport::catch_up(self, settings)
     }
-    fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember> {
+    fn addresses(&self, last: Option<BootstrapMember>) -> io::Result<BootstrapMember> {
         Transport::addresses(self, last)
     }
-    fn disk(&self, folder: &HostDisk) -> Opened<AnyDisk> {
+    fn disk(&self, folder: &FileDisk) -> Opened<AnyDisk> {
         Storage::disk(self, folder).map(AnyDisk::new)
     }
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
     ) -> Opened<(AnyHotTier, Vec<String>)> {
         let (hot, warnings) = Storage::hot_tier(self, folder, settings)?;
@@ -69,7 +69,7 @@ pub(crate) trait AnyNetwork: Any {
     fn is_multicast(&self) -> bool;
     fn can_encrypt(&self) -> bool;
     fn warnings(&self) -> Vec<String>;
-    fn set_guard(&mut self, guard: Guard) -> bool;
+    fn set_guard(&mut self, guard: Authenticator) -> bool;
     fn serve_shared_memory(&mut self, group: GroupId, wake: Arc<dyn Wake>) -> io::Result<()>;
 }
 
@@ -89,7 +89,7 @@ impl<N: LiveNetwork> AnyNetwork for N {
     fn warnings(&self) -> Vec<String> {
         LiveNetwork::warnings(self)
     }
-    fn set_guard(&mut self, guard: Guard) -> bool {
+    fn set_guard(&mut self, guard: Authenticator) -> bool {
         LiveNetwork::set_guard(self, guard)
     }
     fn serve_shared_memory(&mut self, group: GroupId, wake: Arc<dyn Wake>) -> io::Result<()> {

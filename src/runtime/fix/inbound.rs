@@ -12,7 +12,7 @@ use crate::fix::input::{Input, Received, Request, is_session_message};
 use crate::fix::liveness::{Due, Liveness};
 use crate::fix::wire::VERSION;
 use crate::fix::{Frame, tag};
-use crate::runtime::client::session::HostClient;
+use crate::runtime::client::session::UdpClient;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::service::Rejection;
 use crate::text::escape::quoted;
@@ -30,7 +30,7 @@ const REJECT_EVENTS_MAX: u32 = 100;
 
 pub(super) struct Inbound<'a> {
     link: &'a Link<'a>,
-    host: HostClient,
+    host: UdpClient,
     encoded: Vec<u8>,
     /// For each unanswered command, its application message if it has one.
     in_flight: VecDeque<Option<Received>>,

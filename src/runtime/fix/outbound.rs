@@ -11,7 +11,7 @@ use super::socket::Socket;
 use super::{Result, TICK, wall_time};
 use crate::fix::record::{Instruction, Route, Stored};
 use crate::fix::resend::Resend;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::runtime::subscription::subscriber::Subscriber;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::subscription::client::SubscribeError;
@@ -188,7 +188,7 @@ impl<'a> Outbound<'a> {
         self.link.state.transmitted.store(self.taken.load(Relaxed), Relaxed);
         if !out.is_empty() {
             self.socket.write(out)?;
-            self.link.state.written_at_ns.store(HostClock.now().0, Relaxed);
+            self.link.state.written_at_ns.store(SystemClock.now().0, Relaxed);
             out.clear();
         }
         Ok(())

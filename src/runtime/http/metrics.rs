@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
 use crate::runtime::admin::sites::Site;
-use crate::runtime::admin::status::{Identity, Role, Standing, Status};
+use crate::runtime::admin::status::{Identity, Role, Status, VoterStatus};
 use crate::runtime::admin::upgrade::UpgradeState;
 use crate::runtime::edge::api::views::ownership;
 
@@ -131,7 +131,7 @@ fn role(page: &mut Page, current: Role, quorum: bool) {
 fn consensus(page: &mut Page, status: &Status) {
     role(page, status.role, status.quorum);
     page.metric("diverged", "1 if the node's log contradicts the group's.")
-        .flag(status.standing == Standing::Diverged);
+        .flag(status.standing == VoterStatus::Diverged);
     page.metric("split_brain", "1 if two generations have a leader.")
         .flag(status.histories.split_brain.is_some());
     page.metric("term", "The current term.").value(status.term);

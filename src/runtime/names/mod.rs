@@ -19,7 +19,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 pub use self::endpoint::{BadEndpoint, Endpoint};
 pub(crate) use self::known::{KnownMembers, LiveMembers, data_endpoints};
 pub(crate) use self::members::MemberAddresses;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::cpu;
 use crate::io::process::host_process::spawn_without_signals;
 use crate::limits::NODES_MAX;
@@ -215,14 +215,14 @@ impl Names {
     }
 
     fn collect(&mut self, limit: Duration, after_first_success: Duration) {
-        self.poll(HostClock.now());
+        self.poll(SystemClock.now());
         let mut deadline = Instant::now() + limit.min(WAIT_MAX);
         while !self.in_flight.is_empty() {
             if self.entries.iter().any(|entry| entry.ip.is_some()) {
                 deadline = deadline.min(Instant::now() + after_first_success);
             }
             let Ok(answer) = self.answers.1.recv_deadline(deadline) else { return };
-            self.take(HostClock.now(), answer);
+            self.take(SystemClock.now(), answer);
         }
     }
 

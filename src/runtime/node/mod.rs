@@ -32,7 +32,7 @@ use super::config::Settings;
 pub use super::environment::error::NodeError;
 use super::environment::{Environment, Host};
 use crate::control::event::Event;
-use crate::link::{Outlet, Shared, SharedWords};
+use crate::link::{EventSender, Shared, SharedWords};
 use crate::runtime::edge::supervisor::OwnModules;
 pub use crate::runtime::node::control::cluster::address_book::MARKER_NAMES;
 use crate::runtime::telemetry::event_sink::NodeEvent;
@@ -51,7 +51,7 @@ pub struct NodeOptions {
     /// Receives the consensus, catch-up and disk space events. [`Node::events`] delivers all events.
     pub listener: Option<crossbeam_channel::Sender<Event>>,
     /// Receives the service's events while the node leads.
-    pub outlet: Option<Outlet>,
+    pub outlet: Option<EventSender>,
     /// The path of the `quorate` program, which supervises location modules in a separate process. `None` runs no modules.
     pub crew: Option<PathBuf>,
     /// Location modules to run in this process instead.

@@ -5,7 +5,7 @@ use core::task::Waker;
 use std::time::Duration;
 
 use super::connection::Connection;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::runtime::client::background::{Next, Task, nanoseconds};
 use crate::subscription::client::SubscribeError;
 use crate::subscription::position::StreamPosition;
@@ -74,7 +74,7 @@ impl Feed {
             } else if timeout.is_zero() {
                 return false;
             }
-            let now = HostClock.now();
+            let now = SystemClock.now();
             let left_ns = end.get_or_insert(now.plus(nanoseconds(timeout))).since(now);
             if left_ns == 0 {
                 return false;
@@ -130,7 +130,7 @@ impl Feed {
     }
 
     fn fill(&mut self) -> Result<(), SubscribeError> {
-        let (Self { connection, batch, .. }, now) = (self, HostClock.now());
+        let (Self { connection, batch, .. }, now) = (self, SystemClock.now());
         // The next read reports a broken connection, after the buffered messages.
         if connection.follower.node().is_some() {
             let _ = connection.send(now);
@@ -166,7 +166,7 @@ impl Task for Feed {
         if self.waker.is_none() && self.connection.follower.node().is_some() {
             return Next::Sleep(Self::ABSENCE);
         }
-        let patience = self.connection.patience(HostClock.now());
+        let patience = self.connection.patience(SystemClock.now());
         Next::Watch(self.connection.descriptor(), patience.min(Self::ABSENCE))
     }
 }

@@ -69,11 +69,11 @@ impl LogFeed for LogSource {
             let found = match self.reader.next_frame() {
                 Ok(Some(found)) => found,
                 Ok(None) => break,
-                Err(trouble) if matches!(trouble.cause, Cause::Gone(_)) => {
+                Err(failure) if matches!(failure.cause, Cause::Gone(_)) => {
                     self.reader.refresh().map_err(unreadable)?;
                     return Err(Refusal::too_old(self.oldest()));
                 }
-                Err(trouble) => return Err(unreadable(trouble)),
+                Err(failure) => return Err(unreadable(failure)),
             };
             if found.header.kind() != Some(Kind::Padding) && found.header.sequence().0 >= self.first
             {

@@ -25,7 +25,7 @@ use super::peer::Peer;
 use super::state::{Counters, SharedState};
 use crate::control::election::Mutants;
 use crate::frame::output::{IdentityName, StreamName};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::open_files;
 use crate::io::wake::{Parker, parking};
 use crate::journal::output::OutputReader;
@@ -162,7 +162,7 @@ impl Server {
         let (mut events, mut changed) = (Events::with_capacity(256), Vec::new());
         let mut tick_at = Nanos(0);
         while !self.ended.load(Ordering::Acquire) {
-            let now = HostClock.now();
+            let now = SystemClock.now();
             let applied = self.shared.words().applied_sequence.load(Ordering::Acquire);
             self.output.poll();
             // Otherwise the lineage may lack the terms of the newest entries.

@@ -13,6 +13,9 @@ use crate::link::{Cell, Layout, STAGES_TABLE, Table};
 use crate::runtime::terminal::{Screen, complain, with_stdout};
 use crate::text::escape;
 
+#[doc(hidden)]
+pub use self::CountersError as Trouble;
+
 /// How often is looked again, where that is wanted.
 const WATCH: Duration = Duration::from_secs(1);
 /// Words that do not grow by what the node does: they have no rate.
@@ -72,7 +75,7 @@ pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
 
 /// Why there is nothing to show.
 #[derive(Debug)]
-pub struct Trouble {
+pub struct CountersError {
     pub text: String,
     /// Exit code of a program that ends for it.
     pub code: u8,
@@ -83,14 +86,14 @@ pub struct Trouble {
 pub fn show(
     json: bool,
     watch: bool,
-    mut look: impl FnMut() -> Result<Map<String, Value>, Trouble>,
+    mut look: impl FnMut() -> Result<Map<String, Value>, CountersError>,
     head: impl Fn(&mut dyn Write, &Map<String, Value>) -> io::Result<()>,
 ) -> u8 {
     let mut now = match look() {
         Ok(all) => all,
-        Err(trouble) => {
-            complain(&trouble.text);
-            return trouble.code;
+        Err(failure) => {
+            complain(&failure.text);
+            return failure.code;
         }
     };
     let mut screen = Screen::new(watch && !json);
@@ -120,7 +123,7 @@ pub fn show(
                     now = all;
                 }
                 // It may come back: what it said last stays.
-                Err(trouble) => complain(&trouble.text),
+                Err(failure) => complain(&failure.text),
             }
         }
     })
@@ -128,7 +131,8 @@ pub fn show(
 
 fn rows(table: &Table, values: &[u64], words: &Map<String, Value>) -> Value {
     let row = |cells: Vec<(&str, Cell)>| {
-        let mut row: Map<_, _> = cells.into_iter().map(|(name, cell)| told(name, cell)).collect();
+        let mut row: Map<_, _> =
+            cells.into_iter().map(|(name, cell)| describe_cell(name, cell)).collect();
         match table.name.as_str() {
             "followers" => follower(&mut row, words),
             "events" => {
@@ -146,7 +150,7 @@ fn rows(table: &Table, values: &[u64], words: &Map<String, Value>) -> Value {
     table.rows(values).map(row).collect()
 }
 
-fn told(name: &str, cell: Cell) -> (String, Value) {
+fn describe_cell(name: &str, cell: Cell) -> (String, Value) {
     let value = match cell {
         Cell::Number(number) => number.into(),
         Cell::Text(text) => text.into(),
@@ -329,10 +333,10 @@ mod tests {
         words.followers[2].verified.store(900, Ordering::Relaxed);
         words.followers[2].heard.store(50_000_000, Ordering::Relaxed);
         let all = described(&words);
-        let told = |name: &str| [&all["followers"][0][name], &all["followers"][1][name]];
-        assert_eq!(told("node"), [0, 2]);
-        assert_eq!(told("behind"), [1000, 100]);
-        assert_eq!(told("silent_ms"), [&Value::Null, &json!(40)]);
+        let shown = |name: &str| [&all["followers"][0][name], &all["followers"][1][name]];
+        assert_eq!(shown("node"), [0, 2]);
+        assert_eq!(shown("behind"), [1000, 100]);
+        assert_eq!(shown("silent_ms"), [&Value::Null, &json!(40)]);
         let mut text = Vec::new();
         print(&mut text, &all, &Map::new()).unwrap();
         let text = String::from_utf8(text).unwrap();

@@ -199,8 +199,8 @@ impl Random {
 
 #[cfg(test)]
 mod tests {
-    use super::super::book::command::Command;
     use super::*;
+    use crate::service::built_in::book::command::Command;
 
     #[test]
     fn the_same_seed_gives_the_same_flow_and_another_another() {

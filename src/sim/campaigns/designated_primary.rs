@@ -4,7 +4,7 @@
 use std::io;
 
 use super::survivors::survivors_list;
-use crate::control::changes::Wish;
+use crate::control::changes::MembershipChange;
 use crate::control::forced_recovery::precedence;
 use crate::control::rejoin::next_generation;
 use crate::journal::recovery::new_generation::Opening;
@@ -13,7 +13,7 @@ use crate::journal::state::node_state::{CleanMark, NodeStateStore};
 use crate::journal::storage::memory_disk::MemoryFile;
 use crate::journal::{HeapMemory, HeapView};
 use crate::mutants::Mutant;
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::sim::host::machine::{Alone, Machine, Opened};
@@ -90,8 +90,8 @@ impl World {
         for node in 0..self.plan.nodes {
             let Some(process) = &self.machines[node].process else { continue };
             let seen = process.core.observe();
-            let is_behind =
-                seen.doing == Doing::Follows { matched: false } && seen.tail.term < seen.fence.term;
+            let is_behind = seen.doing == RoleState::Follows { matched: false }
+                && seen.tail.term < seen.fence.term;
             if is_behind && core::mem::take(&mut self.machines[node].stranded) {
                 self.wipe(node);
                 self.schedule(self.now.plus(1), Event::Start(node));
@@ -121,7 +121,7 @@ impl World {
             // Refused while another change is in progress.
             let _ = process.controller.members_mut().ask(
                 local,
-                Wish::Solo { node: alone, after_s: Some(WAIT_TIMEOUTS) },
+                MembershipChange::Solo { node: alone, after_s: Some(WAIT_TIMEOUTS) },
                 PATIENCE_NS,
             );
         }

@@ -13,7 +13,7 @@ use crate::control::forced_recovery::online::{
 };
 use crate::control::forced_recovery::overwrite::Modes;
 use crate::control::forced_recovery::survivor;
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::journal::segment::files::{self, LogFiles};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
@@ -79,7 +79,7 @@ impl World {
     pub(crate) fn begin_doubt(&mut self) -> Result<bool, Violation> {
         let votes = |node: usize| {
             let process = self.machines[node].process.as_ref();
-            process.is_some_and(|it| it.controller.election().standing() == Standing::Clean)
+            process.is_some_and(|it| it.controller.election().standing() == VoterStatus::Clean)
         };
         if !self.plan.voters().all(votes) {
             return Ok(false);
@@ -196,7 +196,7 @@ impl World {
         let at = match (lost.keep[node].take(), conflict) {
             (Some(Parts::Behind(from)), Conflict::ExtraEntries) => {
                 match LogFiles::new(&machine.disk, machine.segment_bytes).look_at(GROUP, from) {
-                    Ok(files::Standing::Entry(at)) => Some(at),
+                    Ok(files::Presence::Entry(at)) => Some(at),
                     _ => None,
                 }
             }

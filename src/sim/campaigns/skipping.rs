@@ -83,11 +83,11 @@ pub(crate) struct Skipping {
 
 impl Skipping {
     pub(crate) fn record_reply(&mut self, ended: &Ended) {
-        if let ClientResult::Placed { number, .. } = ended.told {
+        if let ClientResult::Placed { number, .. } = ended.reported {
             self.answered.insert(number);
         }
         let skipped = Outcome::Rejected { code: Rejection::SKIPPED.0 };
-        self.skipped += u64::from(ended.told == ClientResult::Wrong(skipped));
+        self.skipped += u64::from(ended.reported == ClientResult::Wrong(skipped));
     }
 }
 

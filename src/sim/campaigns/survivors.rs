@@ -18,20 +18,20 @@ use std::collections::BTreeSet;
 
 use super::designated_primary::Log;
 use super::forced::Overwriting;
-use crate::control::changes::Wish;
+use crate::control::changes::MembershipChange;
 use crate::control::disk::DiskState;
 use crate::control::forced_recovery::online::{
     Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
-use crate::control::message::{Opinion, Standing};
+use crate::control::message::{PreVoteReply, VoterStatus};
 use crate::control::rejoin::as_survivor;
 use crate::frame::Predecessor;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::journal::recovery::{CutError, RecoveryError, cut_by_hand, give_up_all, recover};
+use crate::journal::recovery::{RecoveryError, TruncationError, cut_by_hand, give_up_all, recover};
 use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::link::Recency;
 use crate::node::settings::voter_status;
-use crate::replica::{Doing, Observation};
+use crate::replica::{Observation, RoleState};
 use crate::sim::check::Violation;
 use crate::sim::faults::interruptions::Interrupt;
 use crate::sim::faults::members::configured;
@@ -118,9 +118,9 @@ pub(crate) fn survivors_list(
     let standing =
         as_survivor(voter_status(&recovered.state, recovered.stateless), recovered.tail.position);
     let (hears, seen_leader, disk) = (false, false, DiskState::Good);
-    let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
+    let pre_vote = PreVoteReply { round: 0, hears, seen_leader, standing, recency, disk };
     let survivor =
-        Survivor { node: own, opinion, astray: false, always_follower: false, has_marks: true };
+        Survivor { node: own, pre_vote, astray: false, always_follower: false, has_marks: true };
     match why {
         Alone::Overwrite => Ok(overwrite_list(&list, &configured(plan), own)?),
         Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, &[], request),
@@ -148,7 +148,7 @@ impl Lost {
     /// Records a reply to a client.
     pub(crate) fn record_reply(&mut self, ended: &Ended) {
         // Ignore earlier commands: replies from the lost nodes may still be in flight.
-        if let ClientResult::Placed { number, .. } = ended.told
+        if let ClientResult::Placed { number, .. } = ended.reported
             && ended.sent_at > self.since
         {
             self.answered.insert(number);
@@ -191,7 +191,7 @@ impl World {
         let able = |node: &usize| {
             let process = self.machines[*node].process.as_ref();
             process.is_some_and(|process| {
-                process.controller.election().standing() != Standing::Stateless
+                process.controller.election().standing() != VoterStatus::Stateless
             })
         };
         let mut able: Vec<usize> = self.plan.voters().filter(able).collect();
@@ -350,20 +350,20 @@ impl World {
         self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
     }
 
-    /// Forces a second recovery from the log of `keeper`. The cluster's history after `from` is given up.
-    fn overwrite_with(&mut self, keeper: usize, from: Position) {
+    /// Forces a second recovery from the log of `allocator`. The cluster's history after `from` is given up.
+    fn overwrite_with(&mut self, allocator: usize, from: Position) {
         // Count only the leader and its followers: other divergent nodes may share the keeper's log.
         let more = |machine: &&Machine| {
             let seen = machine.process.as_ref().map(|process| process.core.observe());
             let belongs = |seen: &Observation| {
-                matches!(seen.doing, Doing::Leads { .. } | Doing::Follows { matched: true })
+                matches!(seen.doing, RoleState::Leads { .. } | RoleState::Follows { matched: true })
             };
-            machine.node != keeper
+            machine.node != allocator
                 && seen.is_some_and(|seen| belongs(&seen) && seen.commit.0 > from)
         };
         let know_more = self.machines.iter().filter(more).map(|machine| 1 << machine.node).sum();
         self.coverage.hit("log-overwrites", 1);
-        self.recover_offline(keeper, know_more);
+        self.recover_offline(allocator, know_more);
     }
 
     /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or
@@ -381,7 +381,7 @@ impl World {
             let Some(parts) = lost.keep[node].take() else { continue };
             if let Parts::Behind(from) = parts
                 && lost.overwrites
-                && standing != Some(Standing::Stateless)
+                && standing != Some(VoterStatus::Stateless)
             {
                 lost.overwrites = false;
                 self.overwrite_with(node, from);
@@ -417,9 +417,9 @@ impl World {
         else {
             return true;
         };
-        let wish = Wish::Promote { node: NodeId(node as u16), priority: 1 };
+        let request = MembershipChange::Promote { node: NodeId(node as u16), priority: 1 };
         // Refused while another change is in progress.
-        if process.controller.members_mut().ask(local, wish, CHANGE_NS).is_ok() {
+        if process.controller.members_mut().ask(local, request, CHANGE_NS).is_ok() {
             self.wake_soon(leader, Part::Control);
         }
         false
@@ -467,7 +467,7 @@ impl Machine {
             match cut_by_hand(&self.disk, &mut self.tier, &settings, &store, boot, at) {
                 Ok(_) => return Ok(()),
                 // No snapshot is old enough, so the operator must discard everything.
-                Err(CutError::NoSnapshot { .. }) => {}
+                Err(TruncationError::NoSnapshot { .. }) => {}
                 Err(error) => {
                     let (action, error) = ("cutting by hand".to_owned(), error.to_string());
                     return Err(RecoveryError::Io { action, error: std::io::Error::other(error) });

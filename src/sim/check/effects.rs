@@ -40,7 +40,7 @@ impl Effects {
         }
         let fired = self.fired.insert(node, ledger.fired()).unwrap_or(0);
         coverage.hit("timer-fired", ledger.fired().saturating_sub(fired));
-        while let Some(event) = process.inlet.try_next() {
+        while let Some(event) = process.event_receiver.try_next() {
             let number = event.number();
             if number > self.taken.max(process.event_seen) + 1 {
                 let text = format!("{number} from node {node}, when {} were taken", self.taken);
@@ -59,7 +59,7 @@ impl Effects {
         }
         if (now.0 / Nanos::MILLISECOND).is_multiple_of(TAKES_EVERY) {
             self.taken = self.taken.max(process.event_seen);
-            process.inlet.taken_through(process.event_seen);
+            process.event_receiver.taken_through(process.event_seen);
         }
         Ok(())
     }

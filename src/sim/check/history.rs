@@ -40,7 +40,7 @@ pub(super) struct History {
     hashes: BTreeMap<u64, (u64, usize)>,
     hashed: Vec<u64>,
     /// For each reply: its time, and the highest command count that any client knew by then.
-    told: Vec<(Nanos, u64)>,
+    reported: Vec<(Nanos, u64)>,
     acknowledged: BTreeMap<u64, u64>,
     /// By node: the last observed cluster time.
     times: Vec<Timestamp>,
@@ -57,7 +57,7 @@ impl History {
             applied: vec![0; nodes],
             hashes: BTreeMap::new(),
             hashed: vec![0; nodes],
-            told: Vec::new(),
+            reported: Vec::new(),
             acknowledged: BTreeMap::new(),
             times: vec![Timestamp(0); nodes],
             diverged: vec![None; nodes],
@@ -81,8 +81,8 @@ impl History {
 
     /// The highest command count that any client had learned before `time`.
     pub(super) fn known_before(&self, time: Nanos) -> u64 {
-        let before = self.told.partition_point(|(at, _)| *at < time);
-        before.checked_sub(1).map_or(0, |index| self.told[index].1)
+        let before = self.reported.partition_point(|(at, _)| *at < time);
+        before.checked_sub(1).map_or(0, |index| self.reported[index].1)
     }
 
     pub(super) fn restarted(&mut self, node: usize) {
@@ -176,7 +176,7 @@ impl History {
     }
 
     pub(super) fn ended(&mut self, now: Nanos, ended: &Ended) -> Checked {
-        let reached = match ended.told {
+        let reached = match ended.reported {
             ClientResult::Placed { number, place } => {
                 if self.order.get(place as usize) != Some(&number) {
                     let text = format!("command {number:x} was told place {place}");
@@ -213,13 +213,13 @@ impl History {
         };
         let known = self.known_before(ended.sent_at);
         // A command is ordered after all commands known when it was sent; a query counts at least those.
-        let least = match ended.told {
+        let least = match ended.reported {
             ClientResult::Placed { .. } => known + 1,
             _ => known,
         };
         if reached < least {
             let text =
-                format!("{:?} sent at {}, when {known} were known", ended.told, ended.sent_at);
+                format!("{:?} sent at {}, when {known} were known", ended.reported, ended.sent_at);
             return Err(Violation::new("linearizable", text));
         }
         self.client_learned(now, reached);
@@ -228,8 +228,8 @@ impl History {
 
     /// Records that a client has learned that `reached` commands were applied.
     pub(super) fn client_learned(&mut self, now: Nanos, reached: u64) {
-        let highest = self.told.last().map_or(0, |(_, reached)| *reached);
-        self.told.push((now, highest.max(reached)));
+        let highest = self.reported.last().map_or(0, |(_, reached)| *reached);
+        self.reported.push((now, highest.max(reached)));
     }
 
     /// Checks that every member has applied every acknowledged command at its reported index.

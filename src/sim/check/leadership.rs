@@ -17,9 +17,9 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
-use crate::control::message::Standing;
-use crate::link::Promise;
-use crate::replica::{Doing, Observation};
+use crate::control::message::VoterStatus;
+use crate::link::HardState;
+use crate::replica::{Observation, RoleState};
 use crate::sim::faults::members::Voters;
 use crate::sim::host::machine::Started;
 use crate::sim::world::plan::Plan;
@@ -40,9 +40,9 @@ pub(super) struct Leaderships {
 struct Given {
     to: NodeId,
     /// The voter status when the vote was first cast.
-    first: Standing,
+    first: VoterStatus,
     /// The best voter status with which it may have been sent: an admitted node may repeat its vote.
-    best: Standing,
+    best: VoterStatus,
 }
 
 #[derive(Clone, Default)]
@@ -104,7 +104,7 @@ impl Leaderships {
         observed: &Observation,
         voters: Voters,
     ) -> Result<bool, Violation> {
-        if !matches!(observed.doing, Doing::Leads { .. }) {
+        if !matches!(observed.doing, RoleState::Leads { .. }) {
             return Ok(false);
         }
         let leadership = observed.fence;
@@ -141,13 +141,13 @@ impl Leaderships {
                 voter.again.iter().filter(|(of, _)| *of == leadership).map(|(_, vote)| vote);
             let all = voter.votes.get(&leadership).into_iter().chain(again);
             all.filter(|vote| usize::from(vote.to.0) == node)
-                .min_by_key(|vote| vote.best != Standing::Clean)
+                .min_by_key(|vote| vote.best != VoterStatus::Clean)
                 .copied()
         };
         let voting = (0..self.nodes.len()).filter(|&n| voters.has(n));
         let for_it: Vec<_> = voting.filter_map(|n| vote(&self.nodes[n])).collect();
-        let clean = for_it.iter().filter(|vote| vote.best == Standing::Clean).count();
-        let stateless = for_it.iter().filter(|vote| vote.first == Standing::Stateless).count();
+        let clean = for_it.iter().filter(|vote| vote.best == VoterStatus::Clean).count();
+        let stateless = for_it.iter().filter(|vote| vote.first == VoterStatus::Stateless).count();
         let count = voters.count();
         let all = for_it.len() == count;
         let witnessed = stateless == 0 || stateless == count;
@@ -189,7 +189,7 @@ impl Leaderships {
     ) -> Checked {
         let known = &mut self.nodes[node];
         let same = core::mem::replace(&mut known.voters, voters) == voters;
-        if !matches!(observed.doing, Doing::Leads { quorum: true, .. }) || !same {
+        if !matches!(observed.doing, RoleState::Leads { quorum: true, .. }) || !same {
             known.leads_since = None;
             return Ok(());
         }
@@ -204,7 +204,12 @@ impl Leaderships {
         Err(Violation::new("check_quorum", text))
     }
 
-    pub(super) fn promised(&mut self, node: usize, promise: &Promise, by: Standing) -> Checked {
+    pub(super) fn promised(
+        &mut self,
+        node: usize,
+        promise: &HardState,
+        by: VoterStatus,
+    ) -> Checked {
         let to = promise.leadership;
         let known = &mut self.nodes[node];
         if to < known.promised {
@@ -242,13 +247,13 @@ impl Leaderships {
         of: Leadership,
         to: NodeId,
         fence: Leadership,
-        by: Standing,
+        by: VoterStatus,
     ) -> Result<bool, Violation> {
         let known = &mut self.nodes[node];
         if let Some(vote) = known.votes.get_mut(&of)
             && vote.to == to
             && known.member
-            && by == Standing::Clean
+            && by == VoterStatus::Clean
         {
             vote.best = by;
         }
@@ -279,16 +284,22 @@ impl Leaderships {
         known.promised = fence;
         known.member = started.foreign_disk || !started.stateless;
         let by = match (stateless, provisional) {
-            (true, _) => Standing::Stateless,
-            (false, true) => Standing::Provisional,
-            (false, false) => Standing::Clean,
+            (true, _) => VoterStatus::Stateless,
+            (false, true) => VoterStatus::Provisional,
+            (false, false) => VoterStatus::Clean,
         };
         known.vote(node, fence, vote, by)
     }
 }
 
 impl Node {
-    fn vote(&mut self, node: usize, of: Leadership, vote: Option<NodeId>, by: Standing) -> Checked {
+    fn vote(
+        &mut self,
+        node: usize,
+        of: Leadership,
+        vote: Option<NodeId>,
+        by: VoterStatus,
+    ) -> Checked {
         let Some(vote) = vote else { return Ok(()) };
         if of <= self.wiped_at && self.votes.contains_key(&of) {
             // The node cannot know its earlier vote. `one_leader` detects two leaders, if they result.
@@ -298,11 +309,13 @@ impl Node {
         let before = self.votes.get(&of).copied();
         let same = before.filter(|before| before.to == vote);
         let first = same.map_or(by, |same| same.first);
-        let clean = before.is_some_and(|before| before.best == Standing::Clean);
-        let best = if clean { Standing::Clean } else { by };
+        let clean = before.is_some_and(|before| before.best == VoterStatus::Clean);
+        let best = if clean { VoterStatus::Clean } else { by };
         self.votes.insert(of, Given { to: vote, first, best });
         match before {
-            Some(Given { to, best: Standing::Clean | Standing::Provisional, .. }) if to != vote => {
+            Some(Given { to, best: VoterStatus::Clean | VoterStatus::Provisional, .. })
+                if to != vote =>
+            {
                 let text = format!("node {node} voted for {to} and {vote} in {of}");
                 Err(Violation::new("one_vote", text))
             }

@@ -37,7 +37,7 @@ impl Locals {
         life: u64,
         certain: Option<Nanos>,
     ) -> Checked {
-        let Read { asked, outcome, lag, told } = *read;
+        let Read { asked, outcome, lag, reported } = *read;
         let fail = |checker, why: &str| Err(Violation::new(checker, format!("{why}: {read:?}")));
         match (outcome, lag) {
             (ReadOutcome::Behind, Some(lag)) if lag.sequence >= asked.demand.at_least => {
@@ -51,7 +51,7 @@ impl Locals {
             (ReadOutcome::Answered, _) => {}
             _ => return Ok(()),
         }
-        let (Some(lag), Some((count, last))) = (lag, told) else {
+        let (Some(lag), Some((count, last))) = (lag, reported) else {
             return fail("local_answer", "an answer without a reply");
         };
         if count > history.commands() || (count > 0 && history.at(count - 1) != Some(last)) {
@@ -89,7 +89,7 @@ impl Locals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{Demand, Lag};
+    use crate::client::{Lag, ReadConsistency};
     use crate::sim::workload::reader::Asked;
     use crate::types::{Leadership, Position, Term};
 
@@ -106,10 +106,10 @@ mod tests {
             heard_ns: None,
             given_at: Nanos(0),
         };
-        let demand = Demand { at_least: Sequence(2), ..Demand::default() };
+        let demand = ReadConsistency { at_least: Sequence(2), ..ReadConsistency::default() };
         let (sent_at, before) = (Nanos(50_000), (Sequence(3), 0));
         let asked = Asked { node: 0, life: 1, sent_at, demand, wrote: None, before };
-        Read { asked, outcome: ReadOutcome::Answered, lag: Some(lag), told: Some((0, 0)) }
+        Read { asked, outcome: ReadOutcome::Answered, lag: Some(lag), reported: Some((0, 0)) }
     }
 
     fn judged(change: impl Fn(&mut Read), life: u64, certain: Option<Nanos>) -> &'static str {
@@ -134,8 +134,8 @@ mod tests {
         assert_eq!(judged(sequence(1), 2, None), "local_demand");
         assert_eq!(judged(refused, 1, None), "local_demand");
         assert_eq!(judged(sequence(9), 1, None), "local_answer", "another state than before");
-        assert_eq!(judged(|read| read.told = Some((1, 7)), 1, None), "local_answer");
-        assert_eq!(judged(|read| read.told = None, 1, None), "local_answer");
+        assert_eq!(judged(|read| read.reported = Some((1, 7)), 1, None), "local_answer");
+        assert_eq!(judged(|read| read.reported = None, 1, None), "local_answer");
         assert_eq!(judged(bounded, 1, None), "local_lag");
         assert_eq!(judged(bounded, 1, Some(Nanos(10_000))), "local_lag");
         assert_eq!(judged(bounded, 1, Some(Nanos(40_000))), "fine");

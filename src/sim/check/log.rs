@@ -27,8 +27,8 @@ use crate::frame::Predecessor;
 use crate::journal::Disk;
 use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::link::{Durability, Rung};
-use crate::replica::{Doing, Observation};
+use crate::link::{Durability, DurabilityLevel};
+use crate::replica::{Observation, RoleState};
 use crate::sim::faults::members::Voters;
 use crate::sim::host::machine::{GROUP, SimCore, Started};
 use crate::sim::world::plan::Plan;
@@ -171,7 +171,7 @@ impl Logs {
         self.nodes[node].durability = observed.durability;
         self.committed_at.resize(self.committed.len(), now);
         let lacks = self.committed_at.get(self.nodes[node].committed);
-        if let (Some(at), true, Doing::Follows { matched: true }) =
+        if let (Some(at), true, RoleState::Follows { matched: true }) =
             (lacks, self.plan.observers[node], observed.doing)
         {
             self.observer_lag_ns = self.observer_lag_ns.max(now.since(*at));
@@ -221,7 +221,7 @@ impl Logs {
         // durability change, for example) and then fence; the fence reply then includes that entry.
         let fenced_before = observed.fence == known.fence_seen;
         let pulls = known.log_sync_fence.is_some_and(|at| at >= observed.fence);
-        if observed.doing == Doing::Idle && fenced_before && !pulls {
+        if observed.doing == RoleState::Idle && fenced_before && !pulls {
             let text = format!("the log of node {node} grows after the fence {}", observed.fence);
             return Err(Violation::new("fence", text));
         }
@@ -249,18 +249,18 @@ impl Logs {
         let known = &mut self.nodes[node];
         if observed.fence != known.fence_seen {
             let pulls = known.log_sync_fence.is_some_and(|at| at >= observed.fence);
-            let rests = observed.doing == Doing::Idle && !pulls;
+            let rests = observed.doing == RoleState::Idle && !pulls;
             known.fenced_at = rests.then_some((observed.fence, observed.tail.position));
         }
         known.fence_seen = observed.fence;
         let floor =
             |position: Position| observed.cutting_at.map_or(position, |at| position.min(at));
         known.durable = floor(known.durable.max(observed.durable.0));
-        let follows = matches!(observed.doing, Doing::Follows { matched: true });
+        let follows = matches!(observed.doing, RoleState::Follows { matched: true });
         if follows
             && observed.may_ack_memory
             && !observed.provisional
-            && observed.durability.follower == Rung::Memory
+            && observed.durability.follower == DurabilityLevel::Memory
         {
             known.promised = known.promised.max(observed.tail.position);
         }
@@ -310,7 +310,7 @@ impl Logs {
             let text = format!("node {node} committed {end:?}, which {held} voters hold");
             return Err(Violation::new("committed_on_a_quorum", text));
         }
-        if matches!(observed.doing, Doing::Leads { .. }) && end.term != observed.fence.term {
+        if matches!(observed.doing, RoleState::Leads { .. }) && end.term != observed.fence.term {
             let text = format!("node {node} committed {end:?} in {}", observed.fence);
             return Err(Violation::new("own_term_commit", text));
         }
@@ -319,15 +319,17 @@ impl Logs {
 
     /// Whether `other` holds the committed entry `index` at the durability level of its role.
     fn holds(&self, other: usize, leader: usize, index: usize, durability: Durability) -> bool {
-        let rung = if other == leader { durability.leader } else { durability.follower };
+        let level = if other == leader { durability.leader } else { durability.follower };
         let (known, end) = (&self.nodes[other], self.committed[index]);
         let there = known.ends.get(index) == Some(&end);
         let (left, forgotten) = &known.forgotten;
         let forgot = index.checked_sub(*left).and_then(|index| forgotten.get(index));
-        if forgot == Some(&end) && (rung == Rung::Memory || end.position <= known.durable_then) {
+        if forgot == Some(&end)
+            && (level == DurabilityLevel::Memory || end.position <= known.durable_then)
+        {
             return true;
         }
-        there && (rung == Rung::Memory || known.durable >= end.position)
+        there && (level == DurabilityLevel::Memory || known.durable >= end.position)
     }
 
     /// Checks that a new leader has everything committed in older leaderships. A leader that is
@@ -377,7 +379,7 @@ impl Logs {
         now: &Observation,
     ) -> Checked {
         let pulls = self.nodes[node].log_sync_fence.is_some_and(|at| at >= to);
-        let stands = now.fence == to && now.doing == Doing::Idle && !pulls;
+        let stands = now.fence == to && now.doing == RoleState::Idle && !pulls;
         if stands && now.tail.position > tail {
             let end = now.tail.position;
             let text = format!("node {node} answered the fence {to} with {tail}, and has {end}");

@@ -34,11 +34,11 @@ use sessions::Sessions;
 pub(crate) use sessions::{Note, Noted, command_hash};
 
 use crate::client::ReadOutcome;
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::frame::Predecessor;
 use crate::frame::versions::ApplyStop;
 use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::{Promise, Shared};
+use crate::link::{HardState, Shared};
 use crate::replica::Observation;
 use crate::sim::faults::members::Voters;
 use crate::sim::host::machine::{Process, SimCore, Started};
@@ -246,7 +246,12 @@ impl Checks {
     }
 
     /// Checks the hard state that `node` has just persisted, with voter status `by`.
-    pub(crate) fn promised(&mut self, node: usize, promise: &Promise, by: Standing) -> Checked {
+    pub(crate) fn promised(
+        &mut self,
+        node: usize,
+        promise: &HardState,
+        by: VoterStatus,
+    ) -> Checked {
         if self.rests {
             return Ok(());
         }
@@ -384,7 +389,7 @@ impl Checks {
         of: Leadership,
         to: NodeId,
         fence: Leadership,
-        by: Standing,
+        by: VoterStatus,
     ) -> Result<bool, Violation> {
         if self.rests {
             return Ok(false);
@@ -427,7 +432,7 @@ impl Checks {
             return Ok(());
         }
         self.locals.ended(&self.history, read, life, certain)?;
-        if let (ReadOutcome::Answered, Some((count, _))) = (read.outcome, read.told) {
+        if let (ReadOutcome::Answered, Some((count, _))) = (read.outcome, read.reported) {
             self.history.client_learned(now, count);
         }
         Ok(())

@@ -2,12 +2,12 @@
 
 use super::nemesis::Phase;
 use super::stories::Story;
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::journal::state::node_state::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state,
 };
 use crate::journal::{Disk, DurableFile};
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::sim::faults::{Fault, Strike};
 use crate::sim::world::{Event, World};
 use crate::types::Nanos;
@@ -22,7 +22,7 @@ impl World {
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |node: &usize| {
             let seen = self.machines[*node].process.as_ref()?.core.observe();
-            matches!(seen.doing, Doing::Leads { .. }).then_some((seen.fence, *node))
+            matches!(seen.doing, RoleState::Leads { .. }).then_some((seen.fence, *node))
         };
         (0..self.plan.nodes).filter_map(|node| leads(&node)).max().map(|(_, node)| node)
     }
@@ -207,11 +207,11 @@ impl World {
         let voters = self.voters();
         let who = |which| (0..self.plan.nodes).filter(move |&node| standing(node) == Some(which));
         let count = |which| who(which).filter(|&node| voters.has(node)).count();
-        let (clean, stateless) = (count(Standing::Clean), count(Standing::Stateless));
-        let electable = who(Standing::Clean).any(|node| voters.may_lead(node));
+        let (clean, stateless) = (count(VoterStatus::Clean), count(VoterStatus::Stateless));
+        let electable = who(VoterStatus::Clean).any(|node| voters.may_lead(node));
         let by_quorum = clean >= voters.majority() && electable;
         // Stateless nodes go by their configuration, and do not bootstrap while a configured voter has state.
-        let mut remember = who(Standing::Clean).chain(who(Standing::Provisional));
+        let mut remember = who(VoterStatus::Clean).chain(who(VoterStatus::Provisional));
         let is_new = stateless == voters.count() && remember.all(|node| self.plan.observers[node]);
         !by_quorum && stateless > 0 && !is_new && self.phase != Phase::Chaos
     }

@@ -1,7 +1,7 @@
 //! Crash hints, true and false, and the check that a hint alone never turns a voter against its leader.
 
 use crate::control::controller::Input;
-use crate::control::election::Glance;
+use crate::control::election::CoreStatus;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::Part;
 use crate::sim::world::{Event, World};
@@ -101,7 +101,7 @@ impl World {
         &mut self,
         node: usize,
         local: Nanos,
-        glance: Glance,
+        core_status: CoreStatus,
     ) -> Result<(), Violation> {
         let control = &mut self.machines[node].process.as_mut().expect("it runs").controller;
         let inbox = &mut self.faults.hints.nodes[node];
@@ -116,7 +116,7 @@ impl World {
             return Ok(());
         };
         let index = usize::from(leader.0);
-        let silent_ns = local.since(glance.heard.max(inbox.received_at[index]));
+        let silent_ns = local.since(core_status.heard.max(inbox.received_at[index]));
         let probed_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at));
         if silent_ns < 2 * self.plan.heartbeat_ns || probed_ns < self.plan.heartbeat_ns {
             let text = format!(

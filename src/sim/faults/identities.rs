@@ -16,7 +16,7 @@ use crate::frame::identities::{Action, Change};
 use crate::frame::output::IdentityName;
 use crate::link::ControlToCore;
 use crate::mutants::Mutant;
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::replica::clients::identities::IdentityLink;
 use crate::service::hash::Fingerprint;
 use crate::sim::check::Violation;
@@ -67,7 +67,7 @@ impl Credentials {
     /// Checks the result of a request that was sent with `credential`.
     pub(crate) fn check(&self, credential: Option<u64>, ended: &Ended) -> Result<(), Violation> {
         let revoked_at = credential.and_then(|id| self.revoked_at.get(&id));
-        match ended.told {
+        match ended.reported {
             ClientResult::Placed { number, .. }
                 if revoked_at.is_some_and(|at| ended.sent_at > *at) =>
             {
@@ -130,7 +130,7 @@ impl World {
         let process = self.machines[node].process.as_ref().expect("it runs");
         if process.identity_changes.is_none()
             || self.plan.guest.is_some()
-            || !matches!(process.core.observe().doing, Doing::Leads { open: true, .. })
+            || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
         {
             return;
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use zerocopy::FromZeros;
 
-use crate::edge::MastersOutput;
+use crate::edge::LocationsOutput;
 use crate::edge::Token;
 use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
 use crate::link::mail;
@@ -100,10 +100,10 @@ impl World {
         let mut ordered = false;
         while let Some(output) = process.masters.poll() {
             match output {
-                MastersOutput::Log(record) => {
+                LocationsOutput::Log(record) => {
                     ordered |= process.control_link.to_locations.try_send(*record).is_ok();
                 }
-                MastersOutput::Drive(place, token) => {
+                LocationsOutput::Drive(place, token) => {
                     process.masters.drives(local, place, token);
                     let Some(token) = token else { continue };
                     self.coverage.hit("location-taken", 1);

@@ -1,7 +1,7 @@
 //! Changes the member list during the faults, through the production code: nodes are added, removed,
 //! promoted and demoted. A removed node keeps running, and may not know that it was removed.
 
-use crate::control::changes::{Fate, Wish};
+use crate::control::changes::{ChangeProgress, MembershipChange};
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::sim::host::machine::{Part, SimCore};
 use crate::sim::world::World;
@@ -96,21 +96,25 @@ impl World {
         let id = NodeId(node as u16);
         let listed = process.controller.members().list().find(id).and_then(ListedMember::role);
         let priority = 1 + (bits >> 8 & 1) as u8;
-        let (name, wish) = match listed {
-            None | Some(MemberRole::Removed) => ("member-added", Wish::Add { member, again: true }),
-            Some(MemberRole::Observer) if bits.is_multiple_of(8) => {
-                ("member-removed", Wish::Remove(id))
+        let (name, request) = match listed {
+            None | Some(MemberRole::Removed) => {
+                ("member-added", MembershipChange::Add { member, again: true })
             }
-            Some(MemberRole::Observer) => ("member-promoted", Wish::Promote { node: id, priority }),
+            Some(MemberRole::Observer) if bits.is_multiple_of(8) => {
+                ("member-removed", MembershipChange::Remove(id))
+            }
+            Some(MemberRole::Observer) => {
+                ("member-promoted", MembershipChange::Promote { node: id, priority })
+            }
             Some(MemberRole::Voter) => match bits & 3 {
-                0 => ("member-demoted", Wish::Demote(id)),
-                1 => ("member-ranked", Wish::Rank { node: id, priority }),
-                _ => ("member-removed", Wish::Remove(id)),
+                0 => ("member-demoted", MembershipChange::Demote(id)),
+                1 => ("member-ranked", MembershipChange::Rank { node: id, priority }),
+                _ => ("member-removed", MembershipChange::Remove(id)),
             },
         };
-        if process.controller.members_mut().ask(local, wish, PATIENCE_NS).is_ok() {
+        if process.controller.members_mut().ask(local, request, PATIENCE_NS).is_ok() {
             process.change = Some(name);
-            self.trace.line(self.now, || format!("node {leader}: is to change {wish:?}"));
+            self.trace.line(self.now, || format!("node {leader}: is to change {request:?}"));
             self.wake_soon(leader, Part::Control);
         }
     }
@@ -118,7 +122,7 @@ impl World {
     /// Counts a node's requested member change in the coverage, once it is done.
     pub(crate) fn count_member_change(&mut self, node: usize) {
         let process = self.process(node);
-        let done = process.controller.members().fate().1 == Fate::Done;
+        let done = process.controller.members().fate().1 == ChangeProgress::Done;
         if let Some(name) = process.change.take_if(|_| done) {
             self.coverage.hit(name, 1);
         }

@@ -11,8 +11,8 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use crate::frame::controls::{GroupControl, Who};
 use crate::journal::segment_name;
-use crate::link::{Durability, Rung};
-use crate::replica::Doing;
+use crate::link::{Durability, DurabilityLevel};
+use crate::replica::RoleState;
 use crate::sim::campaigns::survivors::Stage;
 use crate::sim::check::Violation;
 use crate::sim::faults::{self, Fault, Strike};
@@ -244,7 +244,7 @@ impl World {
     /// cluster is always a bug.
     fn may_strike(&self, strike: &Strike) -> bool {
         let memory_counts =
-            self.plan.durability.leader == Rung::Memory || self.nemesis.memory_may_count;
+            self.plan.durability.leader == DurabilityLevel::Memory || self.nemesis.memory_may_count;
         // A power loss during bootstrap can leave a stateless node beside nodes with state. That is a
         // known limit, which an operator must resolve.
         let founded = self.founders.count_ones() as usize == self.plan.voters().count();
@@ -311,8 +311,10 @@ impl World {
 
     /// Asks the leader to set the durability policy that the two lowest bits encode.
     fn change_durability(&mut self, bits: u64) {
-        let rung = |bit: u64| if bits >> bit & 1 == 0 { Rung::Memory } else { Rung::Disk };
-        let wanted = Durability { leader: rung(0), follower: rung(1) };
+        let level = |bit: u64| {
+            if bits >> bit & 1 == 0 { DurabilityLevel::Memory } else { DurabilityLevel::Disk }
+        };
+        let wanted = Durability { leader: level(0), follower: level(1) };
         for node in 0..self.plan.nodes {
             let Some(process) = &mut self.machines[node].process else { continue };
             let control = GroupControl::Durability;
@@ -512,15 +514,15 @@ impl World {
         };
         let electable = |node: &usize| self.plan.is_electable(*node);
         let mut order: Vec<usize> = self.plan.voters().filter(|&node| whole(node)).collect();
-        let told = self.plan.stories.contains(&super::stories::Story::NeverLeads);
+        let reported = self.plan.stories.contains(&super::stories::Story::NeverLeads);
         if self.plan.members_change {
             return; // the set of voters may still change
         }
-        if (sides.is_multiple_of(2) && !told) || order.len() < self.plan.majority() {
+        if (sides.is_multiple_of(2) && !reported) || order.len() < self.plan.majority() {
             return;
         }
         // In half of those runs, exclude the current leader.
-        let leader = self.leader().filter(|_| sides & 2 != 0 || told);
+        let leader = self.leader().filter(|_| sides & 2 != 0 || reported);
         if order.len() > self.plan.majority() {
             order.retain(|node| Some(*node) != leader);
         }
@@ -570,7 +572,7 @@ impl World {
             let (state, doing) = (process.core.state(), process.core.observe().doing);
             let time = state.time().max(process.clock_guard.time(self.now));
             let first = state.effects().timers.first();
-            matches!(doing, Doing::Leads { .. }) && first.is_some_and(|timer| timer.due <= time)
+            matches!(doing, RoleState::Leads { .. }) && first.is_some_and(|timer| timer.due <= time)
         })
     }
 

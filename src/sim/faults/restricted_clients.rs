@@ -57,9 +57,9 @@ impl World {
         }
     }
 
-    /// Restricts a client to the node `door`, or lifts the restriction if `cut` is false.
-    pub(crate) fn shut(&mut self, client: usize, door: usize, cut: bool) {
-        for node in (0..self.plan.nodes).filter(|&node| node != door) {
+    /// Restricts a client to the node `validator`, or lifts the restriction if `cut` is false.
+    pub(crate) fn shut(&mut self, client: usize, validator: usize, cut: bool) {
+        for node in (0..self.plan.nodes).filter(|&node| node != validator) {
             self.paths.cut_client(client, node, cut);
         }
     }
@@ -70,9 +70,9 @@ impl World {
             return;
         }
         let client = self.faults.restrictions.random.below(self.plan.clients as u64) as usize;
-        let door = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
-        self.trace.line(self.now, || format!("client {client} reaches node {door} alone"));
-        self.shut(client, door, true);
+        let validator = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
+        self.trace.line(self.now, || format!("client {client} reaches node {validator} alone"));
+        self.shut(client, validator, true);
         let behind = &mut self.clients[client];
         behind.budget += 2 * THROUGH;
         self.faults.restrictions.last = Some((client, behind.answered + THROUGH));

@@ -174,26 +174,26 @@ impl Story {
 
     /// Draws the story's faults, each with its time since the story's start, ns.
     pub(crate) fn strikes(self, random: &mut Prng, nodes: usize) -> Vec<(u64, Strike)> {
-        let mut told = Teller { random, nodes, strikes: Vec::new() };
+        let mut reported = Teller { random, nodes, strikes: Vec::new() };
         match self {
-            Self::Rivals => told.rivals(),
-            Self::Usurped => told.usurped(),
-            Self::Forgetful => told.forgetful(),
-            Self::Returning => told.returning(),
-            Self::LateWords => told.late_acknowledgements(),
-            Self::LateLook => told.late_look(),
-            Self::NeverLeads => told.never_leads(),
-            Self::Dynasty => told.dynasty(),
-            Self::HandedRound => told.handed_round(),
-            Self::CleanThenDark => told.clean_then_dark(),
-            Self::Dark => told.at(0, Fault::Blackout, 0, 20 * MS),
-            Self::Echoes => told.echoes(),
-            Self::Founders => told.founders(),
-            Self::Heir => told.heir(),
-            Self::Foundling => told.foundling(),
-            Self::Riddled => told.riddled(),
+            Self::Rivals => reported.rivals(),
+            Self::Usurped => reported.usurped(),
+            Self::Forgetful => reported.forgetful(),
+            Self::Returning => reported.returning(),
+            Self::LateWords => reported.late_acknowledgements(),
+            Self::LateLook => reported.late_look(),
+            Self::NeverLeads => reported.never_leads(),
+            Self::Dynasty => reported.dynasty(),
+            Self::HandedRound => reported.handed_round(),
+            Self::CleanThenDark => reported.clean_then_dark(),
+            Self::Dark => reported.at(0, Fault::Blackout, 0, 20 * MS),
+            Self::Echoes => reported.echoes(),
+            Self::Founders => reported.founders(),
+            Self::Heir => reported.heir(),
+            Self::Foundling => reported.foundling(),
+            Self::Riddled => reported.riddled(),
         }
-        told.strikes
+        reported.strikes
     }
 }
 

@@ -6,11 +6,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Acquire;
 
 use super::machine::GROUP;
+use crate::control::catch_up::{
+    CatchUpAnswer, CatchUpInput, CatchUpRequest, MatchAnswer, RangeRequest, Source,
+};
 use crate::control::controller::Input;
-use crate::control::lane::{LaneAnswer, LaneInput, LaneRequest, MatchAnswer, RangeRequest, Source};
 use crate::journal::segment::files::{LogFiles, gone_below};
 use crate::link::{LogChunk, MatchReply};
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::sim::faults::nemesis::Phase;
 use crate::sim::world::wire::Endpoint;
 use crate::sim::world::{Event, World};
@@ -22,8 +24,8 @@ const LOG_SYNC_SOON_NS: u64 = 500 * Nanos::MILLISECOND;
 /// A catch-up message between two control threads.
 #[derive(Clone, Debug)]
 pub(crate) enum CatchUpMessage {
-    Request(LaneRequest),
-    Answer(LaneAnswer),
+    Request(CatchUpRequest),
+    Answer(CatchUpAnswer),
     /// The connection to the sender broke.
     Broken,
 }
@@ -50,35 +52,37 @@ impl World {
         for (from, message) in messages {
             let peer = NodeId(from as u16);
             match message {
-                CatchUpMessage::Request(LaneRequest::Match(question)) => {
-                    self.handle_catch_up_input(node, LaneInput::Asked { asker: peer, question });
+                CatchUpMessage::Request(CatchUpRequest::Match(question)) => {
+                    self.handle_catch_up_input(node, CatchUpInput::Asked { asker: peer, question });
                 }
-                CatchUpMessage::Request(LaneRequest::Range(range)) => {
+                CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
                     let source = Source::of(self.process(node).shared.words());
                     let answer = self.serve(node, source, &range);
                     self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
                 }
-                CatchUpMessage::Request(LaneRequest::Snapshot(request)) => {
+                CatchUpMessage::Request(CatchUpRequest::Snapshot(request)) => {
                     let answer = self.serve_snapshot(node, &request);
                     self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
                 }
-                CatchUpMessage::Answer(LaneAnswer::Part { number, piece })
+                CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece })
                     if !self.process(node).repairs.has_asked(number) =>
                 {
                     self.take_snapshot(node, number, &piece);
                 }
                 CatchUpMessage::Answer(mut answer) => {
-                    if let LaneAnswer::Match(answer) = &mut answer {
+                    if let CatchUpAnswer::Match(answer) = &mut answer {
                         answer.reply = self.own(node, answer.reply);
                     }
-                    self.handle_catch_up_input(node, LaneInput::Answered { from: peer, answer });
+                    self.handle_catch_up_input(node, CatchUpInput::Answered { from: peer, answer });
                 }
-                CatchUpMessage::Broken => self.handle_catch_up_input(node, LaneInput::Broken(peer)),
+                CatchUpMessage::Broken => {
+                    self.handle_catch_up_input(node, CatchUpInput::Broken(peer))
+                }
             }
         }
     }
 
-    pub(crate) fn handle_catch_up_input(&mut self, node: usize, input: LaneInput) {
+    pub(crate) fn handle_catch_up_input(&mut self, node: usize, input: CatchUpInput) {
         let process = self.process(node);
         process.repairs.lane(process.cycle_at, &input);
         process.handle(Input::CatchUp(input));
@@ -100,7 +104,7 @@ impl World {
 
     /// Applies an armed stall when a core without a role receives log sync data.
     fn stall_pulling(&mut self, node: usize) {
-        let without_role = self.process(node).core.observe().doing == Doing::Idle;
+        let without_role = self.process(node).core.observe().doing == RoleState::Idle;
         let armed =
             self.nemesis.stalls_pulling.filter(|_| without_role && self.phase == Phase::Chaos);
         if let Some((before, lasts_ns)) = armed {
@@ -113,7 +117,7 @@ impl World {
     }
 
     /// Answers a range request from the node's files. An unreadable disk gives an empty answer.
-    pub(crate) fn serve(&self, node: usize, source: Source, range: &RangeRequest) -> LaneAnswer {
+    pub(crate) fn serve(&self, node: usize, source: Source, range: &RangeRequest) -> CatchUpAnswer {
         let (to, end) = source.serves(range);
         let machine = &self.machines[node];
         let files = LogFiles::new(&machine.disk, machine.segment_bytes);
@@ -123,9 +127,9 @@ impl World {
             && to > from
             && let Ok(Some(first)) = gone_below(&machine.disk, from)
         {
-            return LaneAnswer::Gone { number, first };
+            return CatchUpAnswer::Gone { number, first };
         }
-        LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes }
+        CatchUpAnswer::Bytes { number, from, end, committed: source.committed, bytes }
     }
 
     /// Completes a peer's divergence reply from the part of the node's own log that is only on disk.
@@ -142,7 +146,7 @@ impl World {
         let machine = &self.machines[node];
         let files = LogFiles::new(&machine.disk, machine.segment_bytes);
         let answer = MatchAnswer { reply: files.filed(GROUP, answer.reply), ..answer };
-        self.send_catch_up(node, to, &CatchUpMessage::Answer(LaneAnswer::Match(answer)));
+        self.send_catch_up(node, to, &CatchUpMessage::Answer(CatchUpAnswer::Match(answer)));
     }
 
     /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.
@@ -158,9 +162,12 @@ impl World {
             let message = CatchUpMessage::Broken;
             self.schedule(at, Event::Lane { from: source, to: asker, letter: message });
         }
-        for fate in fates.into_iter().flatten() {
+        for status in fates.into_iter().flatten() {
             let message = message.clone();
-            self.schedule(self.now.plus(fate.after_ns), Event::Lane { from, to, letter: message });
+            self.schedule(
+                self.now.plus(status.after_ns),
+                Event::Lane { from, to, letter: message },
+            );
         }
     }
 }

@@ -12,12 +12,12 @@ use super::machine::{GROUP, Part, Process, Stopping};
 use super::steps::SUPERVISOR_NS;
 use crate::control::controller::{Admission, Input};
 use crate::control::datagram::Datagram;
-use crate::control::election::Glance;
+use crate::control::election::CoreStatus;
 use crate::control::event::{self, CatchUpFailure};
 use crate::control::message::{ControlDatagram, Envelope, Message, is_ours};
 use crate::control::output::{Output, Record, Report, Restart, Stop};
 use crate::frame::members::ListedMember;
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise, mail};
+use crate::link::{ControlToCore, CoreEvent, CoreToControl, HardState, mail};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
 use crate::sim::faults::nemesis::Phase;
@@ -42,7 +42,7 @@ impl Process {
             let nodes = || members.list().members().map(ListedMember::node);
             self.repairs.set_nodes(members.own(), nodes());
             if let Some(worker) = &mut self.worker {
-                worker.holdings.set_nodes(members.own(), nodes());
+                worker.peer_progress.set_nodes(members.own(), nodes());
             }
         }
     }
@@ -75,7 +75,7 @@ impl World {
         self.see_locations(node, local)?;
         let process = self.process(node);
         // After a delay, the cycle continues with the stale sample and its time.
-        let fresh = (Glance::of(process.shared.words()), local);
+        let fresh = (CoreStatus::of(process.shared.words()), local);
         let (sample, local) = process.looked.take().unwrap_or(fresh);
         process.cycle_at = local;
         process.receive_lists();
@@ -142,7 +142,7 @@ impl World {
         if process.looked.is_some() || held_ns == 0 || calm || process.stopping != Stopping::No {
             return false;
         }
-        let sample = Glance::of(process.shared.words());
+        let sample = CoreStatus::of(process.shared.words());
         if self.random.below(ONE_IN) > 0 {
             return false;
         }
@@ -190,7 +190,7 @@ impl World {
             process.clock_guard.hear(now, from, wall);
         }
         if let Some(worker) = &mut process.worker {
-            worker.holdings.hear(&envelope);
+            worker.peer_progress.hear(&envelope);
         }
         let asked = matches!(envelope.message, Message::VoteRequest { transfer: false, .. });
         if asked && backed_another && !process.controller.election().backs_leader(local) {
@@ -351,11 +351,12 @@ impl World {
         self.process(node).guard.append(datagram.sender(), &mut bytes);
         let bytes: Rc<[u8]> = bytes.into();
         let ends = (Endpoint::Node(node), Endpoint::Node(to));
-        for fate in self.paths.fates(&mut self.random, &self.plan, ends, true).into_iter().flatten()
+        for status in
+            self.paths.fates(&mut self.random, &self.plan, ends, true).into_iter().flatten()
         {
-            let changed = fate.corrupt && self.plan.is_keyed();
+            let changed = status.corrupt && self.plan.is_keyed();
             let bytes = if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
-            self.schedule(self.now.plus(fate.after_ns), Event::Control { to, bytes });
+            self.schedule(self.now.plus(status.after_ns), Event::Control { to, bytes });
         }
         Ok(())
     }
@@ -377,7 +378,7 @@ impl World {
     }
 
     /// Blocks the thread until the write completes. Schedules a pending `VoteCrash` near that time.
-    fn begin_write(&mut self, node: usize, state: Promise) {
+    fn begin_write(&mut self, node: usize, state: HardState) {
         self.trace.line(self.now, || format!("node {node}: persists {state:?}"));
         let took = 1_000 + self.plan.slow_state_ns + self.random.below(self.plan.sync_ns);
         let until = self.now.max(self.machines[node].disk_stalls_until).plus(took);
@@ -396,7 +397,7 @@ impl World {
     }
 
     /// Returns whether the state is durable.
-    fn store_hard_state(&mut self, node: usize, promise: Promise) -> Result<bool, Violation> {
+    fn store_hard_state(&mut self, node: usize, promise: HardState) -> Result<bool, Violation> {
         use Mutant::{ForgetVote, ReadmitAnyLife, ReservedVoteTwice, VoteTwice};
         let forced = matches!(
             self.plan.mutant,

@@ -16,13 +16,13 @@ use super::retention::Worker;
 use super::startup_repair::Repairing;
 use crate::control::controller::Controller;
 use crate::control::disk::DiskSettings;
-use crate::control::election::Glance;
+use crate::control::election::CoreStatus;
 use crate::control::forced_recovery::online::Request;
 use crate::control::forced_recovery::overwrite::Modes;
 use crate::control::monitor::clock::ClockGuard;
 use crate::control::output::Restart;
 use crate::control::repair::Repairs;
-use crate::edge::Masters;
+use crate::edge::ClusterLocations;
 use crate::frame::Predecessor;
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
@@ -34,8 +34,8 @@ use crate::journal::output::OUTPUT_FOLDER;
 use crate::journal::output::QueueWakers;
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings};
 use crate::journal::repair::scrub::ScrubSettings;
-use crate::journal::repair::worker::Mender;
-use crate::journal::segment::allocator::Keeper;
+use crate::journal::repair::worker::RepairWorker;
+use crate::journal::segment::allocator::SegmentAllocator;
 use crate::journal::snapshot::SNAPSHOT_FOLDER;
 use crate::journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
 use crate::journal::state::node_state::{BootId, NodeStateStore};
@@ -43,7 +43,8 @@ use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::sync::{Syncer, SyncerSettings};
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
 use crate::link::{
-    ControlLink, CoreWakers, Inlet, NoWake, Promise, Rung, Shared, SharedWords, Wake, outlet,
+    ControlLink, CoreWakers, DurabilityLevel, EventReceiver, HardState, NoWake, Shared,
+    SharedWords, Wake, outlet,
 };
 use crate::node::parts::{Connections, Parts, RecoveredLog, ReplayedState};
 use crate::node::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
@@ -64,7 +65,7 @@ use crate::sim::workload::service::SimService;
 use crate::sim::world::keyed::{Witness, guard};
 use crate::sim::world::plan::Plan;
 use crate::sim::world::wire::{Endpoint, SharedPort, SimNetwork};
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::types::{
     Applied, Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId,
     Position, Timestamp,
@@ -142,33 +143,33 @@ pub(crate) struct Process {
     /// The control thread's copy of the locations.
     pub(crate) locations: Locations,
     /// The cluster side of location ownership, active while this node leads.
-    pub(crate) masters: Masters,
+    pub(crate) masters: ClusterLocations,
     pub(crate) incoming: Incoming<MemoryFile>,
     /// The replay worker, which takes snapshots, if the run has one.
     pub(crate) worker: Option<Worker>,
-    pub(crate) repair_worker: Mender<MemoryDisk>,
+    pub(crate) repair_worker: RepairWorker<MemoryDisk>,
     pub(crate) repairs: Repairs,
     pub(crate) control_link: ControlLink,
     pub(crate) syncer: Syncer<MemoryDisk, HeapView>,
-    pub(crate) allocator: Keeper<MemoryDisk, HeapHotTier>,
+    pub(crate) allocator: SegmentAllocator<MemoryDisk, HeapHotTier>,
     pub(crate) store: Arc<NodeStateStore<MemoryFile>>,
     pub(crate) shared: Shared,
     pub(crate) control_wake: Arc<WakeFlag>,
     pub(crate) sync_wake: Arc<WakeFlag>,
     /// The hard state that the control thread is writing, and when the write completes.
-    pub(crate) persisting: Option<(Promise, Nanos)>,
+    pub(crate) persisting: Option<(HardState, Nanos)>,
     /// A core status that control sampled before it was delayed, and the time of the sample.
-    pub(crate) looked: Option<(Glance, Nanos)>,
+    pub(crate) looked: Option<(CoreStatus, Nanos)>,
     pub(crate) stopping: Stopping,
     /// Why the node is stopping, if it will restart by itself.
     pub(crate) restart: Option<Restart>,
     /// The receiver of service events.
-    pub(crate) inlet: Inlet,
+    pub(crate) event_receiver: EventReceiver,
     /// The number of the last service event that this process delivered.
     pub(crate) event_seen: u64,
     pub(crate) output: Option<SimOutput>,
     /// The datagram authenticator of the control socket.
-    pub(crate) guard: Guard,
+    pub(crate) guard: Authenticator,
     /// Audits the datagrams that `guard` accepts.
     pub(crate) witness: Witness,
 }
@@ -492,11 +493,11 @@ impl Machine {
         plan: &Plan,
         shared: &Shared,
         now: Nanos,
-    ) -> Mender<MemoryDisk> {
+    ) -> RepairWorker<MemoryDisk> {
         let (group, segment_bytes) = (GROUP, plan.segment_bytes);
         let interval_ns = if plan.rots() { SCRUB_NS.0 } else { SCRUB_NS.1 };
         let settings = ScrubSettings { group, segment_bytes, interval_ns };
-        Mender::new(self.disk.clone(), Arc::clone(shared), settings, now)
+        RepairWorker::new(self.disk.clone(), Arc::clone(shared), settings, now)
     }
 
     fn network(&self, plan: &Plan) -> SimNetwork {
@@ -533,7 +534,7 @@ impl Machine {
 
         let shared: Shared = Arc::new(SharedWords::default());
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
-        let (outlet, inlet) = outlet();
+        let (outlet, event_receiver) = outlet();
         let (tap, output) = output
             .zip(wake_flag)
             .map(|(output, wake_flag)| (output.tap, SimOutput::new(output.store, wake_flag)))
@@ -565,7 +566,7 @@ impl Machine {
             ask_version_at: Nanos(0),
             recorder,
             locations: core.state().locations().clone(),
-            masters: Masters::default(),
+            masters: ClusterLocations::default(),
             core,
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
@@ -585,7 +586,7 @@ impl Machine {
             looked: None,
             stopping: Stopping::No,
             restart: None,
-            inlet,
+            event_receiver,
             event_seen: 0,
             output,
             guard: guard(plan, self.life),
@@ -642,8 +643,8 @@ impl Process {
         const GATHER_NS: u64 = 5 * Nanos::MILLISECOND;
         let leads = self.shared.words().leads();
         let durability = self.core.observe().durability;
-        let rung = if leads { durability.leader } else { durability.follower };
-        if rung == Rung::Disk { 0 } else { GATHER_NS }
+        let level = if leads { durability.leader } else { durability.follower };
+        if level == DurabilityLevel::Disk { 0 } else { GATHER_NS }
     }
 }
 

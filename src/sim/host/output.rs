@@ -146,7 +146,7 @@ impl World {
         // Subscribers come and go, so the leader sends commit positions both at once and late.
         output.reader.set_live((local.0 / Nanos::SECOND).is_multiple_of(2));
         let (store, mut wrote) = (&mut output.store, false);
-        // The keeper runs first, so that a crash can find written blocks unsynced.
+        // The maintainer runs first, so that a crash can find written blocks unsynced.
         store.keeper.step(local, Timestamp(0));
         while store.writer.step(local, Timestamp(0)) {
             wrote = true;

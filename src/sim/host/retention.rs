@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use super::machine::{GROUP, Machine, limits};
-use crate::control::holdings::Holdings;
-use crate::control::lane::{Fetched, LaneAnswer, LaneInput, SnapshotRequest};
+use crate::control::catch_up::{CatchUpAnswer, CatchUpInput, Fetched, SnapshotRequest};
+use crate::control::monitor::peer_progress::PeerProgress;
 use crate::control::output::Restart;
 use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
@@ -28,7 +28,7 @@ pub(crate) struct Worker {
     pub(crate) snapshotter: Snapshotter<MemoryDisk, SimService>,
     retainer: Retainer<MemoryDisk>,
     /// The durable positions that the peers have reported.
-    pub(crate) holdings: Holdings,
+    pub(crate) peer_progress: PeerProgress,
     /// Why the replay stopped, if it did.
     pub(crate) stopped: Option<ApplyStop>,
     pub(crate) has_failed: bool,
@@ -75,7 +75,7 @@ impl Worker {
             stopped: None,
             has_failed: false,
             slow: None,
-            holdings: Holdings::new(NodeId(*node as u16), nodes),
+            peer_progress: PeerProgress::new(NodeId(*node as u16), nodes),
         })
     }
 }
@@ -106,7 +106,7 @@ impl World {
                 worker.stopped = worker.stopped.or(why);
             }
         }
-        let members: Vec<_> = worker.holdings.iter().collect();
+        let members: Vec<_> = worker.peer_progress.iter().collect();
         worker.retainer.step(local, Timestamp(local.0), &members, &mut |_| Ok(()));
         while let Some(event) = worker.retainer.poll_event() {
             match event {
@@ -128,12 +128,16 @@ impl World {
     }
 
     /// Answers a request for a piece of a snapshot. An unreadable disk gives an empty answer.
-    pub(crate) fn serve_snapshot(&mut self, node: usize, request: &SnapshotRequest) -> LaneAnswer {
+    pub(crate) fn serve_snapshot(
+        &mut self,
+        node: usize,
+        request: &SnapshotRequest,
+    ) -> CatchUpAnswer {
         let SnapshotRequest { number, at_most, from } = *request;
         let settings = self.incoming_settings(node);
         let disk = &self.machines[node].disk;
         let piece = read_piece(disk, &settings, at_most, from, LANE_PIECE_BYTES);
-        LaneAnswer::Part { number, piece: piece.unwrap_or_default() }
+        CatchUpAnswer::Part { number, piece: piece.unwrap_or_default() }
     }
 
     /// Stores a received piece of a snapshot.
@@ -145,14 +149,14 @@ impl World {
             let taken = self.process(node).incoming.take(&disk, piece);
             taken.map_or(Fetched::Failed, Fetched::from)
         };
-        self.handle_catch_up_input(node, LaneInput::Fetched { number, what });
+        self.handle_catch_up_input(node, CatchUpInput::Fetched { number, what });
     }
 
     pub(crate) fn resume_snapshot(&mut self, node: usize, number: u64) {
         let disk = self.machines[node].disk.clone();
         let taken = self.process(node).incoming.resume(&disk);
         let what = taken.map_or(Fetched::Failed, Fetched::from);
-        self.handle_catch_up_input(node, LaneInput::Fetched { number, what });
+        self.handle_catch_up_input(node, CatchUpInput::Fetched { number, what });
     }
 
     pub(crate) fn discard_snapshot(&mut self, node: usize) {

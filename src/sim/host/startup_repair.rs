@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::catch_up::CatchUpMessage;
 use super::machine::GROUP;
-use crate::control::lane::{LaneAnswer, LaneInput, LaneRequest};
+use crate::control::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest};
 use crate::control::repair::startup::{Progress, StartupRepair, TIMEOUT_NS, peers};
 use crate::control::repair::{RepairOutput, Repairs};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
 use crate::journal::recovery::{DamagedRange, RecoveryError, readable_members};
-use crate::journal::repair::worker::Mender;
+use crate::journal::repair::worker::RepairWorker;
 use crate::journal::segment::files::{LogFiles, first_segment};
 use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::{Shared, SharedWords};
@@ -26,7 +26,7 @@ const TURN_NS: u64 = Nanos::MILLISECOND;
 /// A process that repairs its log and has not started its threads yet.
 pub(crate) struct Repairing {
     machine: StartupRepair,
-    repair_worker: Mender<MemoryDisk>,
+    repair_worker: RepairWorker<MemoryDisk>,
     first_damaged: Position,
     certain: Predecessor,
     /// The time of its next step. Events that were scheduled for other times are ignored.
@@ -137,31 +137,31 @@ impl World {
         for (from, message) in core::mem::take(&mut self.machines[node].catch_up_inbox) {
             let from = NodeId(from as u16);
             let answer = match message {
-                CatchUpMessage::Request(LaneRequest::Range(range)) => {
+                CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
                     self.serve(node, machine.source(), &range)
                 }
-                CatchUpMessage::Request(LaneRequest::Snapshot(request)) => {
+                CatchUpMessage::Request(CatchUpRequest::Snapshot(request)) => {
                     self.serve_snapshot(node, &request)
                 }
                 // Only a running core can look for a divergence point.
-                CatchUpMessage::Request(LaneRequest::Match(_)) => continue,
+                CatchUpMessage::Request(CatchUpRequest::Match(_)) => continue,
                 CatchUpMessage::Answer(answer) => {
-                    machine.lane(local, &LaneInput::Answered { from, answer });
+                    machine.lane(local, &CatchUpInput::Answered { from, answer });
                     continue;
                 }
                 CatchUpMessage::Broken => {
-                    machine.lane(local, &LaneInput::Broken(from));
+                    machine.lane(local, &CatchUpInput::Broken(from));
                     continue;
                 }
             };
-            let served = matches!(&answer, LaneAnswer::Bytes { bytes, .. } if !bytes.is_empty());
+            let served = matches!(&answer, CatchUpAnswer::Bytes { bytes, .. } if !bytes.is_empty());
             self.coverage.hit("served-before-start", served.into());
             self.send_catch_up(node, from, &CatchUpMessage::Answer(answer));
         }
     }
 
     /// A host without a process refuses the connection.
-    fn ask_for_repair(&mut self, node: usize, to: NodeId, request: LaneRequest) {
+    fn ask_for_repair(&mut self, node: usize, to: NodeId, request: CatchUpRequest) {
         let peer = usize::from(to.0);
         if self.machines[peer].is_down() {
             let refused = Event::Lane { from: peer, to: node, letter: CatchUpMessage::Broken };

@@ -6,10 +6,10 @@ use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use super::machine::{Part, Process, Stopping};
 use crate::control::controller::Input;
 use crate::journal::recovery::RecoveryError;
-use crate::journal::segment::allocator::KeeperEvent;
+use crate::journal::segment::allocator::AllocatorEvent;
 use crate::journal::state::node_state::CleanMark;
 use crate::link::{ControlToCore, CoreToControl};
-use crate::replica::{Doing, Now};
+use crate::replica::{Now, RoleState};
 use crate::sim::check::Violation;
 use crate::sim::world::wire::Endpoint;
 use crate::sim::world::{Event, World};
@@ -80,14 +80,14 @@ impl World {
         self.follow_output(node)?;
         self.check_cluster_time(node)?;
         match observed.doing {
-            Doing::Leads { quorum, .. } => {
+            RoleState::Leads { quorum, .. } => {
                 self.coverage.hit("leader", 1);
                 self.coverage.hit("quorum-lost", u64::from(!quorum));
             }
-            Doing::Follows { matched: true } if self.plan.observers[node] => {
+            RoleState::Follows { matched: true } if self.plan.observers[node] => {
                 self.coverage.hit("observer-follows", 1);
             }
-            Doing::Follows { matched: true } => self.coverage.hit("follower-matched", 1),
+            RoleState::Follows { matched: true } => self.coverage.hit("follower-matched", 1),
             _ => {}
         }
         self.transmit(Endpoint::Node(node));
@@ -160,7 +160,7 @@ impl World {
         self.step_repair_worker(node, local);
         let Some(process) = &mut self.machines[node].process else { return };
         while let Some(event) = process.allocator.poll_event() {
-            let blocked = matches!(event, KeeperEvent::Blocked { .. });
+            let blocked = matches!(event, AllocatorEvent::Blocked { .. });
             self.coverage.hit("segments-blocked", u64::from(blocked));
         }
         if mail {

@@ -1,34 +1,42 @@
 //! Catch-up from a source that is silent, or whose log diverges below the start of this node's log.
 
 use super::MS;
+use crate::control::catch_up::{
+    CatchUpAnswer, CatchUpInput, CatchUpMachine, CatchUpOutput, MatchAnswer,
+};
 use crate::control::event::{CatchUpFailure, Event};
-use crate::control::lane::{Lane, LaneAnswer, LaneInput, LaneOutput, MatchAnswer};
 use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
 use crate::journal::segment::files::LogFiles;
 use crate::journal::{Disk, segment_name};
-use crate::link::{ControlToCore, LaneFact, MatchQuestion, MatchReply};
+use crate::link::{ControlToCore, MatchQuestion, MatchReply, TransferNotice};
 use crate::types::{Chain, Generation, Leadership, Nanos, NodeId, Position, Term};
 
 const OWN: Leadership = Leadership { generation: GENERATION, term: Term(1) };
 
 /// A follower of `leadership` that has just asked a source for the divergence point, with the request number and the source.
-fn asking(leadership: Leadership) -> (Lane, u64, NodeId) {
-    let mut lane = Lane::new(1, NodeId(0), (0..3).map(NodeId));
+fn asking(leadership: Leadership) -> (CatchUpMachine, u64, NodeId) {
+    let mut catch_up = CatchUpMachine::new(1, NodeId(0), (0..3).map(NodeId));
     let (leader, lowest, tail) = (NodeId(1), Position(9 * SEGMENT), Position(3 * SEGMENT));
-    lane.handle(Nanos(0), LaneInput::Core(LaneFact::Behind { leadership, leader, lowest, tail }));
-    let Some(LaneOutput::ToCore(ControlToCore::TakeOver { number, purpose, .. })) = lane.poll()
+    catch_up.handle(
+        Nanos(0),
+        CatchUpInput::Core(TransferNotice::Behind { leadership, leader, lowest, tail }),
+    );
+    let Some(CatchUpOutput::ToCore(ControlToCore::TakeOver { number, purpose, .. })) =
+        catch_up.poll()
     else {
         panic!("the catch-up did not start")
     };
     let question = MatchQuestion { number, purpose, leadership: OWN, end: tail, next: None };
-    lane.handle(Nanos(0), LaneInput::Core(LaneFact::Asks(question)));
-    let Some(LaneOutput::Ask(source, _)) = lane.poll() else { panic!("no source was asked") };
-    (lane, number, source)
+    catch_up.handle(Nanos(0), CatchUpInput::Core(TransferNotice::Asks(question)));
+    let Some(CatchUpOutput::Ask(source, _)) = catch_up.poll() else {
+        panic!("no source was asked")
+    };
+    (catch_up, number, source)
 }
 
-fn failure(lane: &mut Lane) -> Option<CatchUpFailure> {
-    core::iter::from_fn(|| lane.poll()).find_map(|output| match output {
-        LaneOutput::Event(Event::CatchUpFailed { why, .. }) => Some(why),
+fn failure(catch_up: &mut CatchUpMachine) -> Option<CatchUpFailure> {
+    core::iter::from_fn(|| catch_up.poll()).find_map(|output| match output {
+        CatchUpOutput::Event(Event::CatchUpFailed { why, .. }) => Some(why),
         _ => None,
     })
 }
@@ -36,10 +44,10 @@ fn failure(lane: &mut Lane) -> Option<CatchUpFailure> {
 /// A quorum may be waiting for this node, so an unreachable source gets less time than a slow one.
 #[test]
 fn source_that_never_answers_is_abandoned_after_half_a_second() {
-    let (mut lane, ..) = asking(OWN);
+    let (mut catch_up, ..) = asking(OWN);
     for (ms, expected) in [(499, None), (500, Some(CatchUpFailure::Silent))] {
-        lane.handle(Nanos(ms * MS), LaneInput::Tick);
-        assert_eq!(failure(&mut lane), expected, "after {ms} ms");
+        catch_up.handle(Nanos(ms * MS), CatchUpInput::Tick);
+        assert_eq!(failure(&mut catch_up), expected, "after {ms} ms");
     }
 }
 
@@ -55,9 +63,9 @@ fn divergence_from_another_generation_below_the_own_log_is_reported() {
     for reply in [deleted, MatchReply::AskBelow(Leadership::default())] {
         let files = LogFiles::new(&rig.disk, SEGMENT);
         let reply = files.own(GROUP, (Position(2 * SEGMENT), tail), reply);
-        let (mut lane, number, from) = asking(Leadership { generation, term: Term(2) });
-        let answer = LaneAnswer::Match(MatchAnswer { number, reply, end: tail });
-        lane.handle(Nanos(MS), LaneInput::Answered { from, answer });
-        assert_eq!(failure(&mut lane), Some(CatchUpFailure::OtherGeneration), "{reply:?}");
+        let (mut catch_up, number, from) = asking(Leadership { generation, term: Term(2) });
+        let answer = CatchUpAnswer::Match(MatchAnswer { number, reply, end: tail });
+        catch_up.handle(Nanos(MS), CatchUpInput::Answered { from, answer });
+        assert_eq!(failure(&mut catch_up), Some(CatchUpFailure::OtherGeneration), "{reply:?}");
     }
 }

@@ -2,12 +2,12 @@
 
 use super::stage::Stage;
 use super::{Fault, Script};
-use crate::control::message::Standing::{self, Clean, Stateless};
+use crate::control::message::VoterStatus::{self, Clean, Stateless};
 use crate::frame::controls::{GroupControl, Who};
 use crate::journal::segment_name;
 use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::link::{ControlToCore, Durability, Promise, Rung};
-use crate::replica::{Doing, Observation};
+use crate::link::{ControlToCore, Durability, DurabilityLevel, HardState};
+use crate::replica::{Observation, RoleState};
 use crate::sim::check::{Checks, Violation};
 use crate::sim::host::machine::Part;
 use crate::types::{Generation, Leadership, Nanos, NodeId, Term};
@@ -19,8 +19,8 @@ fn next_term(leadership: Leadership) -> Leadership {
     Leadership { term: Term(leadership.term.0 + 1), ..leadership }
 }
 
-fn vote(leadership: Leadership, candidate: usize) -> Promise {
-    Promise {
+fn vote(leadership: Leadership, candidate: usize) -> HardState {
+    HardState {
         leadership,
         vote: Some(NodeId(candidate as u16)),
         may_ack_memory: false,
@@ -32,7 +32,10 @@ fn vote(leadership: Leadership, candidate: usize) -> Promise {
 }
 
 /// Records the durable votes for node 0 of three, then `more`. Returns the checker that objects when node 0 leads.
-fn objection(votes: &[(usize, Standing)], more: impl FnOnce(&mut Checks)) -> Option<&'static str> {
+fn objection(
+    votes: &[(usize, VoterStatus)],
+    more: impl FnOnce(&mut Checks),
+) -> Option<&'static str> {
     let mut stage = Script::of(3).stage();
     stage.world.start(0).unwrap();
     let mut checks = Checks::new(&stage.world.plan);
@@ -40,15 +43,15 @@ fn objection(votes: &[(usize, Standing)], more: impl FnOnce(&mut Checks)) -> Opt
         checks.promised(node, &vote(ELECTION, 0), standing).unwrap();
     }
     more(&mut checks);
-    let doing = Doing::Leads { quorum: true, open: false };
+    let doing = RoleState::Leads { quorum: true, open: false };
     let leads = Observation { fence: ELECTION, doing, ..stage.seen(0) };
     let process = stage.process(0);
     let checked = checks.core_stepped(Nanos(0), 0, &process.core, &leads, &process.shared);
     checked.err().map(|violation| violation.checker)
 }
 
-fn admit(checks: &mut Checks, node: usize, standing: Standing) {
-    checks.promised(node, &Promise { admitted: true, ..vote(ELECTION, 0) }, standing).unwrap();
+fn admit(checks: &mut Checks, node: usize, standing: VoterStatus) {
+    checks.promised(node, &HardState { admitted: true, ..vote(ELECTION, 0) }, standing).unwrap();
 }
 
 #[test]
@@ -87,13 +90,14 @@ fn resent_vote_counts_with_the_current_voter_status() {
 fn append_and_fence_in_one_step_is_not_growth_after_the_fence() -> Result<(), Violation> {
     let mut stage = Script::of(3).serving();
     let before = stage.seen(0);
-    let value = Durability { leader: Rung::Disk, follower: Rung::Disk }.value();
+    let value =
+        Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk }.value();
     let (control, by) = (GroupControl::Durability, Who::default());
     stage.order(0, ControlToCore::Set { control, value, by });
     stage.order(0, ControlToCore::Fence(next_term(before.fence)));
     stage.world.step(0, Part::Core)?;
     let after = stage.seen(0);
-    assert!(after.doing == Doing::Idle && after.tail.position > before.tail.position);
+    assert!(after.doing == RoleState::Idle && after.tail.position > before.tail.position);
     Ok(())
 }
 
@@ -105,7 +109,7 @@ fn late_leader_may_lack_what_a_newer_term_committed() -> Result<(), Violation> {
     // Node 1 has won, but its core does not read the result until the others have elected another leader.
     stage.suspend(1, Part::Core, 900);
     stage.isolate(1);
-    stage.until_so(|stage| matches!(stage.seen(1).doing, Doing::Leads { .. }))?;
+    stage.until_so(|stage| matches!(stage.seen(1).doing, RoleState::Leads { .. }))?;
     let (late, current) = (stage.seen(1), stage.seen(0));
     assert!(current.fence > late.fence && current.commit.0 > late.tail.position);
     stage.end().map(drop)

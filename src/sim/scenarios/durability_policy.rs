@@ -1,7 +1,7 @@
 //! Changes of the durability policy while commands are in flight.
 
 use super::{Fault, Script};
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 
 /// Requests a policy at `ms`. Bit 0 is the leader's level and bit 1 the followers'; a set bit means `disk`.
 fn change(script: Script, ms: u64, bits: u64) -> Script {
@@ -13,9 +13,11 @@ fn change(script: Script, ms: u64, bits: u64) -> Script {
 #[test]
 fn durability_changes_between_all_policies_under_load() {
     for from in 0..4 {
-        let rung = |bit: u64| if from >> bit & 1 == 0 { Rung::Memory } else { Rung::Disk };
+        let level = |bit: u64| {
+            if from >> bit & 1 == 0 { DurabilityLevel::Memory } else { DurabilityLevel::Disk }
+        };
         let mut script = Script::of(3);
-        script.plan.durability = Durability { leader: rung(0), follower: rung(1) };
+        script.plan.durability = Durability { leader: level(0), follower: level(1) };
         let others = (0..4).filter(|to| *to != from);
         // Change to each other policy and back.
         for (turn, to) in others.enumerate() {
@@ -35,21 +37,22 @@ fn weaker_durability_applies_only_after_commit_under_the_old_policy() {
     let script = Script::of(3).at(1000, Fault::DiskStall, 0, 300 / 4);
     let played = change(script, 1020, 0b00).play();
     assert_eq!((played.leads().len(), played.answered(1030, 1290)), (1, 0));
-    let told = played.lines("Updated");
-    assert!(told.len() == 3 && told[0].0 >= 1300, "{told:?}");
+    let reported = played.lines("Updated");
+    assert!(reported.len() == 3 && reported[0].0 >= 1300, "{reported:?}");
 }
 
 #[test]
 fn stricter_durability_applies_as_soon_as_it_is_requested() {
     let mut script = Script::of(3);
-    script.plan.durability = Durability { leader: Rung::Memory, follower: Rung::Memory };
+    script.plan.durability =
+        Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Memory };
     for node in 1..3 {
         script = script.at(1000, Fault::DiskStall, node, 300 / 4);
     }
     let played = change(script, 1020, 0b11).play();
     assert!(played.answered(1000, 1020) > 0 && played.answered(1030, 1290) == 0);
-    let told = played.lines("Updated");
-    assert!(told.len() == 3 && told[0].0 >= 1300, "its own entry, too: {told:?}");
+    let reported = played.lines("Updated");
+    assert!(reported.len() == 3 && reported[0].0 >= 1300, "its own entry, too: {reported:?}");
 }
 
 #[test]
@@ -61,7 +64,7 @@ fn a_change_survives_its_leader_and_a_restart_of_everybody() {
     }
     let played = script.play();
     let now = "now: InForce { value: 257,";
-    let told = played.lines("Updated");
-    assert_eq!(told.len(), 3, "a node that starts again knows it already: {told:?}");
-    assert!(told.iter().all(|(_, line)| line.contains(now)));
+    let reported = played.lines("Updated");
+    assert_eq!(reported.len(), 3, "a node that starts again knows it already: {reported:?}");
+    assert!(reported.iter().all(|(_, line)| line.contains(now)));
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::rules::busy;
 use super::{Fault, MS, Played, Script, Strike};
-use crate::control::message::{Envelope, Message, Standing};
+use crate::control::message::{Envelope, Message, VoterStatus};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::GROUP;
@@ -68,7 +68,7 @@ fn old_votes(rule: Option<Mutant>) -> Result<Played, Violation> {
     let control_datagrams = stage.world.faults.captured[1].control_datagrams();
     let is_vote = |bytes: &Rc<[u8]>| {
         let datagram = Envelope::decode(bytes, GROUP).map(|(datagram, _)| datagram.message);
-        matches!(datagram, Ok(Message::Vote { granted: true, standing: Standing::Clean, .. }))
+        matches!(datagram, Ok(Message::Vote { granted: true, standing: VoterStatus::Clean, .. }))
     };
     let votes: Vec<_> = control_datagrams.into_iter().filter(is_vote).collect();
     assert!(!votes.is_empty(), "by these it was elected");

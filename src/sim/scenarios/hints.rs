@@ -12,7 +12,7 @@ fn hinted(nodes: usize) -> Script {
 
 /// The longest time without a reply to any client around a fault at 1 s, in milliseconds.
 fn outage_ms(played: &Played) -> u64 {
-    let replies = played.lines("told: Placed");
+    let replies = played.lines("reported: Placed");
     let times: Vec<_> = replies.iter().map(|(at, _)| *at).filter(|at| *at >= 950).collect();
     times.windows(2).filter(|pair| pair[0] < 1300).map(|pair| pair[1] - pair[0]).max().unwrap()
 }

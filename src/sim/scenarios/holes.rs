@@ -108,8 +108,8 @@ fn longest_pause(played: &Played, from: u64, to: u64) -> u64 {
         let (seconds, micros) = line.split_whitespace().next()?.split_once('.')?;
         Some(seconds.parse::<u64>().ok()? * 1_000_000 + micros.parse::<u64>().ok()?)
     };
-    let told = played.outcome.lines.iter().filter(|line| line.contains("told: Placed"));
-    let times: Vec<_> = told.filter_map(micros).collect();
+    let reported = played.outcome.lines.iter().filter(|line| line.contains("reported: Placed"));
+    let times: Vec<_> = reported.filter_map(micros).collect();
     let pauses = times.windows(2).filter(|pair| pair[1] > from * 1000 && pair[0] < to * 1000);
     pauses.map(|pair| pair[1] - pair[0]).max().expect("there are answers")
 }

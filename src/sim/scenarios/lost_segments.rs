@@ -3,7 +3,7 @@
 use super::{Fault, MS, Script};
 use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::journal::{Disk, segment_name};
-use crate::link::Rung;
+use crate::link::DurabilityLevel;
 use crate::sim::world::Event;
 use crate::types::Position;
 
@@ -14,7 +14,7 @@ fn play(at_ms: u64, lose: fn(&MemoryDisk, &str)) {
     let plan = &mut script.plan;
     (plan.segment_bytes, plan.window_bytes) = (64 * 1024, 32 * 1024);
     (plan.command_bytes_max, plan.retention_bytes) = (1_000, 0);
-    plan.durability.follower = Rung::Disk;
+    plan.durability.follower = DurabilityLevel::Disk;
     plan.chaos_ns = (at_ms + 1_600) * MS;
     let mut stage = script.stage();
     stage.until(at_ms - 1).unwrap();

@@ -5,7 +5,7 @@ use super::nemesis::{corrupt_first_segment, long_log};
 use super::stage::Stage;
 use super::{Fault, MS, Script};
 use crate::frame::members::{ListedMember, MemberRole};
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::Part;
 use crate::sim::world::Event;
@@ -57,7 +57,7 @@ fn overdue_timer_of_a_removed_leader_does_not_delay_the_end_of_a_run() -> Result
     stage.run(1000)?;
     let now = stage.process(0).clock_guard.time(stage.world.now);
     assert!(first_timer(&stage).is_some_and(|due| due < now));
-    assert!(matches!(stage.seen(0).doing, Doing::Leads { .. }));
+    assert!(matches!(stage.seen(0).doing, RoleState::Leads { .. }));
     assert!(stage.world.all_agree());
     Ok(())
 }

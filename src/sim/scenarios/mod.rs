@@ -33,7 +33,7 @@ mod store;
 mod terms;
 
 use super::Plan;
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::mutants::Mutant;
 use crate::sim::faults::{Fault, Strike};
 use crate::sim::world::{Outcome, run_script};
@@ -56,7 +56,8 @@ impl Script {
     fn of(nodes: usize) -> Self {
         let mut plan = Plan::draw(1, Some(nodes));
         plan.priorities = vec![1; nodes];
-        plan.durability = Durability { leader: Rung::Disk, follower: Rung::Memory };
+        plan.durability =
+            Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };
         (plan.clients, plan.commands, plan.in_flight, plan.readers) = (3, 400, 4, 0);
         (plan.think_ns, plan.command_bytes_max) = (10 * MS, 64);
         (plan.loss, plan.duplicate, plan.corrupt, plan.detour) = (0, 0, 0, (0, 1));
@@ -172,6 +173,6 @@ impl Played {
 
     /// The number of commands that were acknowledged between these times, ms.
     fn answered(&self, from: u64, to: u64) -> usize {
-        self.lines("told: Placed").iter().filter(|(at, _)| (from..to).contains(at)).count()
+        self.lines("reported: Placed").iter().filter(|(at, _)| (from..to).contains(at)).count()
     }
 }

@@ -3,7 +3,7 @@
 //! writes, syncs and directory changes.
 
 use super::{MS, Script};
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::sim::Plan;
 use crate::sim::check::Violation;
 use crate::sim::faults::nemesis::Phase;
@@ -85,10 +85,10 @@ fn fail_at_each(durability: Durability, everywhere: bool) {
 }
 
 const POLICIES: [Durability; 4] = [
-    Durability { leader: Rung::Disk, follower: Rung::Memory },
-    Durability { leader: Rung::Disk, follower: Rung::Disk },
-    Durability { leader: Rung::Memory, follower: Rung::Disk },
-    Durability { leader: Rung::Memory, follower: Rung::Memory },
+    Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory },
+    Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk },
+    Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Disk },
+    Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Memory },
 ];
 
 #[test]

@@ -4,7 +4,7 @@
 use super::retention::trimming;
 use super::{Fault, MS, Script};
 use crate::journal::{Disk, parse_segment_name};
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::sim::check::Violation;
 use crate::sim::faults::nemesis::Phase;
 use crate::sim::world::{Event, World};
@@ -158,8 +158,8 @@ impl History {
 }
 
 const RUNGS: [Durability; 2] = [
-    Durability { leader: Rung::Disk, follower: Rung::Memory },
-    Durability { leader: Rung::Disk, follower: Rung::Disk },
+    Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory },
+    Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk },
 ];
 
 fn fail_at_each(about: About) {

@@ -13,7 +13,7 @@ fn voter_and_observer() -> Script {
 impl Played {
     /// Asserts that each client's commands were applied in the order in which it sent them.
     pub(super) fn assert_in_order(&self) {
-        let told = self.lines("told: Placed");
+        let reported = self.lines("reported: Placed");
         let word = |text: &str, name: &str| -> u64 {
             let rest = text.split(name).nth(1).expect("the trace names it");
             rest.chars()
@@ -22,8 +22,10 @@ impl Played {
                 .parse()
                 .expect("digits")
         };
-        let mut placed: Vec<_> =
-            told.iter().map(|(_, text)| (word(text, "number: "), word(text, "place: "))).collect();
+        let mut placed: Vec<_> = reported
+            .iter()
+            .map(|(_, text)| (word(text, "number: "), word(text, "place: ")))
+            .collect();
         placed.sort_unstable();
         assert!(placed.len() > 100, "{}", placed.len());
         for pair in placed.windows(2) {

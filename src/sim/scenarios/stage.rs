@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::{MS, Played, Script};
 use crate::link::ControlToCore;
-use crate::replica::{Doing, Observation};
+use crate::replica::{Observation, RoleState};
 use crate::sim::check::Violation;
 use crate::sim::faults::{Fault, Strike};
 use crate::sim::host::machine::{Part, Process};
@@ -82,7 +82,7 @@ impl Stage {
     pub(super) fn serves(&self, node: usize) -> bool {
         let process = self.world.machines[node].process.as_ref();
         process.is_some_and(|process| {
-            matches!(process.core.observe().doing, Doing::Leads { open: true, .. })
+            matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
         })
     }
 

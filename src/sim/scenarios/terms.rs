@@ -33,8 +33,11 @@ fn assert_back(played: &Played) {
 fn a_node_that_was_away_for_more_terms_than_are_remembered_catches_up() {
     let played = away(true, KNOWN).play();
     assert_back(&played);
-    let told = |known| !away(true, known).play().lines("Older {").is_empty();
-    assert!(told(KNOWN) && !told(100), "the files are asked only where memory does not tell");
+    let reported = |known| !away(true, known).play().lines("Older {").is_empty();
+    assert!(
+        reported(KNOWN) && !reported(100),
+        "the files are asked only where memory does not tell"
+    );
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub(crate) enum ClientResult {
 pub(crate) struct Ended {
     /// When the request was given to the library, in simulated time.
     pub(crate) sent_at: Nanos,
-    pub(crate) told: ClientResult,
+    pub(crate) reported: ClientResult,
 }
 
 /// A request without an answer.
@@ -288,7 +288,7 @@ impl SimClient {
             let Some(Waiting { number, sent_at, length, resumed, copied }) =
                 waiting.remove(&answer.request)
             else {
-                ended.push(Ended { sent_at: now, told: ClientResult::Wrong(answer.outcome) });
+                ended.push(Ended { sent_at: now, reported: ClientResult::Wrong(answer.outcome) });
                 return;
             };
             let first = waiting.keys().next().copied();
@@ -296,7 +296,7 @@ impl SimClient {
             if let (Some(Request::Command(first)), Request::Command(this)) = pair
                 && first < this
             {
-                ended.push(Ended { sent_at, told: ClientResult::OutOfOrder { number } });
+                ended.push(Ended { sent_at, reported: ClientResult::OutOfOrder { number } });
                 return;
             }
             let rejected = |why: Rejection| answer.outcome == Outcome::Rejected { code: why.0 };
@@ -308,16 +308,16 @@ impl SimClient {
             }
             let is_mismatch =
                 rejected(Rejection::COMMAND_MISMATCH) || rejected(Rejection::AFTER_MISMATCH);
-            let told = if plan.guest.is_some() || copied || (*mismatched && is_mismatch) {
+            let reported = if plan.guest.is_some() || copied || (*mismatched && is_mismatch) {
                 ClientResult::Unknown
             } else {
                 classify_reply(answer.request, number, answer.outcome, answer.reply)
             };
-            if let ClientResult::Placed { place, .. } = told {
+            if let ClientResult::Placed { place, .. } = reported {
                 *wrote = (*wrote).max(Some((answer.sequence, place)));
             }
-            *resolved += u64::from(resumed && matches!(told, ClientResult::Placed { .. }));
-            ended.push(Ended { sent_at, told });
+            *resolved += u64::from(resumed && matches!(reported, ClientResult::Placed { .. }));
+            ended.push(Ended { sent_at, reported });
         });
         self.answered += (ended.len() - before) as u64;
         for what in answered {

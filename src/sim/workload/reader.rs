@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::client::{Demand, Lag, ReadOutcome, Reader};
+use crate::client::{Lag, ReadConsistency, ReadOutcome, Reader};
 use crate::sim::host::clock::Clock;
 use crate::sim::host::machine::GROUP;
 use crate::sim::world::keyed::guard;
@@ -28,7 +28,7 @@ pub(crate) struct Asked {
     /// The node's process instance when the read was sent.
     pub(crate) life: u64,
     pub(crate) sent_at: Nanos,
-    pub(crate) demand: Demand,
+    pub(crate) demand: ReadConsistency,
     /// The command that the answer must include.
     pub(crate) wrote: Option<Wrote>,
     /// The highest sequence and command count that this process instance has answered before.
@@ -42,7 +42,7 @@ pub(crate) struct Read {
     pub(crate) outcome: ReadOutcome,
     pub(crate) lag: Option<Lag>,
     /// The reply: the number of applied commands, and the last of them.
-    pub(crate) told: Option<(u64, u64)>,
+    pub(crate) reported: Option<(u64, u64)>,
 }
 
 /// A client that makes only local reads.
@@ -89,11 +89,11 @@ impl SimReader {
         let (waiting, seen, mut ended) = (&mut self.waiting, &mut self.seen, Vec::new());
         self.library.poll(local, |reading| {
             let asked = waiting.remove(&reading.number).expect("each question ends once");
-            let told = reading.reply.first_chunk().zip(reading.reply.last_chunk());
-            let told =
-                told.map(|(count, last)| (u64::from_le_bytes(*count), u64::from_le_bytes(*last)));
-            let read = Read { asked, outcome: reading.outcome, lag: reading.lag, told };
-            if let (Some(lag), Some((count, _))) = (read.lag, told)
+            let reported = reading.reply.first_chunk().zip(reading.reply.last_chunk());
+            let reported = reported
+                .map(|(count, last)| (u64::from_le_bytes(*count), u64::from_le_bytes(*last)));
+            let read = Read { asked, outcome: reading.outcome, lag: reading.lag, reported };
+            if let (Some(lag), Some((count, _))) = (read.lag, reported)
                 && asked.life == lives[asked.node]
             {
                 let (life, most) = &mut seen[asked.node];
@@ -116,7 +116,7 @@ impl SimReader {
         let kind = self.random.below(5);
         let (within, wait_ns) = (self.random.below(WITHIN_NS), self.random.below(WAIT_NS));
         let wrote = wrote.filter(|_| kind < 2);
-        let demand = Demand {
+        let demand = ReadConsistency {
             within_ns: [0, u64::MAX, u64::MAX, within, 0][kind as usize],
             at_least: wrote.map_or(Sequence(0), |(entry, _)| entry),
             wait_ns: if kind == 2 { 0 } else { wait_ns },

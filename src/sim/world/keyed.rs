@@ -11,7 +11,7 @@ use zerocopy::FromBytes;
 
 use super::plan::Plan;
 use crate::sim::host::machine::GROUP;
-use crate::stream::auth::authenticator::{ControlTag, Guard};
+use crate::stream::auth::authenticator::{Authenticator, ControlMac};
 use crate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
 use crate::stream::transport::datagram::{DatagramHeader, parse};
 
@@ -40,9 +40,9 @@ fn keys() -> Keyring {
 }
 
 /// The authenticator for a socket of process instance `life`.
-pub(crate) fn guard(plan: &Plan, life: u64) -> Guard {
+pub(crate) fn guard(plan: &Plan, life: u64) -> Authenticator {
     let keys = plan.is_keyed().then(keys);
-    Guard::new(GROUP, keys, life << INSTANCE_DATAGRAMS_LOG2, None).plant(plan.mutants())
+    Authenticator::new(GROUP, keys, life << INSTANCE_DATAGRAMS_LOG2, None).plant(plan.mutants())
 }
 
 /// Records every datagram that one process accepts, and detects forgeries and replays among them.
@@ -71,7 +71,7 @@ impl Witness {
 
     /// Audits an accepted control datagram.
     pub(crate) fn control_datagram(&mut self, bytes: &[u8]) {
-        let Ok((_, behind)) = ControlTag::ref_from_suffix(bytes) else { return };
+        let Ok((_, behind)) = ControlMac::ref_from_suffix(bytes) else { return };
         self.tag(KeyKind::Group, behind.key_id, bytes);
         self.number(behind.node.get(), behind.counter.get());
     }

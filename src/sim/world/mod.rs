@@ -398,9 +398,9 @@ impl World {
                 continue;
             }
             let fates = self.paths.fates(&mut self.random, &self.plan, (from, to), false);
-            for fate in fates.into_iter().flatten() {
-                let bytes = if fate.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };
-                self.schedule(self.now.plus(fate.after_ns), Event::Arrive { from, to, bytes });
+            for status in fates.into_iter().flatten() {
+                let bytes = if status.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };
+                self.schedule(self.now.plus(status.after_ns), Event::Arrive { from, to, bytes });
             }
         }
     }

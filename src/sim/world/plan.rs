@@ -7,7 +7,7 @@
 use super::odd_network::OddNetwork;
 use crate::client::SESSION_TIMEOUT_NS_DEFAULT;
 use crate::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::mutants::{Mutant, Mutants};
 use crate::sim::faults::Fault;
 use crate::sim::faults::stories::Story;
@@ -179,9 +179,11 @@ impl Plan {
         let (mut random, given) = (Prng::new(seed), nodes);
         let nodes =
             nodes.unwrap_or_else(|| [1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7][index(&mut random, 11)]);
-        let rung = |memory| if memory { Rung::Memory } else { Rung::Disk };
-        let durability =
-            Durability { leader: rung(random.below(3) == 0), follower: rung(random.below(3) > 0) };
+        let level = |memory| if memory { DurabilityLevel::Memory } else { DurabilityLevel::Disk };
+        let durability = Durability {
+            leader: level(random.below(3) == 0),
+            follower: level(random.below(3) > 0),
+        };
         let rough = random.below(3) > 0;
         let clients = 1 + index(&mut random, 4);
         let mut plan = Self {

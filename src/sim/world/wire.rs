@@ -9,7 +9,7 @@ use zerocopy::IntoBytes;
 
 use super::keyed::Witness;
 use super::plan::Plan;
-use crate::stream::auth::authenticator::Guard;
+use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
 use crate::types::NodeId;
@@ -95,7 +95,7 @@ pub(crate) struct SimNetwork {
     own: Endpoint,
     members: Vec<Endpoint>,
     port: SharedPort,
-    guard: Guard,
+    guard: Authenticator,
     options: Option<PathOptions>,
     /// The last polled datagrams: sender, bytes, and length without the MAC.
     batch: Vec<(SocketAddr, Rc<[u8]>, usize)>,
@@ -105,7 +105,7 @@ pub(crate) struct SimNetwork {
 
 impl SimNetwork {
     /// The network of the endpoint `own`.
-    pub(crate) fn new(own: Endpoint, plan: &Plan, port: SharedPort, guard: Guard) -> Self {
+    pub(crate) fn new(own: Endpoint, plan: &Plan, port: SharedPort, guard: Authenticator) -> Self {
         let members = (0..plan.nodes).map(Endpoint::Node).collect();
         let options = PathOptions::new(DATAGRAM_BYTES, matches!(own, Endpoint::Node(_)));
         let options = plan.odd_network.is_some().then_some(options);

@@ -23,6 +23,9 @@ use crate::mutants::{Mutant, Mutants};
 use crate::stream::transport::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader};
 use crate::types::{GroupId, NodeId};
 
+#[doc(hidden)]
+pub use self::{Authenticator as Guard, ControlMac as ControlTag};
+
 /// Why a datagram failed authentication.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(usize)]
@@ -61,7 +64,7 @@ pub type KeyRefusals = [u64; KeyRefusal::ALL.len()];
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct ControlTag {
+pub struct ControlMac {
     /// [`CONTROL_TAG_MAGIC`].
     pub magic: U16,
     /// The sender's node id.
@@ -76,14 +79,14 @@ pub struct ControlTag {
     pub tag: U64,
 }
 
-/// First two bytes of a [`ControlTag`]: "Qk".
+/// First two bytes of a [`ControlMac`]: "Qk".
 pub const CONTROL_TAG_MAGIC: u16 = u16::from_le_bytes(*b"Qk");
-/// Bytes of a [`ControlTag`].
-pub const CONTROL_TAG_BYTES: usize = size_of::<ControlTag>();
+/// Bytes of a [`ControlMac`].
+pub const CONTROL_TAG_BYTES: usize = size_of::<ControlMac>();
 
 /// The datagram authenticator of one socket.
 #[derive(Debug, Default)]
-pub struct Guard {
+pub struct Authenticator {
     /// The cluster whose datagrams are checked. With `None`, everything passes.
     group: Option<GroupId>,
     keys: Option<Keyring>,
@@ -97,7 +100,7 @@ pub struct Guard {
     mutants: Mutants,
 }
 
-impl Guard {
+impl Authenticator {
     /// Creates an authenticator. Outgoing counters start after `first`, which must be above every
     /// counter that this sender has ever used. A keyring from `renewed` replaces the current one.
     #[must_use]
@@ -154,7 +157,7 @@ impl Guard {
         self.take_renewed();
     }
 
-    /// Like [`Guard::renew`]. Returns whether there were new keys.
+    /// Like [`Authenticator::renew`]. Returns whether there were new keys.
     #[inline]
     pub(crate) fn take_renewed(&mut self) -> bool {
         let Some(keys) = self.renewed.as_ref().and_then(|renewed| renewed.try_recv().ok()) else {
@@ -223,13 +226,13 @@ impl Guard {
         self.count(judged).then_some(signed.len())
     }
 
-    /// Appends a [`ControlTag`] to a control datagram from `node`, if the cluster has keys.
+    /// Appends a [`ControlMac`] to a control datagram from `node`, if the cluster has keys.
     pub fn append(&mut self, node: NodeId, datagram: &mut Vec<u8>) {
         let Some(key) = self.keys.as_ref().and_then(|keys| keys.signer(KeyKind::Group)) else {
             return;
         };
         self.numbers[0] += 1;
-        let mut behind = ControlTag {
+        let mut behind = ControlMac {
             magic: CONTROL_TAG_MAGIC.into(),
             node: node.0.into(),
             key_id: key.id,
@@ -245,14 +248,14 @@ impl Guard {
 
     /// Authenticates an incoming control datagram. Returns it without its trailer, or counts a
     /// refusal. `is_ours` tells whether its version and cluster are this node's. Foreign datagrams
-    /// and `is_elsewhere` are handled as in [`Guard::admit`].
+    /// and `is_elsewhere` are handled as in [`Authenticator::admit`].
     pub fn strip<'a>(
         &mut self,
         bytes: &'a [u8],
         is_ours: impl FnOnce(&[u8]) -> bool,
         is_elsewhere: impl FnOnce(NodeId) -> bool,
     ) -> Option<&'a [u8]> {
-        let split = ControlTag::ref_from_suffix(bytes).ok();
+        let split = ControlMac::ref_from_suffix(bytes).ok();
         let split = split.filter(|(_, behind)| behind.magic.get() == CONTROL_TAG_MAGIC);
         let datagram = split.map_or(bytes, |(datagram, _)| datagram);
         if !is_ours(datagram) || (self.keys.is_none() && split.is_none()) {
@@ -322,7 +325,7 @@ impl Guard {
 }
 
 #[cfg(feature = "io")]
-impl Guard {
+impl Authenticator {
     pub(crate) const fn group(&self) -> Option<GroupId> {
         self.group
     }
@@ -332,7 +335,7 @@ impl Guard {
         self.count(Err(refusal));
     }
 
-    /// Like [`Guard::admit`], for a datagram without a MAC that a key of `kind` has decrypted.
+    /// Like [`Authenticator::admit`], for a datagram without a MAC that a key of `kind` has decrypted.
     pub(crate) fn admit_decrypted(
         &mut self,
         bytes: &[u8],
@@ -383,22 +386,22 @@ mod tests {
 
     const BOTH: &[(KeyKind, u8)] = &[(KeyKind::Group, 1), (KeyKind::Client, 1)];
 
-    fn guard(keys: &[(KeyKind, u8)], first: u64) -> Guard {
-        Guard::new(GROUP, Some(ring(keys)), first, None)
+    fn guard(keys: &[(KeyKind, u8)], first: u64) -> Authenticator {
+        Authenticator::new(GROUP, Some(ring(keys)), first, None)
     }
 
     fn header(kind: DatagramKind, node: u16) -> DatagramHeader {
         DatagramHeader::new(kind, GROUP, Some(NodeId(node)), Leadership::default())
     }
 
-    fn sent(guard: &mut Guard, kind: DatagramKind, body: &[u8]) -> Vec<u8> {
+    fn sent(guard: &mut Authenticator, kind: DatagramKind, body: &[u8]) -> Vec<u8> {
         let mut header = header(kind, 2);
         guard.number(&mut header);
         let tag = guard.tag(&header, [&[], body]);
         [header.as_bytes(), body, &tag.as_bytes()[..guard.tag_bytes()]].concat()
     }
 
-    fn refused(guard: &mut Guard, bytes: &[u8]) -> Option<KeyRefusal> {
+    fn refused(guard: &mut Authenticator, bytes: &[u8]) -> Option<KeyRefusal> {
         let before = guard.refusals();
         let admitted = guard.admit(bytes, |_| false).is_some();
         let after = guard.refusals();
@@ -439,15 +442,15 @@ mod tests {
 
     #[test]
     fn refusals_are_counted_by_reason() {
-        let plain = sent(&mut Guard::new(GROUP, None, 0, None), DatagramKind::Data, b"x");
+        let plain = sent(&mut Authenticator::new(GROUP, None, 0, None), DatagramKind::Data, b"x");
         let keyed = sent(&mut guard(BOTH, 0), DatagramKind::Data, b"x");
         assert_eq!(refused(&mut guard(BOTH, 0), &plain), Some(KeyRefusal::Untagged));
         let other = &[(KeyKind::Group, 2), (KeyKind::Client, 1)];
         assert_eq!(refused(&mut guard(other, 0), &keyed), Some(KeyRefusal::UnknownKey));
-        let mut open = Guard::new(GROUP, None, 0, None);
+        let mut open = Authenticator::new(GROUP, None, 0, None);
         assert_eq!(refused(&mut open, &keyed), Some(KeyRefusal::UnknownKey), "it has no keys");
         assert_eq!(refused(&mut open, &plain), None);
-        let mut elsewhere = Guard::new(GroupId(8), Some(ring(BOTH)), 0, None);
+        let mut elsewhere = Authenticator::new(GroupId(8), Some(ring(BOTH)), 0, None);
         assert_eq!(refused(&mut elsewhere, &plain), None, "refused by whoever reads it: the group");
     }
 
@@ -480,9 +483,9 @@ mod tests {
             &[(KeyKind::Group, 2)],
         ];
         let (to_one, from) = crossbeam_channel::bounded(1);
-        let mut one = Guard::new(GROUP, Some(ring(steps[0])), 0, Some(from));
+        let mut one = Authenticator::new(GROUP, Some(ring(steps[0])), 0, Some(from));
         let mut two = guard(steps[0], 0);
-        let talk = |one: &mut Guard, two: &mut Guard| {
+        let talk = |one: &mut Authenticator, two: &mut Authenticator| {
             for _ in 0..3 {
                 let bytes = sent(one, DatagramKind::Data, b"x");
                 assert_eq!(refused(two, &bytes), None);
@@ -553,7 +556,7 @@ mod tests {
             "not ours: refused by its reader"
         );
         assert_eq!(two.refusals(), [1, 0, 0, 1]);
-        let mut open = Guard::new(GROUP, None, 0, None);
+        let mut open = Authenticator::new(GROUP, None, 0, None);
         assert_eq!(open.strip(&bytes, ours, |_| false), None);
         assert_eq!(open.refusals(), [0, 1, 0, 0], "it has no keys");
         let mut plain = b"hello".to_vec();

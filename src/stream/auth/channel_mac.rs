@@ -1,7 +1,7 @@
 //! The end-to-end MAC of an authenticated client channel.
 //!
 //! ```text
-//! datagram header | lane header | counter u64 | MAC u64 | bytes | MAC under the shared client key
+//! datagram header | channel header | counter u64 | MAC u64 | bytes | MAC under the shared client key
 //! ```
 //!
 //! A forwarding follower replaces the header's counter and the outer MAC, so the channel has its
@@ -14,7 +14,7 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::keys::ENCRYPTION_BYTES;
-use crate::stream::transport::datagram::{DatagramHeader, LaneHeader, WelcomeBody};
+use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, WelcomeBody};
 use crate::stream::transport::network::{Destination, Network};
 
 /// An end of a channel. It is part of each MAC, so that a datagram cannot be sent back to its sender.
@@ -89,7 +89,7 @@ impl ChannelMac {
         to: Destination,
         datagram_bytes: usize,
         header: &DatagramHeader,
-        lane: &LaneHeader,
+        channel: &ChannelHeader,
         mut bytes: &[u8],
     ) {
         let room = match network.path_options() {
@@ -106,7 +106,7 @@ impl ChannelMac {
             let (part, rest) = bytes.split_at(bytes.len().min(room));
             self.sent += 1;
             let tag = self.datagram_mac(self.side, &header, self.sent.into(), part);
-            let prefix = [lane.session, lane.epoch, self.sent.into(), tag.into()];
+            let prefix = [channel.session, channel.epoch, self.sent.into(), tag.into()];
             network.send(to, &header, prefix.as_bytes(), part);
             if rest.is_empty() {
                 return;
@@ -116,7 +116,7 @@ impl ChannelMac {
         }
     }
 
-    /// Verifies the bytes after the lane header. Returns the counter and the remaining bytes.
+    /// Verifies the bytes after the channel header. Returns the counter and the remaining bytes.
     #[inline(never)]
     pub(in crate::stream) fn open<'a>(
         &self,
@@ -129,7 +129,7 @@ impl ChannelMac {
         valid.then_some((counter.get(), bytes))
     }
 
-    /// The MAC need not cover the lane header, because the key belongs to one session and epoch.
+    /// The MAC need not cover the channel header, because the key belongs to one session and epoch.
     fn datagram_mac(
         &self,
         sender: Side,

@@ -11,6 +11,9 @@
 
 use crate::stream::transport::datagram::DatagramHeader;
 
+#[doc(hidden)]
+pub use self::ChannelWindow as LaneWindow;
+
 const WORD: u64 = u64::BITS as u64;
 
 /// The window for a node: 65,536 counters. That is more than two full socket buffers (multicast and
@@ -18,7 +21,7 @@ const WORD: u64 = u64::BITS as u64;
 pub type NodeWindow = ReplayWindow<1024>;
 /// The window for a client channel: 1,024 counters. An older datagram is treated as lost, and its
 /// bytes are retransmitted with a new counter.
-pub type LaneWindow = ReplayWindow<16>;
+pub type ChannelWindow = ReplayWindow<16>;
 
 /// A replay window of `WORDS` times 64 counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

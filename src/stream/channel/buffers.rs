@@ -1,4 +1,4 @@
-//! The two buffers of a client channel (*lane*), both in a shared pool. The input buffer holds bytes
+//! The two buffers of a client channel, both in a shared pool. The input buffer holds bytes
 //! until their message is consumed, and the output buffer until they are acknowledged.
 
 use zerocopy::IntoBytes;
@@ -10,9 +10,12 @@ use super::pool::{Chain, Claim, Parts, Pool, PoolEmpty};
 use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES};
 use crate::types::Position;
 
+#[doc(hidden)]
+pub use self::{ChannelInput as LaneIn, ChannelOutput as LaneOut, ChannelRefusal as LaneRefusal};
+
 /// Why a message was refused. None of it was written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LaneRefusal {
+pub enum ChannelRefusal {
     /// The channel has reached its limit of unacknowledged bytes.
     LaneFull,
     /// The memory that all channels share is exhausted.
@@ -24,7 +27,7 @@ pub enum LaneRefusal {
     },
 }
 
-impl From<PoolEmpty> for LaneRefusal {
+impl From<PoolEmpty> for ChannelRefusal {
     fn from(_: PoolEmpty) -> Self {
         Self::PoolEmpty
     }
@@ -64,7 +67,7 @@ impl Message<'_> {
     }
 }
 
-/// The whole messages at the front of a lane, read in place. It ends before an incomplete message
+/// The whole messages at the front of a channel, read in place. It ends before an incomplete message
 /// or an impossible length.
 #[derive(Clone, Debug)]
 pub(crate) struct Messages<'p>(Parts<'p>);
@@ -89,9 +92,9 @@ impl<'p> Iterator for Messages<'p> {
 
 /// The input buffer of a channel. The channel's `Receiver` tracks which bytes are present.
 #[derive(Clone, Debug)]
-pub struct LaneIn {
+pub struct ChannelInput {
     /// Identifies this channel to the pool.
-    lane: u32,
+    channel: u32,
     chain: Chain,
     /// End of the consumed messages.
     consumed: Position,
@@ -107,12 +110,12 @@ enum Front {
     Bad(BadMessage),
 }
 
-impl LaneIn {
-    /// Creates an empty buffer. `lane` must be unique among the channels of a pool.
+impl ChannelInput {
+    /// Creates an empty buffer. `channel` must be unique among the channels of a pool.
     #[must_use]
-    pub fn new(lane: u32) -> Self {
+    pub fn new(channel: u32) -> Self {
         let start = Position(0);
-        Self { lane, chain: Chain::new(start), consumed: start, covered: start, front: None }
+        Self { channel, chain: Chain::new(start), consumed: start, covered: start, front: None }
     }
     /// Allocates memory up to `to`; call it before passing the bytes to the receiver. `in_order` means
     /// that no gap precedes them. Only such bytes, and those of the first message, may use the
@@ -131,7 +134,7 @@ impl LaneIn {
             return Ok(());
         }
         let of_front = matches!(self.front, Some(Front::Ends(end)) if to <= end);
-        let claim = if in_order || of_front { Claim::Front(self.lane) } else { Claim::Ordinary };
+        let claim = if in_order || of_front { Claim::Front(self.channel) } else { Claim::Ordinary };
         self.chain.cover(pool, to, claim)?;
         self.covered = to;
         Ok(())
@@ -161,7 +164,7 @@ impl LaneIn {
             _ => None,
         }
     }
-    /// Whether [`LaneIn::message`] would return a message or an error.
+    /// Whether [`ChannelInput::message`] would return a message or an error.
     #[must_use]
     #[inline]
     pub fn has_message(&self, received: Position) -> bool {
@@ -212,7 +215,7 @@ impl LaneIn {
         } else {
             self.chain.release(pool, end);
         }
-        pool.return_permit(self.lane);
+        pool.return_permit(self.channel);
         self.look(pool, received);
     }
     /// End of the consumed messages.
@@ -224,16 +227,16 @@ impl LaneIn {
     pub fn clear(&mut self, pool: &mut Pool) {
         let start = Position(0);
         self.chain.clear(pool, start);
-        pool.return_permit(self.lane);
+        pool.return_permit(self.channel);
         (self.consumed, self.covered, self.front) = (start, start, None);
     }
 }
 
 /// The output buffer of a channel.
 #[derive(Clone, Debug)]
-pub struct LaneOut {
+pub struct ChannelOutput {
     /// Identifies this channel to the pool.
-    lane: u32,
+    channel: u32,
     chain: Chain,
     /// Everything below is acknowledged.
     acknowledged: Position,
@@ -243,28 +246,35 @@ pub struct LaneOut {
     buffer_bytes: u64,
 }
 
-impl LaneOut {
-    /// Creates an empty buffer. `lane` must be unique among the channels of a pool.
+impl ChannelOutput {
+    /// Creates an empty buffer. `channel` must be unique among the channels of a pool.
     #[must_use]
-    pub fn new(lane: u32, buffer_bytes: u64) -> Self {
+    pub fn new(channel: u32, buffer_bytes: u64) -> Self {
         let start = Position(0);
-        Self { lane, chain: Chain::new(start), acknowledged: start, written: start, buffer_bytes }
+        Self {
+            channel,
+            chain: Chain::new(start),
+            acknowledged: start,
+            written: start,
+            buffer_bytes,
+        }
     }
     /// Appends a message whose payload is the concatenated `parts`. Returns the new end position.
     ///
     /// # Errors
-    /// [`LaneRefusal`]: nothing was written. Unless the message is too long, a retry may succeed.
+    /// [`ChannelRefusal`]: nothing was written. Unless the message is too long, a retry may succeed.
     #[inline(always)]
     pub fn write(
         &mut self,
         pool: &mut Pool,
         header: AnswerHeader,
         parts: &[&[u8]],
-    ) -> Result<Position, LaneRefusal> {
+    ) -> Result<Position, ChannelRefusal> {
         let payload_bytes = parts.iter().map(|part| part.len()).sum();
-        let length = message_length(payload_bytes).ok_or(LaneRefusal::TooLong { payload_bytes })?;
+        let length =
+            message_length(payload_bytes).ok_or(ChannelRefusal::TooLong { payload_bytes })?;
         if self.lacks_room(message_span(length)) {
-            return Err(LaneRefusal::LaneFull);
+            return Err(ChannelRefusal::LaneFull);
         }
         self.reserve(pool, message_span(length))?;
         Ok(self.append(pool, AnswerHeader { length: length.into(), ..header }, parts))
@@ -287,7 +297,7 @@ impl LaneOut {
         bytes: u64,
     ) -> Result<(), PoolEmpty> {
         // A message that is alone in its buffer may use the reserve, so that a full pool starves no channel.
-        let claim = if self.held() == 0 { Claim::Front(self.lane) } else { Claim::Ordinary };
+        let claim = if self.held() == 0 { Claim::Front(self.channel) } else { Claim::Ordinary };
         self.chain.cover(pool, self.written.plus(bytes), claim)
     }
     /// Writes a message, whose header has its length, into reserved memory. Returns the new end.
@@ -343,7 +353,7 @@ impl LaneOut {
         self.acknowledged = received;
         if received == self.written {
             self.chain.clear(pool, received);
-            pool.return_permit(self.lane);
+            pool.return_permit(self.channel);
         } else {
             self.chain.release(pool, received);
         }
@@ -375,7 +385,7 @@ impl LaneOut {
     pub fn clear(&mut self, pool: &mut Pool) {
         let start = Position(0);
         self.chain.clear(pool, start);
-        pool.return_permit(self.lane);
+        pool.return_permit(self.channel);
         (self.acknowledged, self.written) = (start, start);
     }
 }
@@ -395,8 +405,8 @@ mod tests {
     /// Moves what was written to the other buffer, in pieces of at most `piece` bytes.
     fn carry(
         pool: &mut Pool,
-        out: &mut LaneOut,
-        lane_in: &mut LaneIn,
+        out: &mut ChannelOutput,
+        lane_in: &mut ChannelInput,
         from: Position,
         piece: usize,
     ) {
@@ -416,7 +426,7 @@ mod tests {
     fn messages_of_all_sizes_round_trip() {
         let mut pool = Pool::new(16 << 20, 2048);
         let free = pool.free_count();
-        let (mut out, mut lane_in) = (LaneOut::new(0, 64 * 1024), LaneIn::new(0));
+        let (mut out, mut lane_in) = (ChannelOutput::new(0, 64 * 1024), ChannelInput::new(0));
         for (number, bytes) in
             [0, 1, 7, 8, 2_024, 2_025, 70_000, COMMAND_BYTES_MAX].iter().enumerate()
         {
@@ -441,19 +451,19 @@ mod tests {
     #[test]
     fn refused_write_gives_its_reason_and_writes_nothing() {
         let mut pool = Pool::new(4 << 20, 2048);
-        let mut out = LaneOut::new(0, 100);
+        let mut out = ChannelOutput::new(0, 100);
         let long = vec![0; COMMAND_BYTES_MAX];
         let too_long = [&long[..], &[0; 9]];
         let payload_bytes = COMMAND_BYTES_MAX + 9;
         let refused = out.write(&mut pool, answer(1), &too_long);
-        assert_eq!(refused, Err(LaneRefusal::TooLong { payload_bytes }));
-        let mut other = LaneOut::new(1, 100);
+        assert_eq!(refused, Err(ChannelRefusal::TooLong { payload_bytes }));
+        let mut other = ChannelOutput::new(1, 100);
         assert!(other.write(&mut pool, answer(1), &[&long]).is_ok());
-        assert_eq!(out.write(&mut pool, answer(1), &[&long]), Err(LaneRefusal::PoolEmpty));
+        assert_eq!(out.write(&mut pool, answer(1), &[&long]), Err(ChannelRefusal::PoolEmpty));
         other.acknowledge(&mut pool, other.written());
         assert_eq!(out.written(), Position(0));
         assert_eq!(out.write(&mut pool, answer(1), &[&[0; 200]]), Ok(Position(224)));
-        assert_eq!(out.write(&mut pool, answer(2), &[]), Err(LaneRefusal::LaneFull));
+        assert_eq!(out.write(&mut pool, answer(2), &[]), Err(ChannelRefusal::LaneFull));
         out.acknowledge(&mut pool, Position(200));
         assert_eq!(out.write(&mut pool, answer(2), &[]), Ok(Position(248)));
     }
@@ -462,7 +472,7 @@ mod tests {
     fn invalid_message_length_is_an_error() {
         for length in [0_u32, 23, u32::MAX] {
             let mut pool = Pool::new(4 << 20, 2048);
-            let mut lane_in = LaneIn::new(0);
+            let mut lane_in = ChannelInput::new(0);
             lane_in.cover(&mut pool, Position(24), true).expect("room");
             lane_in.place(&mut pool, Position(0), &length.to_le_bytes());
             assert_eq!(lane_in.look(&pool, Position(24)), None);
@@ -482,7 +492,7 @@ mod tests {
         ) {
             let mut pool = Pool::new(8 << 20, chunk);
             let free = pool.free_count();
-            let (mut out, mut lane_in) = (LaneOut::new(1, 1 << 20), LaneIn::new(0));
+            let (mut out, mut lane_in) = (ChannelOutput::new(1, 1 << 20), ChannelInput::new(0));
             for (number, &size) in sizes.iter().enumerate() {
                 let payload = vec![number as u8; size];
                 out.write(&mut pool, answer(number as u64), &[&payload]).expect("room");

@@ -14,7 +14,7 @@ const MISMATCHED: u64 = 1 << 8;
 
 /// How a client came by its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Standing {
+pub(crate) enum ClaimKind {
     /// It has opened the session, or resumed it below feature level 5.
     #[default]
     Unrecorded = 0,
@@ -29,7 +29,7 @@ pub(crate) enum Standing {
 pub(crate) struct Claimant {
     /// A random number with [`ID_BIT`], which differs between the clients of one session.
     pub(crate) id: u64,
-    pub(crate) standing: Standing,
+    pub(crate) standing: ClaimKind,
     /// It has sent other bytes under a used number, so none of its new commands may be applied.
     pub(crate) mismatched: bool,
 }
@@ -49,9 +49,9 @@ impl Claimant {
             return Self::default();
         }
         let standing = match word as u8 {
-            1 => Standing::Claims,
-            2 => Standing::Holds,
-            _ => Standing::Unrecorded,
+            1 => ClaimKind::Claims,
+            2 => ClaimKind::Holds,
+            _ => ClaimKind::Unrecorded,
         };
         Self { id, standing, mismatched: word & MISMATCHED != 0 }
     }

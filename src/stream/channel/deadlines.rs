@@ -1,4 +1,4 @@
-//! Timers of the client channels (*lanes*): an indexed min-heap with at most one entry per channel,
+//! Timers of the client channels: an indexed min-heap with at most one entry per channel,
 //! so that a duty cycle visits only the channels that are due.
 
 use crate::types::Nanos;
@@ -15,19 +15,22 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Creates an empty heap for channels numbered below `lanes`.
-    pub(crate) fn new(lanes: usize) -> Self {
-        Self { heap: Vec::with_capacity(lanes), places: vec![ABSENT; lanes].into_boxed_slice() }
+    /// Creates an empty heap for channels numbered below `channels`.
+    pub(crate) fn new(channels: usize) -> Self {
+        Self {
+            heap: Vec::with_capacity(channels),
+            places: vec![ABSENT; channels].into_boxed_slice(),
+        }
     }
-    /// Schedules `lane` for `due` at the latest. An existing deadline is never postponed: one
+    /// Schedules `channel` for `due` at the latest. An existing deadline is never postponed: one
     /// spurious wake-up is cheaper than moving the entry on every event.
     #[inline]
-    pub(crate) fn by(&mut self, lane: u32, due: Nanos) {
-        match self.places[lane as usize] {
+    pub(crate) fn by(&mut self, channel: u32, due: Nanos) {
+        match self.places[channel as usize] {
             ABSENT if due == Nanos(u64::MAX) => {}
             ABSENT => {
-                self.heap.push((due, lane));
-                self.places[lane as usize] = self.heap.len() as u32 - 1;
+                self.heap.push((due, channel));
+                self.places[channel as usize] = self.heap.len() as u32 - 1;
                 self.rise(self.heap.len() - 1);
             }
             place if due < self.heap[place as usize].0 => {
@@ -43,15 +46,15 @@ impl Deadlines {
     }
     /// Removes and returns the earliest channel, if it is due.
     pub(crate) fn pop(&mut self, now: Nanos) -> Option<u32> {
-        let &(due, lane) = self.heap.first()?;
+        let &(due, channel) = self.heap.first()?;
         if due > now {
             return None;
         }
-        self.remove(lane);
-        Some(lane)
+        self.remove(channel);
+        Some(channel)
     }
-    pub(crate) fn remove(&mut self, lane: u32) {
-        let place = core::mem::replace(&mut self.places[lane as usize], ABSENT);
+    pub(crate) fn remove(&mut self, channel: u32) {
+        let place = core::mem::replace(&mut self.places[channel as usize], ABSENT);
         if place == ABSENT {
             return;
         }
@@ -105,20 +108,20 @@ mod tests {
         ) {
             let mut deadlines = Deadlines::new(40);
             let mut model: [Option<u64>; 40] = [None; 40];
-            for (lane, due, act) in acts {
+            for (channel, due, act) in acts {
                 match act {
                     0 => {
-                        deadlines.remove(lane);
-                        model[lane as usize] = None;
+                        deadlines.remove(channel);
+                        model[channel as usize] = None;
                     }
-                    1 => while let Some(lane) = deadlines.pop(Nanos(due)) {
+                    1 => while let Some(channel) = deadlines.pop(Nanos(due)) {
                         let expected = model.iter().flatten().min().copied();
                         prop_assert!(expected <= Some(due));
-                        prop_assert_eq!(model[lane as usize].take(), expected);
+                        prop_assert_eq!(model[channel as usize].take(), expected);
                     },
                     _ => {
-                        deadlines.by(lane, Nanos(due));
-                        let slot = &mut model[lane as usize];
+                        deadlines.by(channel, Nanos(due));
+                        let slot = &mut model[channel as usize];
                         *slot = Some(slot.map_or(due, |before| before.min(due)));
                     }
                 }

@@ -1,4 +1,4 @@
-//! One end of a client channel (*lane*), on a node or a client: a receiver with its input buffer, a
+//! One end of a client channel, on a node or a client: a receiver with its input buffer, a
 //! sender, and status reporting. The caller owns the outgoing bytes, which are in the shared pool on
 //! a node and in a ring on a client.
 //!
@@ -10,14 +10,14 @@ use core::net::SocketAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::buffers::{BadMessage, LaneIn, Message, Messages};
+use super::buffers::{BadMessage, ChannelInput, Message, Messages};
 use super::pool::Pool;
 use super::reply_time::ReplyTime;
 use crate::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
 use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::auth::replay::LaneWindow;
+use crate::stream::auth::replay::ChannelWindow;
 use crate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, LaneHeader, NakRange, StatusBody,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, NakRange, StatusBody,
 };
 use crate::stream::transport::flow::{Pace, Report};
 use crate::stream::transport::nak::Medium;
@@ -26,6 +26,9 @@ use crate::stream::transport::path_mtu::PathMtu;
 use crate::stream::transport::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
 use crate::stream::transport::sender::{Sender, SenderSettings, Transmit};
 use crate::types::{Nanos, Position, Received, SessionId};
+
+#[doc(hidden)]
+pub use self::{ChannelEnd as LaneEnd, ChannelError as LaneError};
 
 /// Interval between statuses while data arrives, in nanoseconds. Only statuses measure the
 /// round trip.
@@ -37,7 +40,7 @@ const STATUS_EVERY_SENDS: u8 = 15;
 /// A longer round trip is that of a distant peer, and says nothing about the next peer.
 const NEARBY_NS: u64 = 10 * Nanos::MILLISECOND;
 
-/// Settings of a [`LaneEnd`].
+/// Settings of a [`ChannelEnd`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EndSettings {
     /// Receive window beyond the consumed position, in bytes. The peer's is assumed to be the same.
@@ -67,7 +70,7 @@ impl Default for EndSettings {
 
 /// Why a datagram was dropped. The caller counts each reason.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LaneError {
+pub enum ChannelError {
     /// It is not a channel datagram, or its kind is not valid on a channel.
     Kind,
     /// Its body is malformed, or the channel's MAC is wrong.
@@ -96,17 +99,17 @@ pub trait Outgoing {
 
 /// One end of a client channel.
 #[derive(Clone, Debug)]
-pub struct LaneEnd {
+pub struct ChannelEnd {
     session: SessionId,
     epoch: u64,
     peer: SocketAddr,
     window_bytes: u64,
     status_delay_ns: u64,
-    came: LaneWindow,
+    came: ChannelWindow,
     /// Present if the session is authenticated.
     mac: Option<ChannelMac>,
     receiver: Receiver,
-    input: LaneIn,
+    input: ChannelInput,
     sender: Sender,
     path: PathMtu,
     /// When the last valid datagram arrived.
@@ -123,10 +126,10 @@ pub struct LaneEnd {
     advertised_window_end: Position,
 }
 
-impl LaneEnd {
-    /// Creates an unconnected end. `lane` identifies it to the pool.
+impl ChannelEnd {
+    /// Creates an unconnected end. `channel` identifies it to the pool.
     #[must_use]
-    pub fn new(settings: &EndSettings, lane: u32, seed: u64) -> Self {
+    pub fn new(settings: &EndSettings, channel: u32, seed: u64) -> Self {
         let receiver = ReceiverSettings {
             window_bytes: settings.window_bytes,
             medium: Medium::Unicast,
@@ -152,10 +155,10 @@ impl LaneEnd {
             peer: nowhere,
             window_bytes: settings.window_bytes,
             status_delay_ns: settings.status_delay_ns,
-            came: LaneWindow::default(),
+            came: ChannelWindow::default(),
             mac: None,
             receiver: Receiver::new(receiver, Position(0)),
-            input: LaneIn::new(lane),
+            input: ChannelInput::new(channel),
             sender: Sender::new(sender, Position(0)),
             path: PathMtu::new(usize::MAX),
             last_received: Nanos(0),
@@ -179,7 +182,7 @@ impl LaneEnd {
         }
         self.path.restart();
         (self.session, self.epoch, self.peer) = (session, epoch, peer);
-        (self.came, self.mac) = (LaneWindow::default(), None);
+        (self.came, self.mac) = (ChannelWindow::default(), None);
         self.receiver.restart(Position(0));
         self.receiver.set_limit(now, Position(self.window_bytes));
         self.sender.restart(Position(0), Position(0));
@@ -190,7 +193,7 @@ impl LaneEnd {
         (self.status_sent, self.status_in) = (now, 0);
         self.advertised_window_end = self.receiver.window_end();
     }
-    /// Makes the lane that has just begun send and require this MAC.
+    /// Makes the channel that has just begun send and require this MAC.
     pub(crate) fn protect(&mut self, mac: ChannelMac) {
         self.mac = Some(mac);
     }
@@ -223,7 +226,7 @@ impl LaneEnd {
         now: Nanos,
         pool: &mut Pool,
         bytes: &[u8],
-    ) -> Result<(), LaneError> {
+    ) -> Result<(), ChannelError> {
         // The first piece extends the window to the end of a long message.
         bytes.chunks((self.window_bytes as usize).div_ceil(2)).try_for_each(|piece| {
             self.on_data(now, self.receiver.received().position(), 0, piece, pool)
@@ -237,11 +240,11 @@ impl LaneEnd {
     /// Checks a datagram against the replay window and records its counter. Returns true without a
     /// check if no MAC covers the counter, or if the channel has its own MAC.
     pub fn is_new(&mut self, header: &DatagramHeader) -> bool {
-        // On a lane with a MAC the window holds the counters that the MAC covers.
+        // On a channel with a MAC the window holds the counters that the MAC covers.
         self.mac.is_some() || self.came.take_datagram(header)
     }
 
-    /// Processes a datagram of this channel. `body` is what follows the [`LaneHeader`].
+    /// Processes a datagram of this channel. `body` is what follows the [`ChannelHeader`].
     ///
     /// # Errors
     /// Why it was dropped. After `NoRoom` or `PoolEmpty`, its acknowledgement still takes effect.
@@ -252,19 +255,19 @@ impl LaneEnd {
         kind: DatagramKind,
         body: &[u8],
         pool: &mut Pool,
-    ) -> Result<(), LaneError> {
+    ) -> Result<(), ChannelError> {
         let (is_new, body) = match &self.mac {
             None => (self.came.take_datagram(header), body),
             Some(mac) => {
-                let (counter, body) = mac.open(header, body).ok_or(LaneError::Body)?;
+                let (counter, body) = mac.open(header, body).ok_or(ChannelError::Body)?;
                 (self.came.take(counter), body)
             }
         };
         if !is_new {
-            return Err(LaneError::Replayed);
+            return Err(ChannelError::Replayed);
         }
         if header.commit() > self.sender.next() {
-            return Err(LaneError::Future);
+            return Err(ChannelError::Future);
         }
         let outcome = match kind {
             DatagramKind::Data => self.on_data(now, header.position(), header.flags, body, pool),
@@ -277,13 +280,14 @@ impl LaneEnd {
             }
             DatagramKind::Nak => self.on_nak(now, header.commit(), body),
             DatagramKind::Status => {
-                let (status, _) = StatusBody::ref_from_prefix(body).map_err(|_| LaneError::Body)?;
+                let (status, _) =
+                    StatusBody::ref_from_prefix(body).map_err(|_| ChannelError::Body)?;
                 self.path.on_status(header.commit(), Nanos(status.echo.get()));
                 self.on_report(now, &Report::from(status))
             }
-            _ => return Err(LaneError::Kind),
+            _ => return Err(ChannelError::Kind),
         };
-        if matches!(outcome, Err(LaneError::Body | LaneError::Future)) {
+        if matches!(outcome, Err(ChannelError::Body | ChannelError::Future)) {
             return outcome;
         }
         self.on_report(now, &Report::received(Received(header.commit())))?;
@@ -302,7 +306,7 @@ impl LaneEnd {
     pub fn message<'p>(&self, pool: &'p Pool) -> Result<Option<Message<'p>>, BadMessage> {
         self.input.message(pool, self.receiver.received().position())
     }
-    /// Whether [`LaneEnd::message`] would return a message or an error.
+    /// Whether [`ChannelEnd::message`] would return a message or an error.
     #[must_use]
     #[inline]
     pub fn has_message(&self) -> bool {
@@ -335,12 +339,12 @@ impl LaneEnd {
         self.sender.acknowledged()
     }
 
-    /// Makes the next [`LaneEnd::transmit`] acknowledge the received bytes.
+    /// Makes the next [`ChannelEnd::transmit`] acknowledge the received bytes.
     pub fn acknowledge_now(&mut self) {
         self.status_due = Nanos(0);
     }
 
-    /// Makes the next [`LaneEnd::transmit`] send a heartbeat, which the other end answers at once.
+    /// Makes the next [`ChannelEnd::transmit`] send a heartbeat, which the other end answers at once.
     pub(crate) fn probe(&mut self) {
         self.sender.speak_now();
     }
@@ -354,7 +358,7 @@ impl LaneEnd {
         template: &DatagramHeader,
         output: &mut impl Outgoing,
     ) -> usize {
-        let lane = LaneHeader { session: self.session.0.into(), epoch: self.epoch.into() };
+        let channel = ChannelHeader { session: self.session.0.into(), epoch: self.epoch.into() };
         let to = Destination::Address(self.peer);
         let mut header = *template;
         header.flags |= FLAG_LANE;
@@ -365,12 +369,12 @@ impl LaneEnd {
         let limit = self.path.datagram_bytes();
         let mut send = |header: &DatagramHeader, bytes: &[u8]| {
             if let Some(mac) = &mut self.mac {
-                mac.send(network, to, limit, header, &lane, bytes);
+                mac.send(network, to, limit, header, &channel, bytes);
             } else if limit == usize::MAX {
-                network.send(to, header, lane.as_bytes(), bytes);
+                network.send(to, header, channel.as_bytes(), bytes);
             } else {
                 let path = (Recipients::Destination(to), limit);
-                network.send_on_path(path, header, lane.as_bytes(), bytes);
+                network.send_on_path(path, header, channel.as_bytes(), bytes);
             }
             calls += 1;
         };
@@ -412,8 +416,8 @@ impl LaneEnd {
             header.position = header.commit;
             let (status, window_end) = self.status(now);
             match &mut self.mac {
-                Some(mac) => mac.send(network, to, limit, &header, &lane, status.as_bytes()),
-                None => network.send(to, &header, lane.as_bytes(), status.as_bytes()),
+                Some(mac) => mac.send(network, to, limit, &header, &channel, status.as_bytes()),
+                None => network.send(to, &header, channel.as_bytes(), status.as_bytes()),
             }
             calls += 1;
             (self.status_sent, self.advertised_window_end) = (now, window_end);
@@ -422,7 +426,7 @@ impl LaneEnd {
         }
         calls
     }
-    /// When [`LaneEnd::transmit`] next has work; 0 means now.
+    /// When [`ChannelEnd::transmit`] next has work; 0 means now.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Nanos {
@@ -471,16 +475,16 @@ impl LaneEnd {
         flags: u8,
         body: &[u8],
         pool: &mut Pool,
-    ) -> Result<(), LaneError> {
+    ) -> Result<(), ChannelError> {
         // Acknowledge duplicates too, or the peer would retransmit them forever.
         self.status_due = self.status_due.min(now.plus(self.status_delay_ns));
         let Some(to) = from.0.checked_add(body.len() as u64).map(Position) else {
-            return Err(LaneError::Body);
+            return Err(ChannelError::Body);
         };
         let before = self.receiver.received().position();
         if to > before && to <= self.receiver.window_end() {
             let covered = self.input.cover(pool, to, from <= before);
-            covered.map_err(|_| LaneError::PoolEmpty)?;
+            covered.map_err(|_| ChannelError::PoolEmpty)?;
         }
         let repair = flags & FLAG_REPAIR != 0;
         let input = &mut self.input;
@@ -491,22 +495,24 @@ impl LaneEnd {
         match outcome {
             DataOutcome::Placed { .. } => self.move_window(now, pool),
             DataOutcome::Duplicate => {}
-            DataOutcome::BeyondWindow | DataOutcome::TooManyGaps => return Err(LaneError::NoRoom),
+            DataOutcome::BeyondWindow | DataOutcome::TooManyGaps => {
+                return Err(ChannelError::NoRoom);
+            }
         }
         Ok(())
     }
 
-    fn on_nak(&mut self, now: Nanos, received: Position, body: &[u8]) -> Result<(), LaneError> {
-        let ranges = <[NakRange]>::ref_from_bytes(body).map_err(|_| LaneError::Body)?;
+    fn on_nak(&mut self, now: Nanos, received: Position, body: &[u8]) -> Result<(), ChannelError> {
+        let ranges = <[NakRange]>::ref_from_bytes(body).map_err(|_| ChannelError::Body)?;
         self.path.on_nak(now, received, ranges);
         self.sender.on_nak(now, 0, ranges);
         Ok(())
     }
 
-    fn on_report(&mut self, now: Nanos, report: &Report) -> Result<(), LaneError> {
+    fn on_report(&mut self, now: Nanos, report: &Report) -> Result<(), ChannelError> {
         let before = self.sender.last_echo(0);
         if !self.sender.on_status(now, 0, report) {
-            return Err(LaneError::Future);
+            return Err(ChannelError::Future);
         }
         if self.sender.last_echo(0) != before {
             // Both directions share one path, so the receiver can use the sender's measurement.

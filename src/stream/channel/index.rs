@@ -20,10 +20,10 @@ impl SessionIndex {
         (slot.0 == session && session != EMPTY).then_some(slot.1)
     }
     /// The caller must stay within the capacity. An existing entry for `session` is replaced.
-    pub(crate) fn insert(&mut self, session: u64, lane: u32) {
+    pub(crate) fn insert(&mut self, session: u64, channel: u32) {
         assert!(session != EMPTY, "no session has number 0");
         let at = self.locate(session);
-        self.slots[at] = (session, lane);
+        self.slots[at] = (session, channel);
     }
     pub(crate) fn remove(&mut self, session: u64) {
         let mut free = self.locate(session);

@@ -1,4 +1,4 @@
-//! Message framing on a client channel (*lane*). Messages are consecutive and aligned to 8 bytes.
+//! Message framing on a client channel. Messages are consecutive and aligned to 8 bytes.
 //!
 //! ```text
 //! client to node

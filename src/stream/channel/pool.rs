@@ -1,4 +1,4 @@
-//! The memory pool that all client channels (*lanes*) share: fixed-size chunks, linked into chains
+//! The memory pool that all client channels share: fixed-size chunks, linked into chains
 //! through a separate array.
 //!
 //! # Invariants
@@ -35,7 +35,7 @@ pub struct Pool {
     chunk_shift: u32,
     free: u32,
     free_count: usize,
-    /// Chunks kept for the lane that holds the permit.
+    /// Chunks kept for the channel that holds the permit.
     reserve: usize,
     /// The channel that may currently use the reserve.
     permit: Option<u32>,
@@ -120,10 +120,10 @@ impl Pool {
     fn start(&self, chunk: u32, offset: usize) -> usize {
         (chunk as usize).wrapping_shl(self.chunk_shift) | offset
     }
-    /// Releases the reserve for other channels, if `lane` holds the permit.
+    /// Releases the reserve for other channels, if `channel` holds the permit.
     #[inline]
-    pub(crate) fn return_permit(&mut self, lane: u32) {
-        if self.permit == Some(lane) {
+    pub(crate) fn return_permit(&mut self, channel: u32) {
+        if self.permit == Some(channel) {
             self.permit = None;
         }
     }
@@ -164,11 +164,11 @@ impl Chain {
     }
     fn extend(&mut self, pool: &mut Pool, more: usize, claim: Claim) -> Result<(), PoolEmpty> {
         if !pool.allows(self.count, more) {
-            let Claim::Front(lane) = claim else { return Err(PoolEmpty) };
-            if pool.permit.is_some_and(|holder| holder != lane) || more > pool.free_count {
+            let Claim::Front(channel) = claim else { return Err(PoolEmpty) };
+            if pool.permit.is_some_and(|holder| holder != channel) || more > pool.free_count {
                 return Err(PoolEmpty);
             }
-            pool.permit = Some(lane);
+            pool.permit = Some(channel);
         }
         for _ in 0..more {
             let chunk = pool.take();

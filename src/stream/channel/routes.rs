@@ -2,17 +2,17 @@
 //! cannot reach it. Routes are soft state: a client whose route is gone sends a new hello.
 //!
 //! ```text
-//!          hello, lane                    hello, lane
+//!          hello, channel                 hello, channel
 //!  client ------------> node with routes ------------> leader
 //!         <------------                  <------------
-//!          by nonce, or by session and lane
+//!          by nonce, or by session and channel
 //! ```
 
 use core::net::SocketAddr;
 
 use super::index::SessionIndex;
-use crate::stream::auth::replay::LaneWindow;
-use crate::stream::transport::datagram::{DatagramHeader, LaneHeader, NODE_NONE};
+use crate::stream::auth::replay::ChannelWindow;
+use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, NODE_NONE};
 use crate::types::Nanos;
 
 /// Idle time after which a route may be evicted from a full table, in nanoseconds.
@@ -31,12 +31,19 @@ struct Route {
     /// When the client last sent a datagram.
     last_received: Nanos,
     /// Replay windows for datagrams from the leader and from the client, in that order.
-    came: [LaneWindow; 2],
+    came: [ChannelWindow; 2],
 }
 
 impl Route {
     fn new(nonce: u64, epoch: u64, client: SocketAddr, last_received: Nanos) -> Self {
-        Self { nonce, epoch, session: 0, client, last_received, came: [LaneWindow::default(); 2] }
+        Self {
+            nonce,
+            epoch,
+            session: 0,
+            client,
+            last_received,
+            came: [ChannelWindow::default(); 2],
+        }
     }
 }
 
@@ -80,7 +87,7 @@ impl Routes {
                 return false; // a delayed hello
             }
             if epoch > route.epoch {
-                route.came = [LaneWindow::default(); 2];
+                route.came = [ChannelWindow::default(); 2];
             }
             (route.client, route.epoch, route.last_received) = (client, epoch, now);
             return true;
@@ -121,10 +128,10 @@ impl Routes {
     }
 
     /// Whether to forward a channel datagram from `client` to the leader. If so, refreshes the route.
-    pub fn on_client(&mut self, now: Nanos, client: SocketAddr, lane: &LaneHeader) -> bool {
-        let Some(number) = self.by_session.find(lane.session.get()) else { return false };
+    pub fn on_client(&mut self, now: Nanos, client: SocketAddr, channel: &ChannelHeader) -> bool {
+        let Some(number) = self.by_session.find(channel.session.get()) else { return false };
         let route = &mut self.table[number as usize];
-        let known = route.client == client && route.epoch == lane.epoch.get();
+        let known = route.client == client && route.epoch == channel.epoch.get();
         if known {
             route.last_received = now;
         }
@@ -133,16 +140,16 @@ impl Routes {
 
     /// The address to which to forward a channel datagram from the leader.
     #[must_use]
-    pub fn client(&self, lane: &LaneHeader) -> Option<SocketAddr> {
-        let number = self.by_session.find(lane.session.get())?;
+    pub fn client(&self, channel: &ChannelHeader) -> Option<SocketAddr> {
+        let number = self.by_session.find(channel.session.get())?;
         let route = &self.table[number as usize];
-        (route.epoch == lane.epoch.get()).then_some(route.client)
+        (route.epoch == channel.epoch.get()).then_some(route.client)
     }
 
     /// Checks a datagram against the route's replay window. The final receiver cannot do so, because
     /// forwarding gives the datagram a new counter.
-    pub fn is_new(&mut self, lane: &LaneHeader, header: &DatagramHeader) -> bool {
-        let Some(number) = self.by_session.find(lane.session.get()) else { return false };
+    pub fn is_new(&mut self, channel: &ChannelHeader, header: &DatagramHeader) -> bool {
+        let Some(number) = self.by_session.find(channel.session.get()) else { return false };
         let from_client = header.node.get() == NODE_NONE;
         self.table[number as usize].came[usize::from(from_client)].take_datagram(header)
     }
@@ -182,8 +189,8 @@ mod tests {
     fn address(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
-    fn lane(session: u64, epoch: u64) -> LaneHeader {
-        LaneHeader { session: session.into(), epoch: epoch.into() }
+    fn channel(session: u64, epoch: u64) -> ChannelHeader {
+        ChannelHeader { session: session.into(), epoch: epoch.into() }
     }
 
     #[test]
@@ -191,23 +198,26 @@ mod tests {
         let mut routes = Routes::new(2);
         assert!(routes.on_hello(Nanos(1), address(1), 11, 5));
         assert_eq!(routes.asker(11), Some(address(1)));
-        assert!(!routes.on_client(Nanos(1), address(1), &lane(7, 5)), "not welcomed yet");
+        assert!(!routes.on_client(Nanos(1), address(1), &channel(7, 5)), "not welcomed yet");
         assert_eq!(routes.on_welcome(11, 7, 4), None, "of an older lane");
         assert_eq!(routes.on_welcome(12, 7, 5), None, "nobody asked");
         assert_eq!(routes.on_welcome(11, 7, 5), Some(address(1)));
-        assert!(routes.on_client(Nanos(1), address(1), &lane(7, 5)));
-        assert!(!routes.on_client(Nanos(1), address(2), &lane(7, 5)), "from elsewhere");
-        assert!(!routes.on_client(Nanos(1), address(1), &lane(7, 4)), "an older lane");
-        assert_eq!(routes.client(&lane(7, 5)), Some(address(1)));
-        assert_eq!(routes.client(&lane(7, 6)), None);
+        assert!(routes.on_client(Nanos(1), address(1), &channel(7, 5)));
+        assert!(!routes.on_client(Nanos(1), address(2), &channel(7, 5)), "from elsewhere");
+        assert!(!routes.on_client(Nanos(1), address(1), &channel(7, 4)), "an older lane");
+        assert_eq!(routes.client(&channel(7, 5)), Some(address(1)));
+        assert_eq!(routes.client(&channel(7, 6)), None);
         assert!(!routes.on_hello(Nanos(1), address(3), 11, 4), "older than what it asked last");
         assert!(routes.on_hello(Nanos(1), address(3), 11, 6));
-        assert_eq!(routes.client(&lane(7, 5)), None, "the older lane has ended");
+        assert_eq!(routes.client(&channel(7, 5)), None, "the older lane has ended");
         assert_eq!(routes.on_welcome(11, 7, 6), Some(address(3)));
-        assert_eq!(routes.client(&lane(7, 6)), Some(address(3)));
+        assert_eq!(routes.client(&channel(7, 6)), Some(address(3)));
         assert!(!routes.on_hello(Nanos(1), address(1), 0, 1), "a hello has a nonce");
         routes.clear();
-        assert_eq!((routes.count(), routes.client(&lane(7, 6)), routes.asker(11)), (0, None, None));
+        assert_eq!(
+            (routes.count(), routes.client(&channel(7, 6)), routes.asker(11)),
+            (0, None, None)
+        );
     }
 
     #[test]
@@ -218,11 +228,11 @@ mod tests {
         assert_eq!(routes.on_welcome(12, 8, 1), Some(address(2)));
         let later = Nanos(ROUTE_IDLE_NS);
         assert!(!routes.on_hello(later, address(3), 13, 1), "nobody has been silent for as long");
-        assert!(routes.on_client(later, address(2), &lane(8, 1)));
+        assert!(routes.on_client(later, address(2), &channel(8, 1)));
         let later = later.plus(1);
         assert!(routes.on_hello(later, address(3), 13, 1));
         assert_eq!((routes.asker(11), routes.count()), (None, 2));
-        assert!(routes.on_client(later, address(2), &lane(8, 1)), "who spoke stays");
+        assert!(routes.on_client(later, address(2), &channel(8, 1)), "who spoke stays");
     }
 
     proptest! {
@@ -237,8 +247,8 @@ mod tests {
                 match act {
                     0 => drop(routes.on_hello(now, address(nonce as u16), nonce, epoch)),
                     1 => drop(routes.on_welcome(nonce, session, epoch)),
-                    2 => drop(routes.on_client(now, address(nonce as u16), &lane(session, epoch))),
-                    3 => drop(routes.client(&lane(session, epoch))),
+                    2 => drop(routes.on_client(now, address(nonce as u16), &channel(session, epoch))),
+                    3 => drop(routes.client(&channel(session, epoch))),
                     _ if nonce == 0 => routes.clear(),
                     _ => {}
                 }

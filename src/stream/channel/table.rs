@@ -1,4 +1,4 @@
-//! All client channels (*lanes*) of a node. A duty cycle visits only the channels that had an event
+//! All client channels of a node. A duty cycle visits only the channels that had an event
 //! or whose deadline has passed.
 //!
 //! ```text
@@ -16,9 +16,9 @@ use zerocopy::FromBytes;
 
 use self::carried::Route;
 pub(crate) use self::carried::{Unpacked, Via};
-use super::buffers::{BadMessage, LaneOut, LaneRefusal, Message, Messages};
+use super::buffers::{BadMessage, ChannelOutput, ChannelRefusal, Message, Messages};
 use super::deadlines::Deadlines;
-use super::endpoint::{EndSettings, LaneEnd, LaneError, Outgoing};
+use super::endpoint::{ChannelEnd, ChannelError, EndSettings, Outgoing};
 use super::index::SessionIndex;
 use super::lazy_buffer::Room;
 use super::message::AnswerHeader;
@@ -29,16 +29,21 @@ use crate::limits::{
     LANE_WINDOW_BYTES_DEFAULT, SESSIONS_MAX,
 };
 use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 use crate::stream::transport::network::Network;
 use crate::types::{Nanos, Position, SessionId};
+
+#[doc(hidden)]
+pub use self::{
+    ChannelIndex as LaneIndex, ChannelTable as NodeLanes, ChannelTableSettings as LanesSettings,
+};
 
 /// Size of the buffer that joins non-contiguous chunks for sending.
 const SCRATCH_BYTES: usize = 60 * 1024;
 
-/// Settings of [`NodeLanes`].
+/// Settings of [`ChannelTable`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct LanesSettings {
+pub struct ChannelTableSettings {
     /// Most open channels. Each session has at most one.
     pub lanes: usize,
     /// Memory that all channels share, in bytes. Input and output each get half, so that neither
@@ -53,7 +58,7 @@ pub struct LanesSettings {
     pub seed: u64,
 }
 
-impl Default for LanesSettings {
+impl Default for ChannelTableSettings {
     fn default() -> Self {
         Self {
             lanes: SESSIONS_MAX,
@@ -68,7 +73,7 @@ impl Default for LanesSettings {
 
 /// A handle to a channel, valid until the channel is closed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct LaneIndex(pub u32);
+pub struct ChannelIndex(pub u32);
 
 /// Why a channel was not opened.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -83,24 +88,24 @@ pub enum OpenError {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Opened {
     /// A new channel was opened.
-    New(LaneIndex),
+    New(ChannelIndex),
     /// The same channel was already open: the hello is a duplicate.
-    Same(LaneIndex),
+    Same(ChannelIndex),
 }
 
 impl Opened {
     #[must_use]
-    pub fn lane(self) -> LaneIndex {
-        let (Self::New(lane) | Self::Same(lane)) = self;
-        lane
+    pub fn lane(self) -> ChannelIndex {
+        let (Self::New(channel) | Self::Same(channel)) = self;
+        channel
     }
 }
 
-/// The node's side of one lane.
+/// The node's side of one channel.
 #[derive(Clone, Debug)]
 struct NodeChannel {
-    end: LaneEnd,
-    output: LaneOut,
+    end: ChannelEnd,
+    output: ChannelOutput,
     state: ChannelState,
     route: Route,
     /// Counts the channels that this element has held.
@@ -122,13 +127,13 @@ enum ChannelState {
 
 /// The table of a node's client channels, with their shared memory pools.
 #[derive(Clone, Debug)]
-pub struct NodeLanes {
-    lanes: Box<[NodeChannel]>,
+pub struct ChannelTable {
+    channels: Box<[NodeChannel]>,
     input_pool: Pool,
     output_pool: Pool,
     index: SessionIndex,
-    /// The result of the last [`NodeLanes::find_again`].
-    recent: LaneIndex,
+    /// The result of the last [`ChannelTable::find_again`].
+    recent: ChannelIndex,
     free: Vec<u32>,
     ready: VecDeque<u32>,
     dirty: VecDeque<u32>,
@@ -141,14 +146,14 @@ pub struct NodeLanes {
     status_delay_ns: u64,
 }
 
-impl NodeLanes {
+impl ChannelTable {
     /// Allocates all memory up front. No channel is open.
     #[must_use]
-    pub fn new(settings: &LanesSettings) -> Self {
+    pub fn new(settings: &ChannelTableSettings) -> Self {
         assert!(settings.lanes > 0 && settings.lanes < u32::MAX as usize);
-        let lane = |lane: u32| NodeChannel {
-            end: LaneEnd::new(&settings.end, lane, settings.seed ^ u64::from(lane)),
-            output: LaneOut::new(lane, settings.buffer_bytes),
+        let channel = |channel: u32| NodeChannel {
+            end: ChannelEnd::new(&settings.end, channel, settings.seed ^ u64::from(channel)),
+            output: ChannelOutput::new(channel, settings.buffer_bytes),
             state: ChannelState::Closed,
             route: Route::Direct,
             serial: 0,
@@ -157,11 +162,11 @@ impl NodeLanes {
         };
         let count = settings.lanes as u32;
         Self {
-            lanes: (0..count).map(lane).collect(),
+            channels: (0..count).map(channel).collect(),
             input_pool: Pool::new(settings.pool_bytes / 2, settings.chunk_bytes),
             output_pool: Pool::new(settings.pool_bytes / 2, settings.chunk_bytes),
             index: SessionIndex::new(settings.lanes),
-            recent: LaneIndex(0),
+            recent: ChannelIndex(0),
             free: (0..count).rev().collect(),
             ready: VecDeque::with_capacity(settings.lanes),
             dirty: VecDeque::with_capacity(settings.lanes),
@@ -185,109 +190,111 @@ impl NodeLanes {
         epoch: u64,
         peer: SocketAddr,
     ) -> Result<Opened, OpenError> {
-        if let Some(lane) = self.find(session) {
-            let end = &self.lane(lane).end;
+        if let Some(channel) = self.find(session) {
+            let end = &self.slot(channel).end;
             if end.epoch() == epoch && end.peer() == peer {
-                return Ok(Opened::Same(lane));
+                return Ok(Opened::Same(channel));
             }
             if end.epoch() > epoch {
                 return Err(OpenError::OlderEpoch);
             }
-            self.close(lane);
+            self.close(channel);
         }
         let number = self.free.pop().ok_or(OpenError::Full)?;
-        let lane = &mut self.lanes[number as usize];
-        lane.state = ChannelState::Open;
-        lane.end.begin(now, session, epoch, peer);
+        let channel = &mut self.channels[number as usize];
+        channel.state = ChannelState::Open;
+        channel.end.begin(now, session, epoch, peer);
         self.index.insert(session.0, number);
-        self.deadlines.by(number, lane.end.deadline());
-        Ok(Opened::New(LaneIndex(number)))
+        self.deadlines.by(number, channel.end.deadline());
+        Ok(Opened::New(ChannelIndex(number)))
     }
-    /// Makes a lane that has just been opened send and require this MAC.
-    pub(crate) fn protect(&mut self, lane: LaneIndex, mac: ChannelMac) {
-        self.lanes[lane.0 as usize].end.protect(mac);
+    /// Makes a channel that has just been opened send and require this MAC.
+    pub(crate) fn protect(&mut self, channel: ChannelIndex, mac: ChannelMac) {
+        self.channels[channel.0 as usize].end.protect(mac);
     }
     /// Closes a channel and frees its buffers.
-    pub fn close(&mut self, lane: LaneIndex) {
-        self.detach(lane);
-        let slot = &mut self.lanes[lane.0 as usize];
+    pub fn close(&mut self, channel: ChannelIndex) {
+        self.detach(channel);
+        let slot = &mut self.channels[channel.0 as usize];
         assert!(slot.state != ChannelState::Closed, "a lane is closed once");
         (slot.state, slot.route) = (ChannelState::Closed, Route::Direct);
         slot.serial += 1;
         slot.end.clear_input(&mut self.input_pool);
         slot.output.clear(&mut self.output_pool);
         self.index.remove(slot.end.session().0);
-        self.deadlines.remove(lane.0);
+        self.deadlines.remove(channel.0);
         if core::mem::take(&mut slot.ready) {
-            self.ready.retain(|&other| other != lane.0);
+            self.ready.retain(|&other| other != channel.0);
         }
         if core::mem::take(&mut slot.dirty) {
-            self.dirty.retain(|&other| other != lane.0);
+            self.dirty.retain(|&other| other != channel.0);
         }
-        self.free.push(lane.0);
+        self.free.push(channel.0);
     }
-    /// Closes a channel after the next [`NodeLanes::transmit`], which acknowledges the client's close
+    /// Closes a channel after the next [`ChannelTable::transmit`], which acknowledges the client's close
     /// request. If that acknowledgement is lost, the client's retry is refused as an unknown session.
-    pub fn close_after_last_word(&mut self, lane: LaneIndex) {
-        let slot = &mut self.lanes[lane.0 as usize];
+    pub fn close_after_last_word(&mut self, channel: ChannelIndex) {
+        let slot = &mut self.channels[channel.0 as usize];
         assert!(slot.state != ChannelState::Closed, "a lane is closed once");
         slot.state = ChannelState::Closing;
         slot.end.acknowledge_now();
         if !slot.dirty {
             slot.dirty = true;
-            self.dirty.push_back(lane.0);
+            self.dirty.push_back(channel.0);
         }
     }
     /// Closes all channels, for example when this node stops being the leader.
     pub fn close_all(&mut self) {
         self.ready.clear();
         self.dirty.clear();
-        for number in 0..self.lanes.len() as u32 {
-            let slot = &mut self.lanes[number as usize];
+        for number in 0..self.channels.len() as u32 {
+            let slot = &mut self.channels[number as usize];
             (slot.ready, slot.dirty, slot.route) = (false, false, Route::Direct);
             if slot.state != ChannelState::Closed {
-                self.close(LaneIndex(number));
+                self.close(ChannelIndex(number));
             }
         }
     }
-    /// The lane of a session.
+    /// The channel of a session.
     #[must_use]
-    pub fn find(&self, session: SessionId) -> Option<LaneIndex> {
-        self.index.find(session.0).map(LaneIndex)
+    pub fn find(&self, session: SessionId) -> Option<ChannelIndex> {
+        self.index.find(session.0).map(ChannelIndex)
     }
-    /// As [`NodeLanes::find`], but tries the lane of the previous call first.
+    /// As [`ChannelTable::find`], but tries the channel of the previous call first.
     #[inline(always)]
-    pub(crate) fn find_again(&mut self, session: SessionId) -> Option<LaneIndex> {
-        let recent = &self.lanes[self.recent.0 as usize];
+    pub(crate) fn find_again(&mut self, session: SessionId) -> Option<ChannelIndex> {
+        let recent = &self.channels[self.recent.0 as usize];
         if recent.state == ChannelState::Closed || recent.end.session() != session {
             self.recent = self.find(session)?;
         }
         Some(self.recent)
     }
-    /// All open lanes.
-    pub fn open_lanes(&self) -> impl Iterator<Item = LaneIndex> + '_ {
-        let numbers = (0..).zip(&self.lanes);
+    /// All open channels.
+    pub fn open_lanes(&self) -> impl Iterator<Item = ChannelIndex> + '_ {
+        let numbers = (0..).zip(&self.channels);
         numbers
-            .filter(|(_, lane)| lane.state != ChannelState::Closed)
-            .map(|(number, _)| LaneIndex(number))
+            .filter(|(_, channel)| channel.state != ChannelState::Closed)
+            .map(|(number, _)| ChannelIndex(number))
     }
     /// The first open channel whose index is at least `from`, except those that a gateway carries.
     #[must_use]
-    pub fn open_from(&self, from: LaneIndex) -> Option<LaneIndex> {
-        let mut numbers = (from.0..).zip(&self.lanes[from.0 as usize..]);
+    pub fn open_from(&self, from: ChannelIndex) -> Option<ChannelIndex> {
+        let mut numbers = (from.0..).zip(&self.channels[from.0 as usize..]);
         numbers
-            .find(|(_, lane)| lane.state != ChannelState::Closed && !lane.route.is_carried())
-            .map(|(number, _)| LaneIndex(number))
+            .find(|(_, channel)| {
+                channel.state != ChannelState::Closed && !channel.route.is_carried()
+            })
+            .map(|(number, _)| ChannelIndex(number))
     }
     #[must_use]
     pub fn open_count(&self) -> usize {
-        self.lanes.len() - self.free.len()
+        self.channels.len() - self.free.len()
     }
 
-    /// Processes a datagram that has [`FLAG_LANE`] set. `body` includes the [`LaneHeader`].
+    /// Processes a datagram that has [`FLAG_LANE`] set. `body` includes the [`ChannelHeader`].
     ///
     /// # Errors
-    /// Why it was dropped. The caller should answer [`LaneError::UnknownSession`], so that the client
+    /// Why it was dropped. The caller should answer [`ChannelError::UnknownSession`], so that the client
     /// sends a new hello.
     pub fn on_datagram(
         &mut self,
@@ -296,19 +303,20 @@ impl NodeLanes {
         header: &DatagramHeader,
         kind: DatagramKind,
         body: &[u8],
-    ) -> Result<LaneIndex, LaneError> {
+    ) -> Result<ChannelIndex, ChannelError> {
         if header.flags & FLAG_LANE == 0 {
-            return Err(LaneError::Kind);
+            return Err(ChannelError::Kind);
         }
-        let (prefix, body) = LaneHeader::ref_from_prefix(body).map_err(|_| LaneError::Body)?;
+        let (prefix, body) =
+            ChannelHeader::ref_from_prefix(body).map_err(|_| ChannelError::Body)?;
         let session = SessionId(prefix.session.get());
-        let lane = self.find_again(session).ok_or(LaneError::UnknownSession { session })?;
-        let slot = &mut self.lanes[lane.0 as usize];
+        let channel = self.find_again(session).ok_or(ChannelError::UnknownSession { session })?;
+        let slot = &mut self.channels[channel.0 as usize];
         if slot.end.epoch() != prefix.epoch.get() {
-            return Err(LaneError::StaleEpoch);
+            return Err(ChannelError::StaleEpoch);
         }
         if slot.end.peer() != from || slot.route.is_carried() {
-            return Err(LaneError::ForeignAddress);
+            return Err(ChannelError::ForeignAddress);
         }
         slot.end.set_reply_time(self.reply_time);
         slot.end.set_status_delay(self.status_delay_ns.max(self.reply_time.long_ns()));
@@ -316,10 +324,10 @@ impl NodeLanes {
         slot.output.acknowledge(&mut self.output_pool, slot.end.acknowledged());
         if slot.end.has_message() && !slot.ready {
             slot.ready = true;
-            self.ready.push_back(lane.0);
+            self.ready.push_back(channel.0);
         }
-        self.attend(now, lane);
-        outcome.map(|()| lane)
+        self.attend(now, channel);
+        outcome.map(|()| channel)
     }
 
     /// Records the time from a command's append to its reply.
@@ -328,13 +336,13 @@ impl NodeLanes {
         self.reply_time.sample(took_ns);
     }
 
-    /// Pops the next channel with a complete message, round-robin. [`NodeLanes::consume`] queues it
-    /// again if it has another message, and so does [`NodeLanes::put_back`].
+    /// Pops the next channel with a complete message, round-robin. [`ChannelTable::consume`] queues it
+    /// again if it has another message, and so does [`ChannelTable::put_back`].
     #[inline]
-    pub fn next_ready(&mut self) -> Option<LaneIndex> {
+    pub fn next_ready(&mut self) -> Option<ChannelIndex> {
         let number = self.ready.pop_front()?;
-        self.lanes[number as usize].ready = false;
-        Some(LaneIndex(number))
+        self.channels[number as usize].ready = false;
+        Some(ChannelIndex(number))
     }
     /// Number of channels in the ready list.
     #[must_use]
@@ -342,67 +350,67 @@ impl NodeLanes {
         self.ready.len()
     }
     /// Returns a channel to the front of the ready list, because its message cannot be handled yet.
-    pub fn put_back(&mut self, lane: LaneIndex) {
-        let slot = &mut self.lanes[lane.0 as usize];
+    pub fn put_back(&mut self, channel: ChannelIndex) {
+        let slot = &mut self.channels[channel.0 as usize];
         if slot.state != ChannelState::Closed && !slot.ready {
             slot.ready = true;
-            self.ready.push_front(lane.0);
+            self.ready.push_front(channel.0);
         }
     }
     /// The channel's first unconsumed message, if it is complete.
     ///
     /// # Errors
     /// The client has violated the protocol. The caller should close its session.
-    pub fn message(&self, lane: LaneIndex) -> Result<Option<Message<'_>>, BadMessage> {
-        self.lane(lane).end.message(&self.input_pool)
+    pub fn message(&self, channel: ChannelIndex) -> Result<Option<Message<'_>>, BadMessage> {
+        self.slot(channel).end.message(&self.input_pool)
     }
     /// Consumes the channel's first message.
-    pub fn consume(&mut self, now: Nanos, lane: LaneIndex) {
-        self.lanes[lane.0 as usize].end.consume(now, &mut self.input_pool);
-        self.after_consume(now, lane);
+    pub fn consume(&mut self, now: Nanos, channel: ChannelIndex) {
+        self.channels[channel.0 as usize].end.consume(now, &mut self.input_pool);
+        self.after_consume(now, channel);
     }
     /// Iterates over the channel's complete messages, in order.
     #[inline(always)]
-    pub(crate) fn messages(&self, lane: LaneIndex) -> Messages<'_> {
-        self.lane(lane).end.messages(&self.input_pool)
+    pub(crate) fn messages(&self, channel: ChannelIndex) -> Messages<'_> {
+        self.slot(channel).end.messages(&self.input_pool)
     }
     /// Consumes several messages of a channel. `bytes` is the sum of their spans.
-    pub(crate) fn consume_burst(&mut self, now: Nanos, lane: LaneIndex, bytes: u64) {
-        self.lanes[lane.0 as usize].end.consume_burst(now, &mut self.input_pool, bytes);
-        self.after_consume(now, lane);
+    pub(crate) fn consume_burst(&mut self, now: Nanos, channel: ChannelIndex, bytes: u64) {
+        self.channels[channel.0 as usize].end.consume_burst(now, &mut self.input_pool, bytes);
+        self.after_consume(now, channel);
     }
     #[inline]
-    fn after_consume(&mut self, now: Nanos, lane: LaneIndex) {
-        let slot = &mut self.lanes[lane.0 as usize];
+    fn after_consume(&mut self, now: Nanos, channel: ChannelIndex) {
+        let slot = &mut self.channels[channel.0 as usize];
         if slot.end.has_message() && !slot.ready {
             slot.ready = true;
-            self.ready.push_back(lane.0);
+            self.ready.push_back(channel.0);
         }
         if !slot.route.is_carried() {
-            self.attend(now, lane);
+            self.attend(now, channel);
         }
     }
 
     /// Queues an answer whose payload is the concatenated `parts`.
     ///
     /// # Errors
-    /// [`LaneRefusal`]: nothing was written. A retry may succeed once acknowledgements free memory.
+    /// [`ChannelRefusal`]: nothing was written. A retry may succeed once acknowledgements free memory.
     #[inline(always)]
     pub fn answer(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         header: AnswerHeader,
         parts: &[&[u8]],
-    ) -> Result<(), LaneRefusal> {
-        let slot = &mut self.lanes[lane.0 as usize];
+    ) -> Result<(), ChannelRefusal> {
+        let slot = &mut self.channels[channel.0 as usize];
         if slot.route.is_carried() {
-            return self.answer_carried(lane, header, parts);
+            return self.answer_carried(channel, header, parts);
         }
         let tail = slot.output.write(&mut self.output_pool, header, parts)?;
         slot.end.set_tail(tail);
         if !slot.dirty {
             slot.dirty = true;
-            self.dirty.push_back(lane.0);
+            self.dirty.push_back(channel.0);
         }
         Ok(())
     }
@@ -419,31 +427,31 @@ impl NodeLanes {
         self.transmit_telling(now, network, template, lanes_max, |_| ())
     }
 
-    /// As [`NodeLanes::transmit`], and calls `sent` right after serving each channel.
+    /// As [`ChannelTable::transmit`], and calls `sent` right after serving each channel.
     pub fn transmit_telling<N: Network>(
         &mut self,
         now: Nanos,
         network: &mut N,
         template: &DatagramHeader,
         lanes_max: usize,
-        mut sent: impl FnMut(&LaneEnd),
+        mut sent: impl FnMut(&ChannelEnd),
     ) -> usize {
         let room = lanes_max.saturating_sub(self.dirty.len());
         for _ in 0..room {
             let Some(number) = self.deadlines.pop(now) else { break };
-            self.attend(now, LaneIndex(number));
+            self.attend(now, ChannelIndex(number));
         }
-        let body_bytes = network.body_bytes(size_of::<LaneHeader>()).max(1);
+        let body_bytes = network.body_bytes(size_of::<ChannelHeader>()).max(1);
         let whole = (SCRATCH_BYTES / body_bytes).max(1) * body_bytes;
         let mut done = 0;
         while done < lanes_max {
             let Some(number) = self.dirty.pop_front() else { break };
             let NodeChannel { end, output, dirty, state, route, .. } =
-                &mut self.lanes[number as usize];
+                &mut self.channels[number as usize];
             *dirty = false;
             if route.is_carried() {
                 if *state == ChannelState::Closing {
-                    self.close(LaneIndex(number));
+                    self.close(ChannelIndex(number));
                 }
                 continue;
             }
@@ -453,14 +461,14 @@ impl NodeLanes {
             sent(end);
             done += 1;
             if *state == ChannelState::Closing {
-                self.close(LaneIndex(number));
+                self.close(ChannelIndex(number));
             } else {
                 self.deadlines.by(number, end.deadline());
             }
         }
         done
     }
-    /// When [`NodeLanes::transmit`] next has work; 0 means now, and `None` not before another event.
+    /// When [`ChannelTable::transmit`] next has work; 0 means now, and `None` not before another event.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Option<Nanos> {
@@ -469,8 +477,8 @@ impl NodeLanes {
 
     /// This node's end of an open channel.
     #[must_use]
-    pub fn end(&self, lane: LaneIndex) -> &LaneEnd {
-        &self.lane(lane).end
+    pub fn end(&self, channel: ChannelIndex) -> &ChannelEnd {
+        &self.slot(channel).end
     }
     /// The input pool and the output pool.
     #[must_use]
@@ -478,28 +486,28 @@ impl NodeLanes {
         [&self.input_pool, &self.output_pool]
     }
 
-    fn lane(&self, lane: LaneIndex) -> &NodeChannel {
-        let slot = &self.lanes[lane.0 as usize];
+    fn slot(&self, channel: ChannelIndex) -> &NodeChannel {
+        let slot = &self.channels[channel.0 as usize];
         assert!(slot.state != ChannelState::Closed, "the lane is open");
         slot
     }
 
     /// Reschedules a channel after an event: into the dirty list if it is due, otherwise on a timer.
-    fn attend(&mut self, now: Nanos, lane: LaneIndex) {
-        let slot = &mut self.lanes[lane.0 as usize];
+    fn attend(&mut self, now: Nanos, channel: ChannelIndex) {
+        let slot = &mut self.channels[channel.0 as usize];
         let due = slot.end.deadline();
         if due > now {
-            self.deadlines.by(lane.0, due);
+            self.deadlines.by(channel.0, due);
         } else if !slot.dirty {
             slot.dirty = true;
-            self.dirty.push_back(lane.0);
+            self.dirty.push_back(channel.0);
         }
     }
 }
 
-/// The bytes of one lane in the pool.
+/// The bytes of one channel in the pool.
 struct PoolBytes<'a> {
-    output: &'a mut LaneOut,
+    output: &'a mut ChannelOutput,
     pool: &'a Pool,
     scratch: &'a mut [u8],
 }

@@ -1,7 +1,7 @@
 //! The datagram wire format: a 64-byte header, then a body that depends on the datagram's kind.
 //!
-//! The replication stream between nodes and the client channels (*lanes*) use the same header. On a
-//! client channel [`FLAG_LANE`] is set, the body starts with a [`LaneHeader`], and positions are
+//! The replication stream between nodes and the client channels use the same header. On a
+//! client channel [`FLAG_LANE`] is set, the body starts with a [`ChannelHeader`], and positions are
 //! offsets in that channel, not in the log.
 
 use zerocopy::little_endian::{U16, U32, U64};
@@ -9,6 +9,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::limits::DATAGRAM_HEADER_BYTES;
 use crate::types::{Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term};
+
+#[doc(hidden)]
+pub use self::ChannelHeader as LaneHeader;
 
 /// First two bytes of every datagram: "Qr".
 pub const DATAGRAM_MAGIC: u16 = u16::from_le_bytes(*b"Qr");
@@ -326,7 +329,7 @@ pub struct StatusBody {
     pub held: U64,
     /// [`STATUS_PROVISIONAL`], [`STATUS_STATELESS`], [`STATUS_ENTERING`].
     pub flags: U32,
-    /// Datagrams received from the leader by multicast in this term; wraps. 0 on a client lane.
+    /// Datagrams received from the leader by multicast in this term; wraps. 0 on a client channel.
     pub reserved: U32,
 }
 
@@ -376,7 +379,7 @@ pub struct MatchAnswer {
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct LaneHeader {
+pub struct ChannelHeader {
     /// The session id.
     pub session: U64,
     /// Identifies the channel within the session. The client raises it to open a new channel, and

@@ -12,7 +12,7 @@ use crate::types::{Nanos, Position};
 pub(crate) const DATAGRAM_BYTES_SAFE: usize = 1200;
 /// Sizes to fall back to, largest first. The last one fits the minimum of IPv4.
 const STEPS: [usize; 3] = [DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_SAFE, 512];
-/// Most bytes that header, lane header, channel MAC and encryption add to the bytes of a stream.
+/// Most bytes that header, channel header, channel MAC and encryption add to the bytes of a stream.
 const OVERHEAD_BYTES: usize = 148;
 /// Requests for one position that rule out random loss.
 const NAKS_MIN: u32 = 6;

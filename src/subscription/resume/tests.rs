@@ -33,7 +33,7 @@ enum Answer {
 struct Node {
     view: View,
     missing: Range<u64>,
-    standing: Standing,
+    standing: Certainty,
 }
 
 impl Node {
@@ -50,7 +50,7 @@ impl Node {
             applied: Sequence(995),
             is_restoring: false,
         };
-        Self { view, missing: 0..0, standing: Standing::Current }
+        Self { view, missing: 0..0, standing: Certainty::Current }
     }
 
     /// Term 2 began a generation, and knew the entries up to `shared` as committed.
@@ -149,9 +149,9 @@ fn node_that_restores_messages_answers_like_its_peers_or_not_at_all() {
 
 #[test]
 fn node_that_may_lag_reports_no_cut() {
-    let settled = Node { standing: Standing::Settled, ..Node::new() };
+    let settled = Node { standing: Certainty::Settled, ..Node::new() };
     assert_eq!([settled.after(100, 2), settled.after(100, 3)], [Answer::NotYet, Answer::NotYet]);
-    assert_eq!(Node { standing: Standing::Stale, ..Node::new() }.after(41, 1), Answer::NotYet);
+    assert_eq!(Node { standing: Certainty::Stale, ..Node::new() }.after(41, 1), Answer::NotYet);
     let later = Claim::Generation(Generation { counter: 3, random: 0 });
     assert_eq!(Node::new().claiming(5, later), Answer::NotYet);
     assert_eq!(settled.claiming(5, later), Answer::Cut(0));
@@ -160,7 +160,7 @@ fn node_that_may_lag_reports_no_cut() {
 #[test]
 fn subscriber_of_a_superseding_generation_is_neither_served_nor_cut_except_after_a_restore() {
     let own = Generation { counter: 2, random: 50 };
-    let mut node = Node { standing: Standing::Settled, ..Node::new() };
+    let mut node = Node { standing: Certainty::Settled, ..Node::new() };
     Arc::make_mut(&mut node.view.lineage).add_term(TermRecord { generation: own, ..term(3, 900) });
     node.view.history.generation = own;
     let after = |read, counter, random| {

@@ -4,13 +4,13 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::net::faults::FaultSettings;
 use quorate::io::net::multicast::MulticastSettings;
 use quorate::io::net::udp::{Gso, Transport, UdpNetwork, UdpSettings};
 use quorate::io::wake::{PacedWaker, parking};
 use quorate::runtime::idle::{Deadlines, IdleKind, Idler};
-use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::authenticator::Authenticator;
 use quorate::stream::auth::keys::{Encryption, Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::stream::transport::network::{Destination, Network};
@@ -85,8 +85,8 @@ fn sending_and_receiving_allocate_nothing() {
                 keys.add(Key::new(kind, 1, [1; SECRET_BYTES])).unwrap();
             }
             keys.set_encryption(mode.unwrap_or_default());
-            one.set_guard(Guard::new(GroupId(1), of(&keys), 0, None));
-            two.set_guard(Guard::new(GroupId(1), of(&keys), 0, Some(renewed)));
+            one.set_guard(Authenticator::new(GroupId(1), of(&keys), 0, None));
+            two.set_guard(Authenticator::new(GroupId(1), of(&keys), 0, Some(renewed)));
             to_two.send(keys).unwrap();
             let before = allocations();
             let received = exercise(&mut one, &mut two, &bytes);
@@ -106,7 +106,7 @@ fn idling_and_waking_allocate_nothing() {
     let mut idler = Idler::new(IdleKind::Backoff, parker, Arc::new(AtomicBool::new(true)));
     let before = allocations();
     for _ in 0..220 {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         let deadlines = Deadlines { sharp: None, soft: Some(now.plus(100_000)) };
         idler.idle(0, deadlines, now, one.descriptors(), || false);
         waker.wake();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::link::NoWake;
 use quorate::runtime::environment::LiveNetwork;
-use quorate::stream::auth::authenticator::Guard;
+use quorate::stream::auth::authenticator::Authenticator;
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, NodeId};
@@ -18,7 +18,7 @@ const GROUP: GroupId = GroupId(1);
 
 fn open(settings: &UdpSettings) -> UdpNetwork {
     let mut network = UdpNetwork::open(settings).unwrap();
-    network.set_guard(Guard::new(GROUP, None, 0, None));
+    network.set_guard(Authenticator::new(GROUP, None, 0, None));
     network
 }
 

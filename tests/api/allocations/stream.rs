@@ -11,7 +11,7 @@ use quorate::stream::transport::datagram::{
 };
 use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{
-    LanesSettings, NodeLanes, Receiver, ReceiverOutput, ReceiverSettings, Report, Sender,
+    ChannelTable, ChannelTableSettings, Receiver, ReceiverOutput, ReceiverSettings, Report, Sender,
     SenderSettings, Transmit,
 };
 use quorate::types::{GroupId, Leadership, Nanos, Position, Sequence, SessionId};
@@ -115,7 +115,7 @@ impl Network for Pipe {
 }
 
 /// Everything the node does in one step: welcomes, takes commands, answers with their bytes.
-fn step_node(now: Nanos, lanes: &mut NodeLanes, network: &mut Pipe, reply: &mut [u8]) {
+fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut Pipe, reply: &mut [u8]) {
     let group = GroupId(1);
     let header = |kind| DatagramHeader::new(kind, group, None, Leadership::default());
     let count = network.poll();
@@ -169,8 +169,9 @@ fn lanes_and_client_take_no_memory_after_construction() {
     };
     let mut node_network = pipe(&up, &down, client_address);
     let client_network = pipe(&down, &up, node_address);
-    let settings = LanesSettings { lanes: 4, pool_bytes: 8 << 20, ..LanesSettings::default() };
-    let mut lanes = NodeLanes::new(&settings);
+    let settings =
+        ChannelTableSettings { lanes: 4, pool_bytes: 8 << 20, ..ChannelTableSettings::default() };
+    let mut lanes = ChannelTable::new(&settings);
     let settings = ClientSettings::new(GroupId(1), vec![node_address], 1);
     let mut client = Client::new(settings, client_network).expect("good settings");
     let (mut reply, command) = (vec![0; 100_000], vec![7; 60_000]);
@@ -199,14 +200,14 @@ fn lanes_and_client_take_no_memory_after_construction() {
 #[test]
 fn datagrams_in_the_process_take_no_memory() {
     use quorate::link::NoWake;
-    use quorate::runtime::config::{Founding, FoundingMember, TransportKind};
+    use quorate::runtime::config::{Bootstrap, BootstrapMember, TransportKind};
     use quorate::runtime::environment::{InProcess, ProcessNetwork, Transport as _};
     use std::path::Path;
     use std::sync::Arc;
 
     let place = InProcess::new();
-    let address = || FoundingMember { data: place.address(), control: place.address() };
-    let founding = Founding {
+    let address = || BootstrapMember { data: place.address(), control: place.address() };
+    let founding = Bootstrap {
         group: GroupId(7),
         transport: TransportKind::Unicast,
         multicast_port: 0,

@@ -6,13 +6,13 @@ use proptest::prelude::*;
 use quorate::client::{ClientState, CloseCause, Outcome, Refusal, Request};
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::stream::prng::split_mix;
-use quorate::stream::{LaneError, LanesSettings};
+use quorate::stream::{ChannelError, ChannelTableSettings};
 use quorate::types::{ClientSequence, Nanos};
 
 const SECOND: u64 = 1_000_000_000;
 
-fn few() -> LanesSettings {
-    LanesSettings { lanes: 8, pool_bytes: 8 << 20, ..LanesSettings::default() }
+fn few() -> ChannelTableSettings {
+    ChannelTableSettings { lanes: 8, pool_bytes: 8 << 20, ..ChannelTableSettings::default() }
 }
 
 fn open(world: &mut World) {
@@ -219,7 +219,7 @@ fn what_was_captured_on_an_older_lane_changes_nothing_on_the_next() {
     payloads.extend(more);
     assert_once(&world, user, &payloads);
     assert_eq!(world.users[user].client.counters().lanes, lanes, "nothing made it look again");
-    let stale = world.hosts[0].errors.iter().filter(|&&error| error == LaneError::StaleEpoch);
+    let stale = world.hosts[0].errors.iter().filter(|&&error| error == ChannelError::StaleEpoch);
     assert!(stale.count() > 10, "of {count} captured");
 }
 
@@ -337,7 +337,11 @@ fn an_idle_client_stays_connected_with_a_few_datagrams_a_second() {
 
 #[test]
 fn a_thousand_sessions_at_once_share_one_bounded_pool() {
-    let settings = LanesSettings { lanes: 1_000, pool_bytes: 8 << 20, ..LanesSettings::default() };
+    let settings = ChannelTableSettings {
+        lanes: 1_000,
+        pool_bytes: 8 << 20,
+        ..ChannelTableSettings::default()
+    };
     let link = Link { loss_per_mille: 20, jitter_ns: 50_000, ..Link::clean() };
     let mut world = World::new(1, &settings, link, 9);
     world.grain_ns = 500_000;
@@ -362,7 +366,7 @@ fn a_thousand_sessions_at_once_share_one_bounded_pool() {
     });
     assert!(done);
     assert!(world.table.sessions.values().all(|entry| entry.applied.len() == 3));
-    let full = world.hosts[0].errors.iter().filter(|&&error| error == LaneError::PoolEmpty);
+    let full = world.hosts[0].errors.iter().filter(|&&error| error == ChannelError::PoolEmpty);
     assert!(full.count() > 0, "the test is to fill the pool");
     // Then nobody has anything to say, and a duty cycle touches nobody.
     let settle = world.now + SECOND / 2;

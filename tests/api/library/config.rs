@@ -7,10 +7,10 @@ use proptest::prelude::*;
 
 use quorate::io::net::faults::FaultSettings;
 use quorate::limits::{COMMAND_BYTES_MAX, FRAME_BYTES_MAX, NODES_MAX};
-use quorate::link::Rung;
+use quorate::link::DurabilityLevel;
 use quorate::runtime::config::{
-    Default, Founding, FoundingMember, Idle, KEYS, Layers, Origin, Settings, Takes, TransportKind,
-    reference_json, reference_markdown, settings_json, settings_toml,
+    Bootstrap, BootstrapMember, ConfigBuilder, Default, Idle, KEYS, Origin, Settings,
+    TransportKind, ValueKind, reference_json, reference_markdown, settings_json, settings_toml,
 };
 use quorate::service::ServiceKind;
 use quorate::types::{GroupId, NodeId};
@@ -33,12 +33,12 @@ data_dir = "data"
 "#;
 
 fn read(text: &str) -> Result<Settings, String> {
-    let layers = Layers::new().text(Path::new("/etc/quorate/node.toml"), text);
+    let layers = ConfigBuilder::new().text(Path::new("/etc/quorate/node.toml"), text);
     layers.check().map_err(|errors| errors.to_string())
 }
 
-fn good() -> Layers {
-    Layers::new().text(Path::new("/etc/quorate/node.toml"), GOOD)
+fn good() -> ConfigBuilder {
+    ConfigBuilder::new().text(Path::new("/etc/quorate/node.toml"), GOOD)
 }
 
 /// The one error that a value gives in an otherwise good configuration.
@@ -55,8 +55,8 @@ fn a_small_file_and_the_defaults_make_settings() {
     assert_eq!(settings.node.id, NodeId(1));
     assert_eq!(settings.own().data, "127.0.0.1:7002".parse().unwrap());
     assert_eq!(settings.members[2].name, "node-2");
-    assert_eq!(settings.group.durability.leader, Rung::Disk);
-    assert_eq!(settings.group.durability.follower, Rung::Memory);
+    assert_eq!(settings.group.durability.leader, DurabilityLevel::Disk);
+    assert_eq!(settings.group.durability.follower, DurabilityLevel::Memory);
     assert_eq!(settings.threads.idle, Idle::Adaptive);
     assert_eq!(settings.group.service, ServiceKind::Echo);
     assert_eq!(settings.transport.kind, TransportKind::Auto);
@@ -86,9 +86,9 @@ fn listing_oneself_among_the_members_is_fine_and_being_absent_is_not() {
 #[test]
 fn flags_beat_variables_beat_the_file_beats_the_default() {
     let file = format!("{GOOD}\n[timing]\nheartbeat_ms = 11\nleader_timeout_ms = 300\n");
-    let file = || Layers::new().text(Path::new("/etc/quorate/node.toml"), &file);
+    let file = || ConfigBuilder::new().text(Path::new("/etc/quorate/node.toml"), &file);
     let variable = |name: &str, value: &str| [(OsString::from(name), OsString::from(value))];
-    let heartbeat = |layers: Layers| layers.check().unwrap().timing.heartbeat_ns / 1_000_000;
+    let heartbeat = |layers: ConfigBuilder| layers.check().unwrap().timing.heartbeat_ns / 1_000_000;
     assert_eq!(heartbeat(good()), 10);
     assert_eq!(heartbeat(file()), 11);
     let set = variable("QUORATE_TIMING_HEARTBEAT_MS", "12");
@@ -117,7 +117,7 @@ fn every_key_can_be_set_by_its_variable() {
             Err(errors) => {
                 assert!(errors.to_string().starts_with(&format!("${name}: ")), "{errors}");
             }
-            Ok(_) => assert_eq!(key.takes, Takes::Path, "{name}"),
+            Ok(_) => assert_eq!(key.takes, ValueKind::Path, "{name}"),
         }
     }
 }
@@ -297,11 +297,11 @@ fn every_default_is_in_force_and_printed() {
 
 #[test]
 fn founding_files_are_good_and_agree_about_the_group() {
-    let member = |n: u16| FoundingMember {
+    let member = |n: u16| BootstrapMember {
         data: ([10, 0, 0, n as u8], 7000).into(),
         control: ([10, 0, 0, n as u8], 7001).into(),
     };
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(0x1234_5678_9abc_def0),
         transport: TransportKind::Multicast,
         multicast_port: 7100,
@@ -311,8 +311,8 @@ fn founding_files_are_good_and_agree_about_the_group() {
     let folder = Path::new("/srv/q");
     for node in 0..5 {
         let text = founding.file(folder, node).unwrap();
-        let file = folder.join(Founding::file_name(node));
-        let settings = Layers::new().text(&file, &text).check().unwrap();
+        let file = folder.join(Bootstrap::file_name(node));
+        let settings = ConfigBuilder::new().text(&file, &text).check().unwrap();
         assert_eq!(settings.node.id.0 as usize, node);
         assert_eq!(settings.node.data_dir, folder.join(format!("node-{node}")));
         assert_eq!(settings.group.id, founding.group);
@@ -320,7 +320,7 @@ fn founding_files_are_good_and_agree_about_the_group() {
         assert_eq!(settings.transport.group, Some("239.255.222.240:7100".parse().unwrap()));
         assert_eq!(settings.members.len(), 5);
     }
-    let wrong = Founding { settings: vec![("sync.batch".into(), "1".into())], ..founding };
+    let wrong = Bootstrap { settings: vec![("sync.batch".into(), "1".into())], ..founding };
     let error = wrong.file(folder, 0).unwrap_err().to_string();
     assert_eq!(
         error,
@@ -394,7 +394,7 @@ proptest! {
     /// Whatever is typed, the answer is settings or errors that say where.
     #[test]
     fn no_text_panics(text in "(\\[{0,2}(group|members|node|timing|x)\\]{0,2}|[a-z_.]{1,9} = |[0-9\"{}\\[\\]., \\n=-]{1,9}){0,12}") {
-        if let Err(errors) = Layers::new().text(Path::new("/f"), &text).check() {
+        if let Err(errors) = ConfigBuilder::new().text(Path::new("/f"), &text).check() {
             prop_assert!(!errors.0.is_empty());
             for error in errors.0 {
                 prop_assert!(error.to_string().starts_with("/f"), "{error}");

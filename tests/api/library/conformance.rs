@@ -4,21 +4,21 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 use quorate::conformance::{disk, hot_tier, storage, transport};
-use quorate::io::disk::files::HostDisk;
-use quorate::io::{HostHotTier, HotTierSettings};
+use quorate::io::disk::files::FileDisk;
+use quorate::io::{HotTierSettings, MappedHotTier};
 use quorate::journal::HeapHotTier;
 use quorate::journal::storage::memory_disk::MemoryDisk;
-use quorate::runtime::config::{Founding, FoundingMember, Settings, TransportKind};
+use quorate::runtime::config::{Bootstrap, BootstrapMember, Settings, TransportKind};
 use quorate::runtime::environment::{Host, InMemory, InProcess};
 use quorate::types::GroupId;
 
 #[test]
 fn files_conform() {
     let folder = tempfile::tempdir().unwrap();
-    let disk = HostDisk::open(folder.path()).unwrap();
+    let disk = FileDisk::open(folder.path()).unwrap();
     let reopen = |disk| {
         drop(disk);
-        Ok(HostDisk::open(folder.path()).unwrap())
+        Ok(FileDisk::open(folder.path()).unwrap())
     };
     let passed = disk::check(disk, reopen).unwrap_or_else(|failure| panic!("{failure}"));
     assert!(passed.steps > 50 && passed.reopened == 3, "{passed:?}");
@@ -50,7 +50,7 @@ fn mapped_memory_conforms() {
             segment_bytes: BYTES,
             segments_min: 1,
         };
-        HostHotTier::open(&settings).unwrap().0
+        MappedHotTier::open(&settings).unwrap().0
     };
     // On a disk, and in memory where there is a memory file system.
     let memory = tempfile::tempdir_in("/dev/shm").ok();
@@ -101,12 +101,12 @@ fn multicast_conforms() {
     let free = || UdpSocket::bind("127.0.0.1:0").unwrap();
     let sockets: Vec<_> = (0..7).map(|_| free()).collect();
     let address = |at: usize| sockets[at].local_addr().unwrap();
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(0xC0F0),
         transport: TransportKind::Multicast,
         multicast_port: address(6).port(),
         members: (0..3)
-            .map(|node| FoundingMember { data: address(2 * node), control: address(2 * node + 1) })
+            .map(|node| BootstrapMember { data: address(2 * node), control: address(2 * node + 1) })
             .collect(),
         settings: Vec::new(),
     };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate::conformance::network::{self, Group};
 use quorate::conformance::{control, disk, hot_tier, storage, transport};
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use quorate::journal::{
     Disk, DurableFile, HeapHotTier, HeapMemory, HeapView, HotTier, SegmentMemory, SegmentView,
@@ -581,8 +581,8 @@ impl Transport for BadTransport {
     }
     fn addresses(
         &self,
-        last: Option<quorate::runtime::config::FoundingMember>,
-    ) -> io::Result<quorate::runtime::config::FoundingMember> {
+        last: Option<quorate::runtime::config::BootstrapMember>,
+    ) -> io::Result<quorate::runtime::config::BootstrapMember> {
         self.inner.addresses(last)
     }
 }
@@ -668,12 +668,12 @@ impl Storage for Everybodys {
     type Disk = MemoryDisk;
     type HotTier = HeapHotTier;
 
-    fn disk(&self, _: &HostDisk) -> Result<MemoryDisk, NodeError> {
+    fn disk(&self, _: &FileDisk) -> Result<MemoryDisk, NodeError> {
         Ok(self.0.memory_disk().clone())
     }
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
     ) -> Result<(HeapHotTier, Vec<String>), NodeError> {
         self.0.hot_tier(folder, settings)

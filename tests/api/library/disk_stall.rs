@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 use quorate::Engine;
 use quorate::client::Outcome;
 use quorate::control::event::Event;
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::storage::memory_disk::MemoryFile;
 use quorate::journal::{Disk, DurableFile, HeapHotTier};
-use quorate::runtime::config::{Founding, FoundingMember, Layers, Settings, TransportKind};
+use quorate::runtime::config::{
+    Bootstrap, BootstrapMember, ConfigBuilder, Settings, TransportKind,
+};
 use quorate::runtime::environment::{InMemory, InProcess, OwnedDisk, Storage};
 use quorate::runtime::{Ended, NodeError};
 use quorate::service::{Role, Sequencer};
@@ -43,13 +45,13 @@ impl Storage for Stalling {
     type Disk = StallingDisk;
     type HotTier = HeapHotTier;
 
-    fn disk(&self, folder: &HostDisk) -> Result<StallingDisk, NodeError> {
+    fn disk(&self, folder: &FileDisk) -> Result<StallingDisk, NodeError> {
         let stands_still = Arc::clone(&self.stands_still);
         self.memory.disk(folder).map(|disk| StallingDisk { disk, stands_still })
     }
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
     ) -> Result<(HeapHotTier, Vec<String>), NodeError> {
         self.memory.hot_tier(folder, settings)
@@ -132,8 +134,8 @@ impl Group {
             std::env::temp_dir().join(format!("quorate-disk-{name}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&folder);
         let place = InProcess::new();
-        let address = |_| FoundingMember { data: place.address(), control: place.address() };
-        let founding = Founding {
+        let address = |_| BootstrapMember { data: place.address(), control: place.address() };
+        let founding = Bootstrap {
             group: GroupId(u64::from(std::process::id())),
             transport: TransportKind::Unicast,
             multicast_port: 0,
@@ -143,7 +145,7 @@ impl Group {
         let disks: Vec<_> = (0..nodes).map(|_| Stalling::default()).collect();
         let open = |(node, disk): (usize, &Stalling)| {
             let text = founding.file(&folder, node).unwrap();
-            let layers = Layers::new().text(&folder.join(Founding::file_name(node)), &text);
+            let layers = ConfigBuilder::new().text(&folder.join(Bootstrap::file_name(node)), &text);
             let builder = Engine::node_of(layers)
                 .set("group.segment_bytes", "262144")
                 .set("group.window_bytes", "131072")

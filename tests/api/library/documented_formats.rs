@@ -11,13 +11,13 @@ use zerocopy::IntoBytes;
 
 use quorate::control::constants::{Constant, Form};
 use quorate::control::lane::wire::{
-    CatchUpHeader, LaneBytesBody, LaneGoneBody, LaneMatchBody, LaneMatchedBody, LanePartBody,
-    LanePurpose, LaneRangeBody, LaneSnapshotBody,
+    BytesBody, CatchUpHeader, GoneBody, MatchBody, MatchedBody, PartBody, RangeBody, SnapshotBody,
+    WirePurpose,
 };
 use quorate::control::message::ControlDatagram;
 use quorate::edge::{
-    AnswerFrame, AskFrame, CallFrame, ChangeFrame, EndFrame, HailFrame, KnockFrame, LogFrame,
-    PointerFrame, QuestionFrame, TaskFrame, WantFrame, WordFrame,
+    AnswerFrame, AskFrame, CallFrame, ChangeFrame, ClientHelloFrame, EdgeHelloFrame, EndFrame,
+    HandoffFrame, LogFrame, PointerFrame, QuestionFrame, TaskFrame, WantFrame,
 };
 use quorate::frame::{
     FrameHeader, Kind, Predecessor, crc,
@@ -40,13 +40,13 @@ use quorate::journal::state::node_state::{
 use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::link::{SharedPage, SharedWords};
 use quorate::service::built_in::book::feed::{Execution, Level, Status, Trade};
-use quorate::stream::auth::authenticator::ControlTag;
+use quorate::stream::auth::authenticator::ControlMac;
 use quorate::stream::channel::local_read::{
     CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
 use quorate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use quorate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, HelloBody, LaneHeader, MatchAnswer, MatchRequest, NakRange,
+    ChannelHeader, DatagramHeader, DatagramKind, HelloBody, MatchAnswer, MatchRequest, NakRange,
     RefuseBody, StatusBody, WelcomeBody,
 };
 use quorate::types::{
@@ -129,13 +129,13 @@ fn offsets_and_sizes_are_the_compilers() {
         fields!(SecretRecord: verifier),
         fields!(DatagramHeader: magic version kind flags key_id node group generation term
                 incarnation position commit stamp counter),
-        fields!(ControlTag: magic node key_id reserved counter tag),
+        fields!(ControlMac: magic node key_id reserved counter tag),
         fields!(Envelope: magic version key_kind flags key_id node salt counter check),
         fields!(NakRange: from to),
         fields!(StatusBody: received verified durable promised window_end echo held flags reserved),
         fields!(MatchRequest: request end generation term chain),
         fields!(MatchAnswer: request position generation term chain agreed reserved),
-        fields!(LaneHeader: session epoch),
+        fields!(ChannelHeader: session epoch),
         fields!(HelloBody: nonce session epoch timeout),
         fields!(WelcomeBody: nonce session epoch last_client_sequence command_bytes_max
                 in_flight_max),
@@ -150,20 +150,20 @@ fn offsets_and_sizes_are_the_compilers() {
         fields!(ControlDatagram: magic version kind node flags group generation term last_term first
                 second instance round constants),
         fields!(CatchUpHeader: magic version kind length group generation from to checksum number),
-        fields!(LaneMatchBody: generation end next_generation term next_term purpose),
-        fields!(LaneRangeBody: from to purpose),
-        fields!(LanePurpose: generation term kind reserved),
-        fields!(LaneMatchedBody: position generation end term chain reply reserved),
-        fields!(LaneBytesBody: from end committed),
-        fields!(LaneGoneBody: first),
-        fields!(LaneSnapshotBody: at_most from),
-        fields!(LanePartBody: position total from),
-        fields!(WordFrame: length version kind facts reserved profile number),
-        fields!(KnockFrame: head location proof),
+        fields!(MatchBody: generation end next_generation term next_term purpose),
+        fields!(RangeBody: from to purpose),
+        fields!(WirePurpose: generation term kind reserved),
+        fields!(MatchedBody: position generation end term chain reply reserved),
+        fields!(BytesBody: from end committed),
+        fields!(GoneBody: first),
+        fields!(SnapshotBody: at_most from),
+        fields!(PartBody: position total from),
+        fields!(HandoffFrame: length version kind facts reserved profile number),
+        fields!(EdgeHelloFrame: head location proof),
         fields!(TaskFrame: head asker ended_below sent_to target method),
         fields!(CallFrame: head ended_below sent_to system name method within index reserved),
         fields!(EndFrame: head epoch incarnation age),
-        fields!(HailFrame: head location name key voucher proof),
+        fields!(ClientHelloFrame: head location name key voucher proof),
         fields!(AskFrame: head target method within reserved),
         fields!(PointerFrame: head silent),
         fields!(ChangeFrame: head target by base),

@@ -18,8 +18,8 @@ use quorate::environment::{Environment, InMemory, InProcess};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::memory::hot_tier::told_tier;
 use quorate::link::ThreadOf;
-use quorate::runtime::config::{Founding, FoundingMember, Layers, TransportKind};
-use quorate::runtime::{Ended, EngineBuilder, EngineError, ExecuteError, HostClient, ask};
+use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
+use quorate::runtime::{Ended, EngineBuilder, EngineError, ExecuteError, UdpClient, ask};
 use quorate::service::hash::Fingerprint;
 use quorate::service::{CloseReason, Context, Rejection, Reply, Role, Service};
 use quorate::types::{GroupId, Nanos, NodeId};
@@ -349,7 +349,7 @@ fn a_batch_that_fails_leaves_no_trace_and_the_code_arrives() {
 fn a_client_of_ones_own_has_many_in_flight() {
     let folder = Folder::new();
     let engine = folder.open();
-    let mut client: HostClient = engine.client().unwrap();
+    let mut client: UdpClient = engine.client().unwrap();
     let (mut sent, mut answered) = (0_u64, 0_u64);
     let mut most = 0;
     let deadline = Instant::now() + PATIENCE;
@@ -409,7 +409,7 @@ fn a_port_that_was_taken_in_the_meantime_is_exchanged() {
     assert_ne!(engine.settings().own().data, own.data);
     assert_eq!(total(&engine), 3);
     let file = folder.0.path().join("engine.toml");
-    let told = Layers::new().file(&file).check().unwrap();
+    let told = ConfigBuilder::new().file(&file).check().unwrap();
     assert_eq!(told.own(), engine.settings().own(), "tools read it there");
 }
 
@@ -444,11 +444,11 @@ fn three_engines_are_a_group() {
     let folder = Folder::new();
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
-    let members = sockets.iter().map(|(data, control)| FoundingMember {
+    let members = sockets.iter().map(|(data, control)| BootstrapMember {
         data: data.local_addr().unwrap(),
         control: control.local_addr().unwrap(),
     });
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(0x00C0_FFEE),
         transport: TransportKind::Unicast,
         multicast_port: 0,
@@ -458,10 +458,10 @@ fn three_engines_are_a_group() {
     drop(sockets);
     fs::create_dir_all(folder.0.path()).unwrap();
     let open = |node: usize| {
-        let file = folder.0.path().join(Founding::file_name(node));
+        let file = folder.0.path().join(Bootstrap::file_name(node));
         fs::write(&file, founding.file(folder.0.path(), node).unwrap()).unwrap();
         let hot = folder.0.path().join(format!("hot-{node}"));
-        let builder = Engine::node_of(Layers::new().file(&file));
+        let builder = Engine::node_of(ConfigBuilder::new().file(&file));
         let builder = small(builder).set("node.hot_dir", &hot.to_string_lossy());
         // No busy host talks these into an election.
         let builder = builder.set("timing.leader_timeout_ms", "3000");
@@ -492,8 +492,8 @@ fn three_engines_are_a_group() {
 #[test]
 fn open_restarting_restarts_the_node_on_a_custom_environment() {
     let (folder, network) = (Folder::new(), InProcess::new());
-    let member = |_| FoundingMember { data: network.address(), control: network.address() };
-    let founding = Founding {
+    let member = |_| BootstrapMember { data: network.address(), control: network.address() };
+    let founding = Bootstrap {
         group: GroupId(0x00C0_FFEF),
         transport: TransportKind::Unicast,
         multicast_port: 0,
@@ -501,10 +501,10 @@ fn open_restarting_restarts_the_node_on_a_custom_environment() {
         settings: Vec::new(),
     };
     let open = |node: usize| {
-        let file = folder.0.path().join(Founding::file_name(node));
+        let file = folder.0.path().join(Bootstrap::file_name(node));
         let text = founding.file(folder.0.path(), node).unwrap();
         let hot = folder.0.path().join(format!("hot-{node}"));
-        small(Engine::node_of(Layers::new().text(&file, &text)))
+        small(Engine::node_of(ConfigBuilder::new().text(&file, &text)))
             .set("node.hot_dir", &hot.to_string_lossy())
             // The primary waits at least four leader timeouts before it continues alone.
             .set("timing.leader_timeout_ms", "1500")

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use quorate::Engine;
 use quorate::client::Outcome;
 use quorate::journal::Disk;
-use quorate::runtime::config::{Founding, FoundingMember, Layers, TransportKind};
+use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
 use quorate::runtime::environment::{Environment, Host, InMemory, InProcess};
-use quorate::runtime::{Ended, EngineBuilder, EngineError, HostClient, NodeError};
+use quorate::runtime::{Ended, EngineBuilder, EngineError, NodeError, UdpClient};
 use quorate::service::Sequencer;
 use quorate::types::{GroupId, Nanos};
 
@@ -84,12 +84,12 @@ fn one_node_keeps_its_log_where_the_program_says() {
 /// A group of three with these environments, on one of them a client that sends `commands`.
 fn group<E: Environment>(
     folder: &tempfile::TempDir,
-    address: impl Fn() -> FoundingMember,
+    address: impl Fn() -> BootstrapMember,
     environments: [E; 3],
     commands: u64,
     settings: &[(String, String)],
 ) -> Vec<Engine<E>> {
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(u64::from(std::process::id())),
         transport: TransportKind::Unicast,
         multicast_port: 0,
@@ -104,7 +104,8 @@ fn group<E: Environment>(
     let hot = |node| folder.path().join(format!("hot-{node}")).to_string_lossy().into_owned();
     let open = |(node, environment): (usize, E)| {
         let text = founding.file(folder.path(), node).unwrap();
-        let layers = Layers::new().text(&folder.path().join(Founding::file_name(node)), &text);
+        let layers =
+            ConfigBuilder::new().text(&folder.path().join(Bootstrap::file_name(node)), &text);
         // Of the host's storage; nobody else looks at it.
         let builder = small(Engine::node_of(layers)).set("node.hot_dir", &hot(node));
         let builder = settings.iter().fold(builder, |builder, (key, text)| builder.set(key, text));
@@ -112,7 +113,7 @@ fn group<E: Environment>(
         builder.open(Sequencer::new()).unwrap()
     };
     let engines: Vec<Engine<E>> = environments.into_iter().enumerate().map(open).collect();
-    let mut client: HostClient<E::Network> = engines[1].client().unwrap();
+    let mut client: UdpClient<E::Network> = engines[1].client().unwrap();
     let deadline = Instant::now() + PATIENCE;
     let (mut sent, mut applied) = (0, 0);
     while applied < commands {
@@ -154,7 +155,7 @@ fn three_nodes_commit_without_a_socket_and_without_a_file() {
     let (folder, place) = (tempfile::tempdir().unwrap(), InProcess::new());
     let memories = [(); 3].map(|()| InMemory::new());
     let environments = memories.clone().map(|memory| (place.clone(), memory));
-    let address = || FoundingMember { data: place.address(), control: place.address() };
+    let address = || BootstrapMember { data: place.address(), control: place.address() };
     let engines = group(&folder, address, environments, 2000, &[]);
     let counted = |engine: &Engine<_>| engine.words().datagrams_sent.load(Ordering::Relaxed);
     assert!(engines.iter().all(|engine| counted(engine) > 0), "datagrams went by this transport");
@@ -170,7 +171,7 @@ fn three_nodes_commit_without_a_socket_and_without_a_file() {
 #[test]
 fn one_half_is_replaced_and_sleepers_are_woken() {
     let (folder, place) = (tempfile::tempdir().unwrap(), InProcess::new());
-    let address = || FoundingMember { data: place.address(), control: place.address() };
+    let address = || BootstrapMember { data: place.address(), control: place.address() };
     // Every thread sleeps whenever it has nothing to do, so every datagram has to wake one.
     let idle = [("threads.idle".to_owned(), "park".to_owned())];
     let engines = group(&folder, address, [(); 3].map(|()| (place.clone(), Host)), 300, &idle);

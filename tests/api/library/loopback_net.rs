@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::process::cpu::{RunQueue, this_thread};
 
 use quorate::io::net::error::NetworkError;
@@ -464,10 +464,10 @@ fn beat(mut network: UdpNetwork, seconds: u64) -> f64 {
     let mut idler = Idler::new(IdleKind::default(), parking().unwrap().0, shared_cpu);
     let queue = RunQueue::open(this_thread()).unwrap();
     let before = queue.read().unwrap().ran_ns;
-    let start = HostClock.now();
+    let start = SystemClock.now();
     let (mut next, mut heard) = (start, 0);
     loop {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         if now.since(start) > seconds * Nanos::SECOND {
             break;
         }
@@ -489,7 +489,7 @@ fn beat(mut network: UdpNetwork, seconds: u64) -> f64 {
             work += 1;
         }
         let deadlines = Deadlines { sharp: None, soft: Some(next) };
-        idler.idle(work, deadlines, HostClock.now(), network.descriptors(), || false);
+        idler.idle(work, deadlines, SystemClock.now(), network.descriptors(), || false);
     }
     assert!(heard >= 150 * seconds, "heard {heard} heartbeats of two others in {seconds} s");
     (queue.read().unwrap().ran_ns - before) as f64 / (seconds * Nanos::SECOND) as f64

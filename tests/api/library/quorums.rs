@@ -1,12 +1,12 @@
 //! How many decide is nobody's setting: a quorum that commits and one that elects always share a node.
 
 use quorate::control::election::{ElectionSettings, Member, Mutants};
-use quorate::control::message::Standing;
+use quorate::control::message::VoterStatus;
 use quorate::frame::controls::GroupControl;
 use quorate::limits::NODES_MAX;
-use quorate::link::{Durability, Rung};
+use quorate::link::{Durability, DurabilityLevel};
 use quorate::replica::quorum::majority;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::types::{Incarnation, Leadership, Nanos, NodeId};
 
 /// Votes that win among so many voters.
@@ -17,12 +17,12 @@ fn elects(voters: usize) -> usize {
         members: (0..voters).map(member).collect(),
         promised: Leadership::default(),
         vote: None,
-        standing: Standing::Clean,
+        standing: VoterStatus::Clean,
         won_founding: false,
         left: false,
         may_ack_memory: false,
         incarnation: Incarnation(1),
-        durability: Durability { leader: Rung::Disk, follower: Rung::Memory },
+        durability: Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory },
         takeover: false,
         leader_timeout_ns: Nanos::SECOND,
         start_wait_ns: 0,
@@ -45,7 +45,8 @@ fn what_commits_and_what_elects_share_a_node_also_while_the_list_changes_by_one(
     for name in ["required-nodes", "quorum", "electable-group-size-override"] {
         assert!(GroupControl::of_name(name).is_err(), "{name}: nobody may say so");
         for section in ["group", "node", "timing"] {
-            let set = Layers::new().set(&format!("{section}.{}", name.replace('-', "_")), "1");
+            let set =
+                ConfigBuilder::new().set(&format!("{section}.{}", name.replace('-', "_")), "1");
             let refused = set.check().unwrap_err().to_string();
             assert!(refused.contains("no such key"), "{refused}");
         }

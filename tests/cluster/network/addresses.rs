@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 
 use crate::group::{Group, SMALL, err, out};
 use crate::network::lab::{commit, in_lab, wait_for_text};
@@ -43,7 +43,7 @@ fn setting_node_bind() {
 
 fn reload_settings(group: &mut Group) {
     for node in &mut group.nodes {
-        node.settings = Layers::new().file(&node.file).check().unwrap();
+        node.settings = ConfigBuilder::new().file(&node.file).check().unwrap();
     }
 }
 

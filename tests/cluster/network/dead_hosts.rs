@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::runtime::{ConnectOptions, HostClient};
+use quorate::runtime::{ConnectOptions, UdpClient};
 
 use crate::group::{Caller, Group, SMALL};
 use crate::network::lab::{Lab, in_lab, term};
@@ -72,7 +72,7 @@ fn replies_to_dead_clients_cause_no_failed_send() {
 
 /// A connected client whose socket is on `host`.
 #[allow(unsafe_code)]
-fn client_on(lab: &Lab<'_>, host: u16, group: &Group) -> HostClient {
+fn client_on(lab: &Lab<'_>, host: u16, group: &Group) -> UdpClient {
     use std::os::fd::AsRawFd;
     let namespace = std::fs::File::open(format!("/run/netns/{}", lab.hosts.host(host))).unwrap();
     let options = ConnectOptions::of(&group.nodes[0].settings, "doomed");

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::os::unix::process::CommandExt;
 
 use quorate::client::Obstacle;
-use quorate::runtime::{ConnectOptions, HostClient, draw_key, write_keys};
+use quorate::runtime::{ConnectOptions, UdpClient, draw_key, write_keys};
 use quorate::stream::auth::keys::{KeyKind, Keyring};
 
 use crate::group::{Group, err, out, quorate_on};
@@ -36,7 +36,7 @@ fn a_client_with_another_key_or_none_is_told_so() {
     assert_send_names(&group, &["--set", &other], "do not accept this client's key");
 
     let options = ConnectOptions::of(&group.nodes[0].settings, "keyless");
-    let mut keyless = HostClient::new(ConnectOptions { keys: None, ..options }).unwrap();
+    let mut keyless = UdpClient::new(ConnectOptions { keys: None, ..options }).unwrap();
     let found = (0..400).find_map(|_| keyless.connect(100_000_000).err().and(keyless.diagnosis()));
     assert_eq!(found, Some(Obstacle::WrongKey.to_string()));
 }

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::path::Path;
 
-use quorate::runtime::config::{Layers, joining_file};
+use quorate::runtime::config::{ConfigBuilder, joining_file};
 use quorate::types::NodeId;
 use serde_json::json;
 
@@ -105,7 +105,7 @@ fn file_of_an_added_member_has_the_paths_and_ports_of_its_host() {
         ),
     ] {
         let list = json!({"members": [member(0, "192.0.2.1", 7000), member(1, host, 7010)]});
-        let like = Layers::new().text(Path::new("/etc/q/node-0.toml"), like);
+        let like = ConfigBuilder::new().text(Path::new("/etc/q/node-0.toml"), like);
         let text = joining_file(like, Path::new("/new"), NodeId(1), &list).unwrap();
         for value in expected {
             assert!(text.contains(&format!("= \"{value}\"")), "no {value} in:\n{text}");

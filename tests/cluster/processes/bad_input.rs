@@ -12,7 +12,7 @@ use crate::group::{CALM, Folder, Group, PATIENCE, SMALL, err, numbered, quorate}
 use quorate::client::Outcome;
 use quorate::control::constants::GroupConstants;
 use quorate::control::disk::DiskState;
-use quorate::control::message::{Announce, Envelope, Message, Standing};
+use quorate::control::message::{Announce, Envelope, Message, VoterStatus};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Generation, GroupId, Leadership, NodeId, Term};
@@ -267,7 +267,7 @@ fn garbage_and_foreign_datagrams_are_counted_and_change_nothing() {
             // The right group and a high term, from an address that is no member's.
             send(&[data(own, newest).as_bytes(), &[7; 96]].concat());
             let announce = Announce {
-                standing: Standing::Clean,
+                standing: VoterStatus::Clean,
                 instance: 1,
                 holds: quorate::types::Position(0),
                 disk: DiskState::Good,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::{Disk, segment_name};
 use quorate::types::Position;
 use serde_json::Value;
@@ -66,7 +66,7 @@ fn with_io_uring() -> Option<Group> {
 #[test]
 fn recycling_is_invisible_to_readers_links_backups_and_restarts() {
     let mut group = Group::found(1, "echo", &[SMALL, RETENTION].concat());
-    let trial = HostDisk::open(&group.path().join("trial")).unwrap();
+    let trial = FileDisk::open(&group.path().join("trial")).unwrap();
     fs::write(trial.directory().join("file"), "x").unwrap();
     if !trial.can_recycle("file") {
         return eprintln!("SKIPPED: files are not recycled on this file system");

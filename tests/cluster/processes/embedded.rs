@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 use crate::group::{PATIENCE, err, out};
 use crate::processes::site::{Site, edge_has};
 use quorate::frame::locations::RecordId;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::runtime::{
-    EdgeOptions, Engine, LocationModule, LogKeeping, ModuleCharge, OwnModules, run_edge,
+    EdgeOptions, Engine, LocationModule, LogKeeping, ModuleContext, OwnModules, run_edge,
 };
 use quorate::service::Echo;
 use quorate::types::NodeId;
 
 type Told = Arc<Mutex<Vec<&'static str>>>;
 
-struct Lamp(ModuleCharge, Told);
+struct Lamp(ModuleContext, Told);
 
 impl LocationModule for Lamp {
     fn run(&mut self, method: &str, text: &str) -> Result<String, String> {
@@ -130,7 +130,7 @@ fn modules_within_programs_call_each_other_at_an_edge_and_at_the_group() {
     site.group.stop_all();
     let (told, stop) = (Told::default(), Arc::new(AtomicBool::new(false)));
     let _nodes = [0, 1, 2].map(|node| {
-        let engine = Engine::node_of(Layers::new().file(&site.group.nodes[node].file));
+        let engine = Engine::node_of(ConfigBuilder::new().file(&site.group.nodes[node].file));
         let engine = engine.set("edge.listen", &site.door(node).to_string());
         engine.modules(lamps(&told)).open(Echo::new()).unwrap()
     });

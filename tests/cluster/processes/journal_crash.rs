@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::disk::files::{HostDisk, HostFile, boot_id};
-use quorate::io::memory::hot_tier::{HostHotTier, HotTierSettings};
+use quorate::io::disk::files::{DiskFile, FileDisk, boot_id};
+use quorate::io::memory::hot_tier::{HotTierSettings, MappedHotTier};
 use quorate::io::memory::mapping::{MappedMemory, MappedView};
 use quorate::journal::hot::{HotLog, HotSettings};
 use quorate::journal::recovery::{Boot, Recovered, RecoverySettings, recover};
-use quorate::journal::segment::allocator::{Keeper, KeeperSettings};
+use quorate::journal::segment::allocator::{AllocatorSettings, SegmentAllocator};
 use quorate::journal::segment::header::HEADER_PAGE;
 use quorate::journal::state::node_state::{NodeState, NodeStateStore};
 use quorate::journal::sync::{Syncer, SyncerSettings};
@@ -94,22 +94,22 @@ fn run_and_kill(directory: &Path, time: Option<Duration>) -> Said {
 }
 
 struct Opened {
-    disk: HostDisk,
-    hot: HostHotTier,
-    state: NodeStateStore<HostFile>,
+    disk: FileDisk,
+    hot: MappedHotTier,
+    state: NodeStateStore<DiskFile>,
     recovered: Recovered<MappedMemory, MappedView>,
 }
 
 impl Opened {
     fn open(directory: &Path) -> Self {
-        let disk = HostDisk::open(&directory.join("data")).unwrap();
+        let disk = FileDisk::open(&directory.join("data")).unwrap();
         let settings = HotTierSettings {
             data_directory: directory.join("data"),
             directory: None,
             segment_bytes: SEGMENT,
             segments_min: 4,
         };
-        let (mut hot, _) = HostHotTier::open(&settings).unwrap();
+        let (mut hot, _) = MappedHotTier::open(&settings).unwrap();
         let state = NodeStateStore::open(&disk, GROUP, NODE).unwrap();
         let mut settings = RecoverySettings::new(GROUP, NODE, SEGMENT);
         settings.hot_bytes = SEGMENT;
@@ -144,8 +144,9 @@ fn write_until_killed(directory: &Path) -> ! {
         views,
     );
     let next = log.end_of_room();
-    let settings = KeeperSettings::new(SEGMENT);
-    let mut keeper = Keeper::new(disk, hot, keeper_link, shared.clone(), settings, lowest, next);
+    let settings = AllocatorSettings::new(SEGMENT);
+    let mut keeper =
+        SegmentAllocator::new(disk, hot, keeper_link, shared.clone(), settings, lowest, next);
     let began = Instant::now();
     let mut out = std::io::stdout().lock();
     for turn in 0.. {

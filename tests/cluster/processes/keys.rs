@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err, out, quorate};
 use quorate::runtime::{
-    Authority, ConnectError, ConnectOptions, HostClient, draw_key, read_keys, write_certificates,
+    Authority, ConnectError, ConnectOptions, UdpClient, draw_key, read_keys, write_certificates,
     write_keys,
 };
 use quorate::stream::auth::keys::{KeyKind, Keyring};
@@ -386,10 +386,10 @@ fn a_client_with_a_wrong_key_gets_no_answer_and_disturbs_nobody() {
     let wrong = other_keys(&group.path().join("other.key"));
     let options = ConnectOptions::of(&group.nodes[0].settings, "stranger");
     let mut stranger =
-        HostClient::new(ConnectOptions { keys: Some(wrong.into()), ..options.clone() }).unwrap();
+        UdpClient::new(ConnectOptions { keys: Some(wrong.into()), ..options.clone() }).unwrap();
     let refusal = stranger.connect(300 * Nanos::MILLISECOND);
     assert!(matches!(refusal, Err(ConnectError::NoLeader { .. })), "{refusal:?}");
-    let mut unkeyed = HostClient::new(ConnectOptions { keys: None, ..options.clone() }).unwrap();
+    let mut unkeyed = UdpClient::new(ConnectOptions { keys: None, ..options.clone() }).unwrap();
     assert!(unkeyed.connect(300 * Nanos::MILLISECOND).is_err());
     for reason in ["wrong_tag", "untagged"] {
         let deadline = Instant::now() + PATIENCE;

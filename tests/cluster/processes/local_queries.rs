@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use crate::hosts::among_hosts;
-use quorate::client::{Demand, Lag, ReadOutcome};
-use quorate::runtime::{ConnectOptions, HostReader, ReadError};
+use quorate::client::{Lag, ReadConsistency, ReadOutcome};
+use quorate::runtime::{ConnectOptions, ReadError, UdpReader};
 use quorate::types::{NodeId, Sequence};
 use serde_json::Value;
 
@@ -15,18 +15,22 @@ use serde_json::Value;
 const OBSERVED: &[&str] = &["members.3.observer=true"];
 const ALL: u64 = 0;
 
-fn reader(group: &Group) -> HostReader {
+fn reader(group: &Group) -> UdpReader {
     let mut options = ConnectOptions::of(&group.nodes[0].settings, "reader");
     options.faults = None;
-    HostReader::new(&options).unwrap()
+    UdpReader::new(&options).unwrap()
 }
 
-fn within(within_ns: u64, wait: Duration) -> Demand {
-    Demand { within_ns, wait_ns: wait.as_nanos() as u64, ..Demand::default() }
+fn within(within_ns: u64, wait: Duration) -> ReadConsistency {
+    ReadConsistency { within_ns, wait_ns: wait.as_nanos() as u64, ..ReadConsistency::default() }
 }
 
 /// Commands that the state of a node holds, and how old it may be; or why it does not say.
-fn ask(reader: &mut HostReader, node: usize, demand: Demand) -> Result<(u64, Lag), ReadOutcome> {
+fn ask(
+    reader: &mut UdpReader,
+    node: usize,
+    demand: ReadConsistency,
+) -> Result<(u64, Lag), ReadOutcome> {
     match reader.ask(NodeId(node as u16), b"", demand) {
         Ok(read) => Ok((u64::from_le_bytes(read.reply[..8].try_into().unwrap()), read.lag)),
         Err(ReadError::Unanswered(outcome, _)) => Err(outcome),
@@ -52,7 +56,7 @@ fn followers_and_an_observer_answer_and_claim_nothing_while_they_hear_no_leader(
     }
     for node in 0..4 {
         let wrote = caller.call(&numbered(node as u64, 64)).sequence;
-        let demand = Demand { at_least: wrote, ..within(u64::MAX, PATIENCE) };
+        let demand = ReadConsistency { at_least: wrote, ..within(u64::MAX, PATIENCE) };
         let (count, lag) = ask(&mut reader, node, demand).unwrap();
         assert!(count >= 51 + node as u64 && lag.sequence >= wrote, "node {node}: {lag:?}");
     }
@@ -72,12 +76,12 @@ fn followers_and_an_observer_answer_and_claim_nothing_while_they_hear_no_leader(
     for node in [left, 3] {
         let refused = ask(&mut reader, node, within(1_000_000, short));
         assert_eq!(refused.unwrap_err(), ReadOutcome::TooStale);
-        let demand = Demand { at_least: Sequence(1 << 40), ..within(u64::MAX, short) };
+        let demand = ReadConsistency { at_least: Sequence(1 << 40), ..within(u64::MAX, short) };
         assert_eq!(ask(&mut reader, node, demand).unwrap_err(), ReadOutcome::Behind);
         // What may be old is to be had all the time, and grows older.
         let mut ages = Vec::new();
         for _ in 0..2 {
-            let (count, lag) = ask(&mut reader, node, Demand::default()).unwrap();
+            let (count, lag) = ask(&mut reader, node, ReadConsistency::default()).unwrap();
             assert_eq!(count, 54);
             ages.push(lag.lag_ns.unwrap());
             assert!(ages[0] >= short.as_nanos() as u64, "{lag:?}");
@@ -112,7 +116,7 @@ fn a_follower_that_stood_still_is_not_fresh_by_what_lay_in_its_socket() {
         let stood = stopped.elapsed().as_nanos() as u64;
         group.signal(follower, "CONT");
         // Whatever it has taken in by then: what it says of it is so.
-        let (count, lag) = ask(&mut reader, follower, Demand::default()).unwrap();
+        let (count, lag) = ask(&mut reader, follower, ReadConsistency::default()).unwrap();
         assert!(count == all || lag.lag_ns.is_none_or(|lag| lag >= stood), "{count}: {lag:?}");
         let (count, _) = ask(&mut reader, follower, within(ALL, PATIENCE)).unwrap();
         assert_eq!(count, all, "round {round}");
@@ -149,7 +153,7 @@ fn whoever_is_cut_off_claims_nothing_leader_or_follower() {
             assert_eq!(ask(&mut reader, apart, within(ALL, wait)), Err(ReadOutcome::TooStale));
             caller.load(10, 64);
             let since = parted.elapsed();
-            let (count, lag) = ask(&mut reader, apart, Demand::default()).unwrap();
+            let (count, lag) = ask(&mut reader, apart, ReadConsistency::default()).unwrap();
             assert_eq!(count, before, "none of what the others decided");
             let lag_ns = lag.lag_ns.expect("it was asked before");
             assert!(u128::from(lag_ns) >= since.as_nanos(), "{lag:?}, {since:?}");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::group::{BRISK, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::{ClientState, Outcome, Refusal};
-use quorate::runtime::{ConnectError, ConnectOptions, HostClient};
+use quorate::runtime::{ConnectError, ConnectOptions, UdpClient};
 use quorate::types::Nanos;
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ fn wait_no_quorum(caller: &mut Caller) {
 fn new_session(group: &Group, node: usize) -> Result<(), ConnectError> {
     let mut options = ConnectOptions::of(&group.nodes[node].settings, "new");
     options.members.retain(|(member, _)| usize::from(member.0) == node);
-    HostClient::new(options).unwrap().connect(500 * Nanos::MILLISECOND)
+    UdpClient::new(options).unwrap().connect(500 * Nanos::MILLISECOND)
 }
 
 fn assert_refused(group: &Group, node: usize) {

@@ -18,8 +18,8 @@ use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::process::cpu::allowed_cpus;
 use quorate::link::ThreadOf;
-use quorate::runtime::config::{Layers, Settings};
-use quorate::runtime::{ConnectOptions, ExecuteError, HostClient, ask, state_limits};
+use quorate::runtime::config::{ConfigBuilder, Settings};
+use quorate::runtime::{ConnectOptions, ExecuteError, UdpClient, ask, state_limits};
 use quorate::service::built_in::book::command;
 use quorate::service::{Echo, Rejection};
 use quorate::session::{Answer, Outcome as Applied, State};
@@ -46,7 +46,7 @@ fn settings(folder: &Path, set: &[Pair<'_>]) -> Settings {
         "[group]\nid = \"a7\"\n[[members]]\ndata = \"{data}\"\ncontrol = \"{control}\"\n\
          [node]\nid = 0\ndata_dir = \"data\"\nhot_dir = \"hot\"\n"
     );
-    let layers = Layers::new().text(&folder.join("node.toml"), &text);
+    let layers = ConfigBuilder::new().text(&folder.join("node.toml"), &text);
     let small = [
         ("group.command_bytes_max", "4096"),
         ("group.window_bytes", "65536"),
@@ -64,7 +64,7 @@ impl One {
         let settings = settings(folder.path(), set);
         // What `config show` prints is a configuration: the engine takes it as a file.
         let file = folder.write("shown.toml", quorate::runtime::config::settings_toml(&settings));
-        let engine = Engine::node_of(Layers::new().file(&file)).open(Echo::new()).unwrap();
+        let engine = Engine::node_of(ConfigBuilder::new().file(&file)).open(Echo::new()).unwrap();
         Self { engine: Some(engine), settings, folder }
     }
     fn engine(&self) -> &Engine {
@@ -79,10 +79,10 @@ impl One {
         self.engine().execute(&command, PATIENCE).map(|done| done.reply)
     }
     /// A client that asks for all it may have, whatever the configuration says.
-    fn client(&self) -> HostClient {
+    fn client(&self) -> UdpClient {
         let mut options = ConnectOptions::of(&self.settings, "test");
         options.in_flight_max = 256;
-        HostClient::new(options).unwrap()
+        UdpClient::new(options).unwrap()
     }
     fn stop(&mut self) {
         self.engine.take().unwrap().stop();

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::group::{CALM, Group, PATIENCE, numbered};
 use quorate::client::{Client, ClientSettings, ClientState, CloseCause, Outcome, Refusal, Request};
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::{UdpNetwork, UdpSettings};
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::ConnectOptions;
@@ -123,7 +123,7 @@ impl Member {
     }
     fn poll(&mut self, number: usize) -> usize {
         let answers = &mut self.answers;
-        self.client.poll(HostClock.now(), |answer| {
+        self.client.poll(SystemClock.now(), |answer| {
             let Request::Command(command) = answer.request else { panic!("nobody asked") };
             assert_eq!(answer.outcome, Outcome::Applied, "session {number}");
             assert_eq!(answer.reply, text(number, command.0).as_bytes());
@@ -170,7 +170,7 @@ fn a_thousand_sessions() {
         }
         turn(&mut members, "answered", &|member| member.answers.len() as u64 == member.sent);
     }
-    let now = HostClock.now();
+    let now = SystemClock.now();
     let sessions: Vec<SessionId> =
         members.iter().map(|member| member.client.session().unwrap()).collect();
     for member in &mut members {

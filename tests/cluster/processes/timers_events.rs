@@ -14,9 +14,9 @@ use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
 use quorate::client::Outcome;
 use quorate::limits::EVENTS_MAX;
-use quorate::link::Inlet;
-use quorate::runtime::config::{Founding, FoundingMember, Layers, TransportKind};
-use quorate::runtime::{ConnectOptions, EngineBuilder, ExecuteError, HostClient};
+use quorate::link::EventReceiver;
+use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
+use quorate::runtime::{ConnectOptions, EngineBuilder, ExecuteError, UdpClient};
 use quorate::service::Rejection;
 use quorate::types::{GroupId, Nanos};
 
@@ -58,7 +58,7 @@ fn wait(what: &str, mut happened: impl FnMut() -> bool) {
 }
 
 /// The next event, as text, with its number.
-fn next(inlet: &Inlet) -> (u64, String) {
+fn next(inlet: &EventReceiver) -> (u64, String) {
     let event = inlet.next(PATIENCE).expect("an event comes");
     (event.number(), String::from_utf8(event.bytes().to_vec()).unwrap())
 }
@@ -141,7 +141,7 @@ fn without_anybody_to_take_events_a_command_that_emits_is_rejected_by_name() {
 fn child_that_embeds_a_node() {
     let Some(file) = std::env::var_os(CHILD_VARIABLE) else { return };
     let file = Path::new(&file);
-    let builder = Engine::node_of(Layers::new().file(file));
+    let builder = Engine::node_of(ConfigBuilder::new().file(file));
     let hot = file.with_extension("hot");
     let builder = small(builder).set("node.hot_dir", &hot.to_string_lossy());
     let engine = builder.open(Reminders::default()).unwrap();
@@ -192,7 +192,7 @@ fn start(node: usize, file: &Path, told: &Told) -> Child {
     child
 }
 
-fn send(client: &mut HostClient, command: &[u8]) {
+fn send(client: &mut UdpClient, command: &[u8]) {
     let deadline = Instant::now() + PATIENCE;
     while client.client.send(command).is_err() {
         assert!(Instant::now() < deadline, "not sent in time");
@@ -210,12 +210,12 @@ fn a_timer_and_events_survive_a_killed_leader() {
     let folder = Folder::new();
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
-    let members = sockets.iter().map(|(data, control)| FoundingMember {
+    let members = sockets.iter().map(|(data, control)| BootstrapMember {
         data: data.local_addr().unwrap(),
         control: control.local_addr().unwrap(),
     });
     let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-    let founding = Founding {
+    let founding = Bootstrap {
         group: GroupId(0x00C0_FFEF),
         transport: TransportKind::Unicast,
         multicast_port: 0,
@@ -225,7 +225,7 @@ fn a_timer_and_events_survive_a_killed_leader() {
     drop(sockets);
     fs::create_dir_all(folder.0.path()).unwrap();
     let files = [0, 1, 2].map(|node| {
-        let file = folder.0.path().join(Founding::file_name(node));
+        let file = folder.0.path().join(Bootstrap::file_name(node));
         fs::write(&file, founding.file(folder.0.path(), node).unwrap()).unwrap();
         file
     });
@@ -234,8 +234,8 @@ fn a_timer_and_events_survive_a_killed_leader() {
     for (node, file) in files.iter().enumerate() {
         children.0.push(start(node, file, &told));
     }
-    let settings = Layers::new().file(&files[0]).check().unwrap();
-    let mut client = HostClient::new(ConnectOptions::of(&settings, "test")).unwrap();
+    let settings = ConfigBuilder::new().file(&files[0]).check().unwrap();
+    let mut client = UdpClient::new(ConnectOptions::of(&settings, "test")).unwrap();
     let deadline = Instant::now() + PATIENCE;
     while client.connect(Nanos::SECOND).is_err() {
         assert!(Instant::now() < deadline, "no leader in time");

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::group::{CALM, Group, SMALL, err, out};
-use quorate::control::lane::wire::{CatchUpHeader, LANE_VERSION, LaneEnd, LaneNodes};
-use quorate::control::lane::wire::{LaneError, decode};
+use quorate::control::lane::wire::{CatchUpError, decode};
+use quorate::control::lane::wire::{CatchUpHeader, CatchUpNodes, LANE_VERSION, ReadingEnd};
 use quorate::control::message::{CONTROL_VERSION, ControlDatagram, ControlError, Envelope};
 use quorate::frame::crc::crc32c;
 use quorate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor, check_frame};
@@ -202,14 +202,14 @@ fn datagrams_and_connections_of_another_version_are_refused_by_their_number() {
         }
     }
     let own = NodeId(1);
-    let nodes = LaneNodes { group: GROUP, own, generation: Generation::default() };
+    let nodes = CatchUpNodes { group: GROUP, own, generation: Generation::default() };
     for version in [LANE_VERSION - 1, LANE_VERSION + 1] {
         let mut header = CatchUpHeader::new_zeroed();
         header.magic = u16::from_le_bytes(*b"Ql").into();
         header.version = version;
-        for end in [LaneEnd::Asker, LaneEnd::Source] {
+        for end in [ReadingEnd::Asker, ReadingEnd::Source] {
             let refused = decode(header.as_bytes(), end, &nodes).map(|_| ()).unwrap_err();
-            assert_eq!(refused, LaneError::Version(version));
+            assert_eq!(refused, CatchUpError::Version(version));
             let expected =
                 format!("protocol version {version}, this program speaks {LANE_VERSION}");
             assert_eq!(refused.to_string(), expected);

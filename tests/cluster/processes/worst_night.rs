@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use crate::group::{CALM, Group, PATIENCE, SMALL, err, out};
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::state::node_state::NodeStateStore;
 use quorate::types::{Generation, Leadership, Term};
 use serde_json::Value;
@@ -111,7 +111,7 @@ fn a_diverged_node_with_the_lower_sequence_is_not_overwritten_silently() {
 /// What release 0.1.2 leaves when `recover` is interrupted: the generation is in the node state, but not in the log.
 fn recover_cut_short(group: &Group, node: usize) {
     let settings = &group.nodes[node].settings;
-    let disk = HostDisk::open(&settings.node.data_dir).unwrap();
+    let disk = FileDisk::open(&settings.node.data_dir).unwrap();
     let store = NodeStateStore::open(&disk, settings.group.id, settings.node.id).unwrap();
     let Leadership { generation, term } = store.state().unwrap().leadership;
     let generation = Generation { counter: generation.counter + 1, random: 7 };

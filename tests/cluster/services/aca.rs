@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::{SignedDuration, Timestamp};
 use quorate::edge::Token;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::runtime::{Engine, LocationModule, OwnModules};
 use quorate::service::Echo;
 use serde_json::{Map, Value, json};
@@ -228,7 +228,7 @@ fn embedded_module_applies_settings_or_is_created_again() {
             Ok(Box::new(Amplifier { instance, volume: charge.settings["volume"].clone(), is_live }))
         });
     }
-    let engine = Engine::node_of(Layers::new().file(&site.group.nodes[0].file));
+    let engine = Engine::node_of(ConfigBuilder::new().file(&site.group.nodes[0].file));
     let _engine = engine.modules(modules).open(Echo::new()).unwrap();
     site.until("system create hq", "hq");
     for (id, after) in [("live", "instance 1 at 2"), ("plain", "instance 2 at 2")] {

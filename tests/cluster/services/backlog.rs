@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::service::{Context, Echo, Rejection, Reply};
 use quorate::{Engine, Service};
 use serde_json::Value;
@@ -104,7 +104,7 @@ fn restarted_follower_slows_the_leader_while_another_member_is_down() {
     wait_until_whole(&mut group);
     group.stop_all();
     group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
-    let follower = Engine::node_of(Layers::new().file(&group.nodes[1].file));
+    let follower = Engine::node_of(ConfigBuilder::new().file(&group.nodes[1].file));
     let _follower = follower.open(SlowReplay::default()).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     let mut caller = group.client("load");
@@ -120,7 +120,7 @@ fn setting_snapshot_backlog_bytes() {
     let service = SlowReplay::default();
     let hangs = Arc::clone(&service.hangs);
     let _follower =
-        Engine::node_of(Layers::new().file(&group.nodes[1].file)).open(service).unwrap();
+        Engine::node_of(ConfigBuilder::new().file(&group.nodes[1].file)).open(service).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     let mut caller = group.client("load");
 

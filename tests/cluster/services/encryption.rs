@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate::client::Credential;
-use quorate::{ConnectOptions, HostClient};
+use quorate::{ConnectOptions, UdpClient};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::group::{Caller, Group, PATIENCE, STEADY, err, numbered, out, quorate};
@@ -188,7 +188,7 @@ fn running_group_switches_and_rotates_keys_without_losing_a_command() {
 #[test]
 fn client_that_requires_encryption_is_not_downgraded() {
     let group = found(1, &[]).start_all();
-    let mut client = HostClient::new(options(&group, &client_keys(&group, true))).unwrap();
+    let mut client = UdpClient::new(options(&group, &client_keys(&group, true))).unwrap();
     let deadline = Instant::now() + PATIENCE;
     while client.diagnosis().is_none() {
         assert!(client.connect(20_000_000).is_err() && Instant::now() < deadline);
@@ -231,7 +231,7 @@ fn follower_forwards_an_authenticated_client_over_a_lossy_network() {
         ok(group.run(0, "identity", &["issue", "alice", "--dir", dir, "--wait", "40"]));
         hosts.part(&[hosts.clients()], &[0, 1]);
 
-        let mut client = HostClient::new(options(&group, &client_keys(&group, false))).unwrap();
+        let mut client = UdpClient::new(options(&group, &client_keys(&group, false))).unwrap();
         client
             .authenticate(&Credential::load(group.path().join("alice.credential")).unwrap())
             .unwrap();

@@ -14,9 +14,7 @@ use quorate::log::{LogReader, ReadOptions};
 use quorate::runtime::state_limits;
 use quorate::session::State;
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
-use quorate::{
-    Client, CloseReason, ConnectOptions, Context, HostClient, Rejection, Reply, Service,
-};
+use quorate::{Client, CloseReason, ConnectOptions, Context, Rejection, Reply, Service, UdpClient};
 use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -85,15 +83,15 @@ fn connect(
     group: &Group,
     options: ConnectOptions,
     name: Option<&str>,
-) -> Result<HostClient, ConnectError> {
-    let mut client = HostClient::new(options).unwrap();
+) -> Result<UdpClient, ConnectError> {
+    let mut client = UdpClient::new(options).unwrap();
     if let Some(name) = name {
         client.authenticate(&Credential::load(file(group, name)).unwrap())?;
     }
     client.connect(PATIENCE.as_nanos() as u64).map(|()| client)
 }
 
-fn call(client: &mut HostClient, command: &[u8]) -> Vec<u8> {
+fn call(client: &mut UdpClient, command: &[u8]) -> Vec<u8> {
     let (deadline, mut sent, mut reply) = (Instant::now() + PATIENCE, false, None);
     while reply.is_none() {
         assert!(Instant::now() < deadline, "{:?}", client.client.state());
@@ -194,7 +192,7 @@ fn only_its_credential_resumes_a_session_and_revocation_ends_it() {
             let error = connect(group, options(group, ticket), name).unwrap_err();
             assert_eq!(error.to_string(), "the session has expired or was closed", "{name:?}");
             // A standby must not conclude that the primary's session has ended.
-            let mut standby = HostClient::take_over(options(group, None), ticket.unwrap()).unwrap();
+            let mut standby = UdpClient::take_over(options(group, None), ticket.unwrap()).unwrap();
             if let Some(name) = name {
                 standby.authenticate(&Credential::load(file(group, name)).unwrap()).unwrap();
             }

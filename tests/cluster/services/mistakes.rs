@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use quorate::client::{ClientConfig, ClientError, Demand, ReadOutcome};
-use quorate::config::Layers;
+use quorate::client::{ClientConfig, ClientError, ReadConsistency, ReadOutcome};
+use quorate::config::ConfigBuilder;
 use quorate::typed::prelude::*;
 use quorate::types::NodeId;
 use quorate::{Client, Ended, Engine, EngineError, Rejection, Sequence};
@@ -126,7 +126,7 @@ impl Machine for Careless {
 
 fn open(group: &Group, node: usize, clock: u64) -> Result<Engine, EngineError> {
     let service = Careless { clock, ..Careless::default() };
-    Engine::node_of(Layers::new().file(&group.nodes[node].file)).open(service)
+    Engine::node_of(ConfigBuilder::new().file(&group.nodes[node].file)).open(service)
 }
 
 fn connect(group: &Group, identity: Option<&str>) -> Client<Careless> {
@@ -164,8 +164,8 @@ fn succeed(group: &Group, node: usize, subcommand: &str, args: &[&str]) -> Strin
     out(&output)
 }
 
-fn at_least(at_least: Sequence) -> Demand {
-    Demand { at_least, wait_ns: 10_000_000_000, ..Demand::default() }
+fn at_least(at_least: Sequence) -> ReadConsistency {
+    ReadConsistency { at_least, wait_ns: 10_000_000_000, ..ReadConsistency::default() }
 }
 
 fn total_on(client: &Client<Careless>, node: u16) -> String {
@@ -180,7 +180,7 @@ fn total_on(client: &Client<Careless>, node: u16) -> String {
 fn panicking_queries_fail_alone_and_are_reported() {
     let (group, _nodes, client) = start(&[0]);
     let leader = client.try_query(&Query::Panic).wait().unwrap_err();
-    let local = client.query_local(&Query::Panic, Demand::default()).wait().unwrap_err();
+    let local = client.query_local(&Query::Panic, ReadConsistency::default()).wait().unwrap_err();
     for error in [leader, local] {
         assert!(matches!(error, ClientError::Rejected(Rejection::QUERY_PANICKED, _)), "{error}");
     }
@@ -199,7 +199,7 @@ fn query_sees_its_caller_and_position_and_can_fail() {
     let (entry, _) = alice.execute_at(&Command::Clock).wait().unwrap();
     assert_eq!(alice.query(&Query::Caller).wait().unwrap(), format!("alice 1 {entry} 1"));
     assert!(matches!(anonymous.try_query(&Query::Caller).wait(), Err(ClientError::Service(9))));
-    let local = alice.query_local(&Query::Caller, Demand::default()).wait();
+    let local = alice.query_local(&Query::Caller, ReadConsistency::default()).wait();
     assert!(matches!(local, Err(ClientError::Service(9))), "{local:?}");
 }
 
@@ -209,7 +209,10 @@ fn reply_that_is_too_long_names_its_size_and_the_limit() {
     for (error, limit) in [
         (client.execute(&Command::Large).wait().unwrap_err(), "1048576"),
         (client.try_query(&Query::Large).wait().unwrap_err(), "1048575"),
-        (client.query_local(&Query::Large, Demand::default()).wait().unwrap_err(), "65536"),
+        (
+            client.query_local(&Query::Large, ReadConsistency::default()).wait().unwrap_err(),
+            "65536",
+        ),
     ] {
         let expected = format!("2000003 bytes; the size limit is {limit}");
         assert!(error.to_string().ends_with(&expected), "{error}");
@@ -229,9 +232,9 @@ fn batches_are_atomic_and_local_reads_outlive_the_quorum() {
     assert_eq!(total_on(&client, 2), "3");
     nodes.drain(..2).for_each(drop);
     let reads: Vec<_> =
-        (0..50).map(|_| client.query_local(&Query::Total, Demand::default())).collect();
+        (0..50).map(|_| client.query_local(&Query::Total, ReadConsistency::default())).collect();
     assert!(reads.into_iter().all(|read| read.wait().unwrap().1 == "3"));
-    let ahead = Demand { at_least: Sequence(9_999), ..Demand::default() };
+    let ahead = ReadConsistency { at_least: Sequence(9_999), ..ReadConsistency::default() };
     let error = client.reading_from(NodeId(2)).query_local(&Query::Total, ahead).wait();
     assert!(matches!(error, Err(ClientError::Unanswered(ReadOutcome::Behind))), "{error:?}");
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use quorate::client::Outcome;
 use quorate::events::EventCode;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::runtime::{Ended, Node, NodeOptions};
 use quorate::service::{Context, Echo, Rejection, Reply, Service};
 use serde_json::Value;
@@ -72,7 +72,7 @@ fn run_as_node_if_asked() {
     if std::env::var_os("FRAGILE_ABORTS").is_some() {
         std::panic::set_hook(Box::new(|_| std::process::exit(9)));
     }
-    let settings = Layers::new().file(Path::new(&file)).check().unwrap();
+    let settings = ConfigBuilder::new().file(Path::new(&file)).check().unwrap();
     let ended =
         Node::start(&settings, Fragile(Echo::new()), NodeOptions::default()).map(Node::wait);
     std::process::exit(if matches!(ended, Ok(Ended::Orderly)) { 0 } else { 3 });

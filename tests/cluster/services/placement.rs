@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::io::process::cpu::allowed_cpus;
 
 use crate::group::Group;
@@ -74,7 +74,7 @@ fn setting_threads_background_cpus() {
         assert_eq!(cpus == background, name != "quorate-core", "{name}: {cpus}");
     }
     let refusal = |cpus| {
-        let layers = Layers::new().file(&group.nodes[0].file).set("threads.core.cpu", "2");
+        let layers = ConfigBuilder::new().file(&group.nodes[0].file).set("threads.core.cpu", "2");
         layers.set("threads.background.cpus", cpus).check().unwrap_err().to_string()
     };
     assert!(refusal("3-1").contains("expected CPUs from 0 to 1023"));

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate::admin::{AdminError, GroupControl, MemberChange};
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::events::EventCode;
 use quorate::service::{Echo, MessageKind};
 use quorate::types::NodeId;
@@ -100,7 +100,7 @@ fn wait(what: &str, mut until: impl FnMut() -> bool) {
 }
 
 fn embed(file: &Path) -> Engine {
-    Engine::node_of(Layers::new().file(file)).open(ledger::Ledger::default()).unwrap()
+    Engine::node_of(ConfigBuilder::new().file(file)).open(ledger::Ledger::default()).unwrap()
 }
 
 fn engine_transfer(engine: &Engine) -> String {
@@ -152,7 +152,8 @@ fn other_programs_refuse_the_data_and_change_nothing() {
         };
         assert_fails(&log(&["replay", "--service", "echo"]), 3, text);
         assert!(log(&["dump"]).status.success());
-        let engine = Engine::node_of(Layers::new().file(&group.nodes[0].file)).open(Echo::new());
+        let engine =
+            Engine::node_of(ConfigBuilder::new().file(&group.nodes[0].file)).open(Echo::new());
         assert!(matches!(engine, Err(EngineError::Node(NodeError::OtherService { .. }))));
         assert_unchanged(group, 0, &before);
     };

@@ -11,7 +11,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -176,7 +176,8 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
     assert_eq!(key.location().unwrap().as_str(), "harbour");
 
     run(&format!("member add --data {} --dir new", lab.group.free_address()));
-    let added = Layers::new().file(&lab.home.path().join("new/node-3.toml")).check().unwrap();
+    let added =
+        ConfigBuilder::new().file(&lab.home.path().join("new/node-3.toml")).check().unwrap();
     assert_eq!((added.group.id, added.members.len()), (lab.group.nodes[0].settings.group.id, 4));
     run("member remove 3");
 

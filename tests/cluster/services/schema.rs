@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorate::client::{ClientConfig, ClientError};
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::service::schema::TypeFaults;
 use quorate::service::{MessageKind, TextForm};
 use quorate::typed::{Schema, schema};
@@ -121,7 +121,7 @@ fn found(nodes: u16) -> Group {
 }
 
 fn open(group: &Group, node: usize, build: Factory) -> Result<Engine, String> {
-    let builder = Engine::node_of(Layers::new().file(&group.nodes[node].file));
+    let builder = Engine::node_of(ConfigBuilder::new().file(&group.nodes[node].file));
     let builder = builder.set("node.hot_dir", group.hot(node).to_str().unwrap());
     builder.open(Build(build(), build)).map_err(|error| error.to_string())
 }

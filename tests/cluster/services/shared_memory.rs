@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate::Client;
 use quorate::client::ClientConfig;
-use quorate::runtime::{ConnectOptions, HostClient, draw_key, write_keys};
+use quorate::runtime::{ConnectOptions, UdpClient, draw_key, write_keys};
 use quorate::stream::auth::keys::{KeyKind, Keyring};
 use quorate::types::Nanos;
 
@@ -256,7 +256,7 @@ fn a_client_with_the_wrong_key_gets_no_rings() {
         keys: Some(path),
         ..ConnectOptions::of(&group.nodes[0].settings, "wrong")
     };
-    let mut client = HostClient::new(options).unwrap();
+    let mut client = UdpClient::new(options).unwrap();
     assert!(client.connect(300 * Nanos::MILLISECOND).is_err());
     assert!(!client.uses_shared_memory() && mapped_rings(group.process(0)).is_empty());
 }

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use quorate::client::ClientConfig;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::service::Sequencer;
 use quorate::subscribe::{Start, Subscriber};
 use serde_json::{Value, json};
@@ -90,7 +90,7 @@ fn member_list_gives_the_sites_and_names_the_line_of_a_wrong_one() {
     };
     let (folder, output) = init(["a", "b", "b"]);
     assert!(output.status.success() && err(&output).contains("only one voter"), "{output:?}");
-    let settings = Layers::new().file(&folder.path().join("node-2.toml")).check().unwrap();
+    let settings = ConfigBuilder::new().file(&folder.path().join("node-2.toml")).check().unwrap();
     assert!(settings.members.iter().map(|it| it.site.as_deref()).eq(["a", "b", "b"].map(Some)));
     let written = std::fs::read_to_string(folder.path().join("failover.csv")).unwrap();
     assert!(written.ends_with("127.0.0.3,7000,voter,b\n"), "{written}");
@@ -130,7 +130,7 @@ fn running_group_gains_a_standby_site() {
 fn client_and_subscriber_follow_a_switch_and_a_take_over() {
     let mut group = found("ab", "sequencer");
     let outputs = [0, 1].map(|node| (format!("members.{node}.output"), group.free_address()));
-    let layers = Layers::new().file(&group.nodes[0].file);
+    let layers = ConfigBuilder::new().file(&group.nodes[0].file);
     let layers = outputs.iter().fold(layers, |layers, (key, at)| layers.set(key, at));
     for (node, (key, at)) in outputs.iter().enumerate() {
         group.start_node_with(

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use quorate::client::{ConnectOptions, HostGateway, Outcome, SessionEvent, SessionOptions};
+use quorate::client::{ConnectOptions, Outcome, SessionEvent, SessionOptions, UdpGateway};
 use quorate::limits::COMMAND_BYTES_MAX;
 
 use crate::group::{Group, PATIENCE};
@@ -12,7 +12,7 @@ fn thousand_sessions_share_a_channel_with_the_largest_commands() {
     let mut group =
         Group::found(1, "echo", &["group.sessions_max=1001", "group.reply_bytes_total=16777216"]);
     group.start_node(0);
-    let mut host = HostGateway::new(ConnectOptions::of(&group.nodes[0].settings, "test")).unwrap();
+    let mut host = UdpGateway::new(ConnectOptions::of(&group.nodes[0].settings, "test")).unwrap();
     host.connect(PATIENCE.as_nanos() as u64).unwrap();
     let command = |index: usize| {
         vec![index as u8; if index.is_multiple_of(250) { COMMAND_BYTES_MAX } else { index }]

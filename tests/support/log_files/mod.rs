@@ -11,7 +11,7 @@ use zerocopy::IntoBytes;
 
 use quorate::frame::payload::{CommandPrefix, SessionClose, SessionOpen, TermStart};
 use quorate::frame::{FrameHeader, Kind, Predecessor, crc};
-use quorate::io::disk::files::{HostDisk, boot_id};
+use quorate::io::disk::files::{FileDisk, boot_id};
 use quorate::io::memory::shared_page::MappedWords;
 use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::journal::segment::sync_marker::Seal;
@@ -261,7 +261,7 @@ pub fn go_on(folder: &Path, words: &MappedWords, made: &Log, commit: Position) {
 
 /// The state of a node that is in good standing and ended without an orderly stop.
 pub fn write_state(folder: &Path) {
-    let disk = HostDisk::open(folder).unwrap();
+    let disk = FileDisk::open(folder).unwrap();
     let store = NodeStateStore::open(&disk, GROUP, NodeId(0)).unwrap();
     let input = StartInput {
         boot_id: boot_id().unwrap(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use serde_json::{Value, json};
 
 use crate::log_files::program::{code, err, json, log, sequences, shell};
@@ -157,7 +157,7 @@ fn nothing_is_written_while_a_node_has_the_directory() {
     made.write(&folder.0, made.tail.position);
     write_state(&folder.0);
     let path = folder.0.to_str().unwrap();
-    let node = HostDisk::open(&folder.0).unwrap();
+    let node = FileDisk::open(&folder.0).unwrap();
     let before = fs::read(folder.0.join(FIRST)).unwrap();
     for call in [&["repair", path][..], &["truncate", path, "--after", "9", "--below-commit"]] {
         let refused = log(&[call, &["--apply"]].concat());

@@ -13,7 +13,7 @@ use quorate::frame::locations::{
     AssignmentRecord, Body, LocationRecord, ModuleRecord, Ordered, Record, SystemRecord, Text,
 };
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::disk::files::{HostDisk, boot_id};
+use quorate::io::disk::files::{FileDisk, boot_id};
 use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
 use quorate::journal::state::node_state::{
@@ -252,7 +252,7 @@ fn put_seal(folder: &Folder, name: &str, certain: Predecessor) {
 
 /// A node state of this boot, whose hot tier was number 1.
 fn put_state(folder: &Path, boot_id: BootId, truncation: Option<Truncation>) {
-    let disk = HostDisk::open(folder).unwrap();
+    let disk = FileDisk::open(folder).unwrap();
     let store = NodeStateStore::open(&disk, GROUP, NodeId(0)).unwrap();
     let input = StartInput {
         boot_id,

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::journal::snapshot::{SnapshotWriter, Stamp};
 use quorate::service::Echo;
@@ -31,7 +31,7 @@ fn take_snapshot(folder: &Path, sequence: u64, wrong: u64) {
     }
     let mut image = Vec::new();
     state.snapshot(&mut image).unwrap();
-    let (disk, before) = (HostDisk::open(folder).unwrap(), reader.before());
+    let (disk, before) = (FileDisk::open(folder).unwrap(), reader.before());
     let mut pace = |_| Ok(());
     let mut writer = SnapshotWriter::create(&disk, before, &mut pace).unwrap();
     writer.write_all(&image).unwrap();

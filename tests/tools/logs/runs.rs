@@ -4,7 +4,7 @@ use std::fs;
 
 use quorate::frame::{FrameError, Predecessor, span};
 use quorate::io::log_reader::{LogReader, ReadOptions, Target};
-use quorate::journal::segment::reader::{Cause, Trouble};
+use quorate::journal::segment::reader::{Cause, ReadFailure};
 use quorate::journal::segment_name;
 use quorate::types::Sequence;
 use zerocopy::IntoBytes;
@@ -135,7 +135,8 @@ fn reader_refuses_a_position_that_no_command_has() {
     let before = reader.before();
     let found = reader.next_frame().unwrap().unwrap();
     let computed = found.position.plus(span(found.header.length()));
-    let is_refused = |trouble: Trouble| matches!(trouble.cause, Cause::Frame(FrameError::NoEntry));
+    let is_refused =
+        |trouble: ReadFailure| matches!(trouble.cause, Cause::Frame(FrameError::NoEntry));
     assert!(is_refused(reader.seek_position(computed).unwrap_err()));
     assert!(is_refused(reader.go_to(Target::Position(computed)).unwrap_err()));
     for position in [computed, before.position.plus(1)] {

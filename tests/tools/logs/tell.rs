@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate::frame::Kind;
 use quorate::frame::members::{ListedMember, MemberRole};
-use quorate::io::disk::files::HostDisk;
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::snapshot::{SnapshotWriter, Stamp};
 use quorate::types::{NodeId, Timestamp};
 use zerocopy::IntoBytes;
@@ -261,7 +261,7 @@ fn snapshots_are_listed_and_read() {
     let (folder, made) = (Folder::new(), Log::with_commands(30));
     made.write(&folder.0, made.tail.position);
     let path = folder.file("");
-    snapshot(&HostDisk::open(&folder.0).unwrap(), made.before(20));
+    snapshot(&FileDisk::open(&folder.0).unwrap(), made.before(20));
     let text = out(&log(&["snapshots", &path, "--deep"]));
     assert!(text.contains(" 1.c0ffee00  echo 1   100000  000000000000abcd  2026-"), "{text}");
     let (lines, status) = json(&["snapshots", &path]);
@@ -299,7 +299,7 @@ fn retention_previews_deletions_with_reasons() {
     let snapshots = "too few good snapshots lie above it".to_owned();
     assert_eq!(leaves(&["--size", "1"]), (0, snapshots));
     // Two snapshots, the older one in the fourth segment.
-    let disk = HostDisk::open(&folder.0).unwrap();
+    let disk = FileDisk::open(&folder.0).unwrap();
     snapshot(&disk, made.before(made.starts[3].sequence.0 + 100));
     snapshot(&disk, made.before(made.starts[4].sequence.0 + 100));
     assert_eq!(leaves(&["--size", "1"]), (3, "not needed any more".to_owned()));
@@ -320,7 +320,7 @@ fn retention_previews_deletions_with_reasons() {
 }
 
 /// One disk for all: a process that another test is just starting holds the lock a moment longer than this one.
-pub(super) fn snapshot(disk: &HostDisk, before: quorate::frame::Predecessor) {
+pub(super) fn snapshot(disk: &FileDisk, before: quorate::frame::Predecessor) {
     let stamp = Stamp {
         group: GROUP,
         generation: GENERATION,

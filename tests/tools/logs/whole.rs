@@ -25,7 +25,7 @@ fn assert_missing(folder: &Folder, why: &str) {
 #[test]
 fn log_that_is_shorter_than_its_snapshot_is_not_good() {
     let (folder, made) = written();
-    let disk = quorate::io::disk::files::HostDisk::open(&folder.0).unwrap();
+    let disk = quorate::io::disk::files::FileDisk::open(&folder.0).unwrap();
     snapshot(&disk, made.before(2490));
     assert_eq!(json(&["verify", &folder.file("")]).1, 0);
     fs::remove_file(folder.0.join(segment_name(made.starts[3].position))).unwrap();

@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicBool;
 
 use quorate::cli::failure::Failure;
 use quorate::client::{
-    ConnectOptions, HostClient, HostGateway, SessionEvent, SessionKey, SessionOptions,
+    ConnectOptions, SessionEvent, SessionKey, SessionOptions, UdpClient, UdpGateway,
 };
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 
@@ -25,7 +25,7 @@ struct Member {
 }
 
 pub(super) struct SharedChannel {
-    host: HostGateway,
+    host: UdpGateway,
     /// By the index of the key.
     all: Vec<Member>,
     in_flight: usize,
@@ -46,7 +46,7 @@ impl SharedChannel {
             in_flight_max: in_flight,
             ..ConnectOptions::of(node, "quorate-bench")
         };
-        let mut client = HostClient::new(options).map_err(|error| failed(error.to_string()))?;
+        let mut client = UdpClient::new(options).map_err(|error| failed(error.to_string()))?;
         client.set_shared_memory(false);
         let mut host = client.into_gateway();
         let member = |_| {
@@ -55,7 +55,7 @@ impl SharedChannel {
             Ok(Member { key, sent: Batches::default(), answers: 0 })
         };
         let all = (0..sessions).map(member).collect::<Result<_, Failure>>()?;
-        let (mut opened, mut result, until) = (0, Ok(()), HostClock.now().plus(PATIENCE_NS));
+        let (mut opened, mut result, until) = (0, Ok(()), SystemClock.now().plus(PATIENCE_NS));
         while opened < sessions && result.is_ok() {
             keep_waiting(until, stop, || {
                 host.diagnosis()
@@ -73,9 +73,9 @@ impl SharedChannel {
 
 impl Sessions for SharedChannel {
     fn turn(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
-        let Self { host: HostGateway { gateway, .. }, all, in_flight, ready, waiting } = self;
+        let Self { host: UdpGateway { gateway, .. }, all, in_flight, ready, waiting } = self;
         let mut result = Ok(());
-        let work = gateway.poll(HostClock.now(), |key, event| match event {
+        let work = gateway.poll(SystemClock.now(), |key, event| match event {
             SessionEvent::Answer(answer) if is_echo(&answer, command) => {
                 let answers = &mut all[key.index()].answers;
                 if *answers == 0 {
@@ -87,7 +87,7 @@ impl Sessions for SharedChannel {
             event => result = Err(ended(event)),
         });
         result?;
-        let now = HostClock.now();
+        let now = SystemClock.now();
         for number in &mut *ready {
             let Member { sent, answers, .. } = &mut all[*number];
             sent.answer(now, std::mem::take(answers), times);

@@ -6,7 +6,7 @@ use std::thread;
 
 use quorate::cli::failure::Failure;
 use quorate::client::{Client, ClientState};
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
@@ -47,12 +47,12 @@ impl Sockets {
         let Workload { sessions, active, in_flight: each, .. } = load;
         let mut all: Vec<Member> = Vec::with_capacity(sessions);
         while all.len() < sessions {
-            let (first, until) = (all.len(), HostClock.now().plus(PATIENCE_NS));
+            let (first, until) = (all.len(), SystemClock.now().plus(PATIENCE_NS));
             for _ in first..sessions.min(first + OPENING_MAX) {
                 all.push(Member { client: connect(node, each)?, sent: Batches::default() });
             }
             while all[first..].iter().any(|member| member.client.state() != ClientState::Open) {
-                let now = HostClock.now();
+                let now = SystemClock.now();
                 keep_waiting(until, stop, || {
                     format!("only {first} of {sessions} sessions were opened")
                 })?;
@@ -82,7 +82,7 @@ impl Sockets {
             if !self.all[number].sent.is_empty() {
                 return Ok(work);
             }
-            self.settling.push_back((number, HostClock.now().plus(SETTLE_NS)));
+            self.settling.push_back((number, SystemClock.now().plus(SETTLE_NS)));
             self.waiting.pop_front();
             self.waiting.push_back(number);
             (self.active[place], number) = (next, next);
@@ -98,7 +98,7 @@ impl Sessions for Sockets {
         for place in 0..self.active.len() {
             work += self.serve(place, command, times)?;
         }
-        let now = HostClock.now();
+        let now = SystemClock.now();
         while let Some(&(number, _)) = self.settling.front().filter(|(_, at)| now >= *at) {
             self.settling.pop_front();
             self.all[number].receive(command, times)?;
@@ -119,18 +119,18 @@ impl Sessions for Sockets {
 impl Member {
     fn receive(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
         let (mut answers, mut wrong) = (0_usize, None);
-        let work = self.client.poll(HostClock.now(), |answer| {
+        let work = self.client.poll(SystemClock.now(), |answer| {
             answers += 1;
             if !is_echo(&answer, command) {
                 wrong = Some(answer.outcome);
             }
         });
-        self.sent.answer(HostClock.now(), answers, times);
+        self.sent.answer(SystemClock.now(), answers, times);
         wrong.map_or(Ok(work), |outcome| Err(wrong_reply(outcome)))
     }
 
     fn send(&mut self, command: &[u8], in_flight: usize) -> Result<(), Failure> {
-        let (now, room) = (HostClock.now(), in_flight.saturating_sub(self.client.unanswered()));
+        let (now, room) = (SystemClock.now(), in_flight.saturating_sub(self.client.unanswered()));
         self.sent.fill(now, room, || self.client.send(command))?;
         self.client.flush(now);
         Ok(())

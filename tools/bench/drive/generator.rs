@@ -5,8 +5,8 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use quorate::cli::failure::Failure;
-use quorate::client::{ClientConfig, ClientState, ConnectError, HostClient, Outcome, Refusal};
-use quorate::io::clock::HostClock;
+use quorate::client::{ClientConfig, ClientState, ConnectError, Outcome, Refusal, UdpClient};
+use quorate::io::clock::SystemClock;
 use quorate::types::Nanos;
 
 use super::measured::{Effort, Measured};
@@ -19,7 +19,7 @@ const CLOSE_NS: u64 = Nanos::SECOND;
 
 /// Open sessions, which are closed on drop.
 pub(super) struct Generator {
-    sessions: Vec<HostClient>,
+    sessions: Vec<UdpClient>,
     commands: Vec<Vec<u8>>,
     /// Commands sent at earlier rates. The next rate continues the input from there.
     sent: u64,
@@ -45,7 +45,7 @@ impl Generator {
     fn open(&mut self, config: &ClientConfig, stop: &AtomicBool) -> Result<(), Failure> {
         let failed = |what| Failure::during("connecting", what);
         let mut session = config.polled_client().map_err(|error| failed(error.to_string()))?;
-        let deadline = HostClock.now().plus(self.timeout_ns);
+        let deadline = SystemClock.now().plus(self.timeout_ns);
         while !stop.load(Ordering::Relaxed) {
             for open in &mut self.sessions {
                 open.poll(|_| ());
@@ -55,7 +55,7 @@ impl Generator {
                     self.sessions.push(session);
                     return Ok(());
                 }
-                Err(ConnectError::NoLeader { .. }) if HostClock.now() < deadline => {}
+                Err(ConnectError::NoLeader { .. }) if SystemClock.now() < deadline => {}
                 Err(ConnectError::NoLeader { state, .. }) => {
                     let error = ConnectError::NoLeader { state, waited_ns: self.timeout_ns };
                     return Err(failed(session.diagnosis().unwrap_or_else(|| error.to_string())));
@@ -71,13 +71,13 @@ impl Generator {
         let (mut tally, mut effort) = (Tally::new(pace, self.sessions.len()), Effort::default());
         let channels = self.channels();
         let begin = SystemTime::now() + Duration::from_nanos(pace.warm_up_ns);
-        let (start, mut now_ns) = (HostClock.now(), 0);
+        let (start, mut now_ns) = (SystemClock.now(), 0);
         let aborted = loop {
             let worked = self.turn(&mut tally, start)?;
             if !worked {
                 thread::yield_now();
             }
-            let before_ns = std::mem::replace(&mut now_ns, HostClock.now().since(start));
+            let before_ns = std::mem::replace(&mut now_ns, SystemClock.now().since(start));
             effort.add(now_ns.saturating_sub(before_ns.max(pace.warm_up_ns)), worked);
             if self.has_lost_a_session() {
                 break Some("the cluster closed a session".to_owned());
@@ -99,7 +99,7 @@ impl Generator {
         let Self { sessions, commands, sent, outcomes, .. } = self;
         let mut worked = false;
         for (index, session) in sessions.iter_mut().enumerate() {
-            let (now, mut refusal) = (HostClock.now(), None);
+            let (now, mut refusal) = (SystemClock.now(), None);
             let queued = tally.send_due(index, now.since(start), |number| {
                 let command = &commands[(*sent + number) as usize % commands.len()];
                 refusal = session.client.send(command).err();
@@ -113,7 +113,7 @@ impl Generator {
             }
             session.poll(|answer| outcomes.push(answer.outcome));
             worked |= queued || !outcomes.is_empty();
-            let now_ns = HostClock.now().since(start);
+            let now_ns = SystemClock.now().since(start);
             for outcome in outcomes.drain(..) {
                 tally.answer(index, outcome, now_ns);
             }
@@ -144,13 +144,13 @@ impl Generator {
 
 impl Drop for Generator {
     fn drop(&mut self) {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         for session in &mut self.sessions {
             session.client.close(now);
             session.poll(|_| ());
         }
         for session in &mut self.sessions {
-            session.close(CLOSE_NS.saturating_sub(HostClock.now().since(now)));
+            session.close(CLOSE_NS.saturating_sub(SystemClock.now().since(now)));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate::cli::failure::Failure;
 use quorate::client::{Client, ClientState};
-use quorate::io::clock::HostClock;
+use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::Subscriber;
@@ -39,7 +39,7 @@ pub(super) fn measure(
         || ends.subscriber.as_ref().is_some_and(|subscriber| subscriber.node().is_none())
     {
         check(begin, "a session and a subscription", stop)?;
-        ends.client.poll(HostClock.now(), |_| ());
+        ends.client.poll(SystemClock.now(), |_| ());
         ends.message()?;
         thread::sleep(Duration::from_micros(200));
     }
@@ -60,13 +60,13 @@ impl Ends<'_> {
         let begin = Instant::now();
         while self.client.send(&command(true)).is_err() {
             check(begin, "the cluster to accept a command", self.stop)?;
-            self.client.poll(HostClock.now(), |_| ());
+            self.client.poll(SystemClock.now(), |_| ());
         }
-        self.client.flush(HostClock.now());
+        self.client.flush(SystemClock.now());
         // Each is the entry's sequence number and the time of arrival.
         let (mut reply, mut message) = (None, None);
         loop {
-            self.client.poll(HostClock.now(), |answer| {
+            self.client.poll(SystemClock.now(), |answer| {
                 reply = Some((answer.sequence.0, begin.elapsed()));
             });
             if let Some(sequence) = self.message()? {

@@ -1,5 +1,5 @@
 //! The Rust side of `closed_loop.py`: `closed_loop CLIENT_FILE COMMANDS`. It does the same as
-//! `closed_loop.c`, with `HostClient`.
+//! `closed_loop.c`, with `UdpClient`.
 
 use std::error::Error;
 use std::time::Instant;

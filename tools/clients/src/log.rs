@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use quorate::frame::payload::{batch_items, CommandPrefix, SessionClose};
 use quorate::journal::segment::reader::Cause;
 use quorate::log::{
-    Found, IgnoredCommands, Kind, LogReader, OpenError, ReadOptions, Target, Trouble,
+    Found, IgnoredCommands, Kind, LogReader, OpenError, ReadFailure, ReadOptions, Target,
 };
 use quorate::Sequence;
 
@@ -97,7 +97,7 @@ impl Reading {
 }
 
 /// A single segment file has no commit position, and ends at the first frame that was never written.
-fn end_of_file(reader: &LogReader, trouble: Trouble) -> Result {
+fn end_of_file(reader: &LogReader, trouble: ReadFailure) -> Result {
     let was_written = reader.seal().is_some_and(|seal| trouble.position < seal.claimed.position);
     if trouble.may_be_end() && !reader.stops_at_commit() && !was_written {
         Ok(())
@@ -139,8 +139,8 @@ impl From<OpenError> for Failure {
     }
 }
 
-impl From<Trouble> for Failure {
-    fn from(trouble: Trouble) -> Self {
+impl From<ReadFailure> for Failure {
+    fn from(trouble: ReadFailure) -> Self {
         let status = match trouble.cause {
             Cause::Frame(_) => Status::QUORATE_CORRUPT,
             Cause::Gone(_) => Status::QUORATE_TOO_OLD,

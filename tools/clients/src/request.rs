@@ -110,7 +110,11 @@ impl Request {
             QUORATE_QUERY => Operation::Query(self.copy(data?)?),
             QUORATE_LOCAL_QUERY => {
                 let demand = self.demand.map(|&Demand { within_ns, at_least, wait_ns, .. }| {
-                    quorate::client::Demand { within_ns, at_least: Sequence(at_least), wait_ns }
+                    quorate::client::ReadConsistency {
+                        within_ns,
+                        at_least: Sequence(at_least),
+                        wait_ns,
+                    }
                 });
                 Operation::LocalQuery(self.copy(data?)?, demand.unwrap_or_default())
             }

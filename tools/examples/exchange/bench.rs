@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
-use quorate::HostClient;
+use quorate::UdpClient;
 use quorate::client::ClientConfig;
 use quorate::typed::Message;
 
@@ -47,7 +47,7 @@ pub(crate) trait Path {
 
 /// A polled client of its own.
 struct Direct {
-    host: HostClient,
+    host: UdpClient,
     command: fn(Request) -> Command,
     encoded: Vec<u8>,
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use quorate::Outcome;
 use quorate::client::{
-    Answer, ClientConfig, Credential, HostGateway, Obstacle, Refusal, SessionEvent, SessionKey,
-    SessionOptions,
+    Answer, ClientConfig, Credential, Obstacle, Refusal, SessionEvent, SessionKey, SessionOptions,
+    UdpGateway,
 };
 use quorate::typed::{MACHINE_ERROR, Message};
 
@@ -30,7 +30,7 @@ pub(crate) struct BadCredential;
 pub(crate) struct Channel(Mutex<Shared>);
 
 struct Shared {
-    host: HostGateway,
+    host: UdpGateway,
     sessions: HashMap<SessionKey, Progress>,
 }
 

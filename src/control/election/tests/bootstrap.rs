@@ -3,7 +3,7 @@
 use super::rig::{Rig, recency, settings};
 use crate::control::election::{ElectionSettings, NodeId, Position, Tail};
 use crate::control::event::Event;
-use crate::control::message::{Message, Standing};
+use crate::control::message::{Message, VoterStatus};
 use crate::link::Recency;
 use crate::types::Incarnation;
 
@@ -13,7 +13,7 @@ use crate::types::Incarnation;
 #[test]
 fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() {
     let mut rig = Rig::blank(&[1, 1, 1]);
-    let called = |rig: &Rig| rig.nodes[1].settings.standing == Standing::Clean;
+    let called = |rig: &Rig| rig.nodes[1].settings.standing == VoterStatus::Clean;
     assert!(rig.until(8000, called).is_some());
     rig.partition(&[1], &[0, 2]);
     let led = rig.leaders.clone();
@@ -51,7 +51,7 @@ fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() 
     rig.kill(1);
     rig.restart(1);
     rig.run(4000);
-    assert_eq!(rig.nodes[2].settings.standing, Standing::Stateless, "it has forgotten");
+    assert_eq!(rig.nodes[2].settings.standing, VoterStatus::Stateless, "it has forgotten");
     assert_eq!(rig.leaders, led, "nobody leads without the log of node 0");
     rig.restart(0);
     rig.cut.clear();
@@ -85,7 +85,7 @@ fn replayed_bootstrap_does_not_make_a_wiped_node_a_founder() {
         rig.execute(2);
         rig.run(20);
     }
-    assert_eq!(rig.nodes[2].settings.standing, Standing::Stateless, "it has forgotten");
+    assert_eq!(rig.nodes[2].settings.standing, VoterStatus::Stateless, "it has forgotten");
     assert_eq!(votes(&rig, 2), None);
 }
 
@@ -113,7 +113,7 @@ fn bootstrap_winner_remembers_its_win_until_a_newer_term() {
     rig.cut.clear();
     rig.settle();
     rig.run(500);
-    assert!(rig.nodes.iter().all(|node| node.settings.standing == Standing::Clean));
+    assert!(rig.nodes.iter().all(|node| node.settings.standing == VoterStatus::Clean));
     assert!(rig.nodes.iter().all(|node| !node.settings.won_founding), "others have led since");
 }
 
@@ -151,7 +151,7 @@ fn founders_elect_no_leader_that_lacks_the_end_of_a_restored_backup() {
         assert_eq!(rig.settle(), 0);
         (0..3).for_each(|node| rig.kill(node));
         for node in [1, 2] {
-            assert_eq!(rig.nodes[node].settings.standing, Standing::Clean);
+            assert_eq!(rig.nodes[node].settings.standing, VoterStatus::Clean);
             rig.nodes[node].recency = copied;
             rig.restart(node);
         }

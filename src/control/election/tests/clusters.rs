@@ -4,7 +4,7 @@ use super::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency, settings};
 use crate::control::election::leader::TransferRefusal;
 use crate::control::election::{Election, ElectionSettings, Input, Output};
 use crate::control::event::{Event, IntruderReason, TransferFailure};
-use crate::control::message::{Envelope, Message, Opinion, Standing};
+use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use crate::control::monitor::disk::DiskState;
 use crate::link::{ControlToCore, CoreToControl, Recency};
 use crate::types::{Generation, Incarnation, Leadership, Nanos, NodeId, Position, Term};
@@ -26,8 +26,8 @@ fn stateless_nodes_bootstrap_unanimously_and_the_first_leads() {
     assert_eq!(rig.settle(), 0);
     rig.run(200);
     for node in &rig.nodes {
-        assert_eq!(node.machine.standing(), Standing::Clean);
-        assert_eq!(node.settings.standing, Standing::Clean, "durably");
+        assert_eq!(node.machine.standing(), VoterStatus::Clean);
+        assert_eq!(node.settings.standing, VoterStatus::Clean, "durably");
         assert!(node.reported.contains(&ControlToCore::Admitted));
         let founded = node.events.iter().filter(|e| matches!(e, Event::Founded { .. })).count();
         assert_eq!(founded, 1);
@@ -59,7 +59,7 @@ fn a_group_whose_nodes_have_logs_and_no_state_opens_a_generation_above_the_logs(
         let (led, _) = rig.leaders[0];
         assert_eq!(led.generation, Generation { counter: 2, random }, "{restored:?}");
         assert_eq!(led.term, Term(4), "terms never go down in a log");
-        assert!(rig.nodes.iter().all(|node| node.settings.standing == Standing::Clean));
+        assert!(rig.nodes.iter().all(|node| node.settings.standing == VoterStatus::Clean));
     }
 }
 
@@ -167,7 +167,7 @@ fn votes_for_another_term_or_instance_never_count() {
     let vote = |instance, granted| Message::Vote {
         granted,
         instance,
-        standing: Standing::Clean,
+        standing: VoterStatus::Clean,
         incarnation: Incarnation(1),
         least: Recency::default(),
     };
@@ -227,7 +227,7 @@ fn founder_that_restarts_before_the_announcement_stays_a_founder() {
     rig.run(30);
     rig.restart(1);
     rig.settle();
-    assert_eq!(rig.nodes[1].machine.standing(), Standing::Clean);
+    assert_eq!(rig.nodes[1].machine.standing(), VoterStatus::Clean);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn bootstrap_completes_when_its_crashed_winner_returns() {
     rig.kill(0);
     rig.run(8000);
     let standings = |rig: &Rig| [0, 1, 2].map(|node: usize| rig.nodes[node].settings.standing);
-    let (clean, none) = (Standing::Clean, Standing::Stateless);
+    let (clean, none) = (VoterStatus::Clean, VoterStatus::Stateless);
     assert_eq!(standings(&rig), [clean, none, none]);
     assert_eq!(rig.leaders.len(), 1);
     // One node is wiped meanwhile. No message may make it a founder.
@@ -276,12 +276,12 @@ fn a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
     let now = rig.now;
     rig.nodes[0].machine.handle(now, Input::Message(vote));
     rig.run(5);
-    assert_eq!(rig.nodes[0].settings.standing, Standing::Clean, "it has founded the group");
+    assert_eq!(rig.nodes[0].settings.standing, VoterStatus::Clean, "it has founded the group");
     rig.cut.clear();
     rig.settle();
     rig.run(500);
     for node in &rig.nodes {
-        assert_eq!(node.settings.standing, Standing::Clean);
+        assert_eq!(node.settings.standing, VoterStatus::Clean);
     }
     assert_one_leader_per_term(&rig);
 }
@@ -290,7 +290,7 @@ fn a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
 fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_before() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     for (index, node) in rig.nodes.iter_mut().enumerate() {
-        node.settings.standing = Standing::Provisional;
+        node.settings.standing = VoterStatus::Provisional;
         node.recency = recency(1, 64 + 32 * index as u64);
     }
     for node in 0..3 {
@@ -301,30 +301,30 @@ fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_b
     assert!(rig.leaders.is_empty());
     rig.restart(2);
     assert_eq!(rig.settle(), 2, "the most recent log");
-    assert_eq!(rig.nodes[2].machine.standing(), Standing::Clean, "its winner is whole again");
-    assert_eq!(rig.nodes[0].machine.standing(), Standing::Provisional);
+    assert_eq!(rig.nodes[2].machine.standing(), VoterStatus::Clean, "its winner is whole again");
+    assert_eq!(rig.nodes[0].machine.standing(), VoterStatus::Provisional);
     let needed = Position(64);
-    let fact = CoreToControl::Readmit { node: NodeId(0), incarnation: Incarnation(100), needed };
-    rig.nodes[2].machine.handle(rig.now, Input::Core(fact));
+    let notice = CoreToControl::Readmit { node: NodeId(0), incarnation: Incarnation(100), needed };
+    rig.nodes[2].machine.handle(rig.now, Input::Core(notice));
     rig.execute(2);
     rig.run(100);
-    assert_eq!(rig.nodes[0].settings.standing, Standing::Clean, "readmitted, durably");
+    assert_eq!(rig.nodes[0].settings.standing, VoterStatus::Clean, "readmitted, durably");
     assert!(rig.nodes[0].events.contains(&Event::Readmitted));
 }
 
 #[test]
 fn readmission_for_another_incarnation_or_from_an_old_leader_is_ignored() {
     let mut rig = Rig::lived(&[1, 1, 1]);
-    rig.nodes[2].settings.standing = Standing::Provisional;
+    rig.nodes[2].settings.standing = VoterStatus::Provisional;
     rig.restart(2);
     assert_eq!(rig.settle(), 0);
     let readmit = |incarnation| Message::Readmit { incarnation, needed: Position(0) };
     rig.deliver(2, 0, 2, readmit(Incarnation(101)));
     rig.deliver(2, 0, 1, readmit(Incarnation(102)));
     rig.deliver(2, 1, 2, readmit(Incarnation(102)));
-    assert_eq!(rig.nodes[2].machine.standing(), Standing::Provisional);
+    assert_eq!(rig.nodes[2].machine.standing(), VoterStatus::Provisional);
     rig.deliver(2, 0, 2, readmit(Incarnation(102)));
-    assert_eq!(rig.nodes[2].machine.standing(), Standing::Clean);
+    assert_eq!(rig.nodes[2].machine.standing(), VoterStatus::Clean);
 }
 
 #[test]
@@ -389,11 +389,11 @@ fn leader_without_a_quorum_does_not_campaign_above_its_successor() {
     let announce = |from| Envelope {
         from: NodeId(from),
         leadership: leadership(3),
-        message: Message::Opinion(Opinion {
+        message: Message::Opinion(PreVoteReply {
             round: 0,
             hears: false,
             seen_leader: true,
-            standing: Standing::Clean,
+            standing: VoterStatus::Clean,
             recency: recency(2, 64),
             disk: DiskState::Good,
         }),
@@ -500,11 +500,11 @@ fn what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_vo
     rig.execute(2);
     rig.run(500);
     let (node, incarnation) = (NodeId(2), rig.nodes[2].settings.incarnation);
-    let fact = CoreToControl::Readmit { node, incarnation, needed: Position(64) };
-    rig.nodes[leader].machine.handle(rig.now, Input::Core(fact));
+    let notice = CoreToControl::Readmit { node, incarnation, needed: Position(64) };
+    rig.nodes[leader].machine.handle(rig.now, Input::Core(notice));
     rig.execute(leader);
     rig.run(100);
-    assert_eq!(rig.nodes[2].settings.standing, Standing::Clean);
+    assert_eq!(rig.nodes[2].settings.standing, VoterStatus::Clean);
     rig.kill(leader);
     assert!(rig.until(3000, |rig| rig.leader() == Some(2)).is_some(), "{:?}", rig.leaders);
     assert_eq!(rig.nodes[2].settings.promised.generation, leadership(1).generation);
@@ -556,7 +556,7 @@ fn a_group_is_founded_by_its_voters_alone_and_nobody_waits_for_its_observers() {
     rig.restart(3);
     rig.run(2_000);
     assert!(matches!(rig.nodes[3].role, Role::Follows(_, NodeId(0))), "{:?}", rig.nodes[3].role);
-    assert_eq!(rig.nodes[3].machine.standing(), Standing::Stateless);
+    assert_eq!(rig.nodes[3].machine.standing(), VoterStatus::Stateless);
     assert_eq!(rig.leaders.len(), 1);
     // It does not lead when it is alone, even after a restart.
     (0..3).for_each(|node| rig.kill(node));
@@ -649,8 +649,8 @@ fn a_target_that_is_behind_is_refused_by_the_core() {
     let machine = &mut rig.nodes[0].machine;
     machine.transfer(rig.now, NodeId(1)).expect("begun");
     while machine.poll().is_some() {}
-    let fact = CoreToControl::HandOver { to: NodeId(1), behind: Some(4096) };
-    machine.handle(rig.now, Input::Core(fact));
+    let notice = CoreToControl::HandOver { to: NodeId(1), behind: Some(4096) };
+    machine.handle(rig.now, Input::Core(notice));
     let failed =
         Event::TransferFailed { to: NodeId(1), why: TransferFailure::Behind { bytes: 4096 } };
     assert_eq!(machine.poll(), Some(Output::Event(failed)));
@@ -706,18 +706,18 @@ fn opinions_of_another_round_are_not_counted() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.cut = vec![(1, 0), (2, 0)];
     rig.step();
-    let opinion = Opinion {
+    let pre_vote = PreVoteReply {
         round: 99,
         hears: false,
         seen_leader: true,
-        standing: Standing::Clean,
+        standing: VoterStatus::Clean,
         recency: recency(1, 64),
         disk: DiskState::Good,
     };
-    rig.deliver(0, 1, 1, Message::Opinion(opinion));
+    rig.deliver(0, 1, 1, Message::Opinion(pre_vote));
     rig.run(1000);
     assert!(!rig.nodes[0].reported.iter().any(|order| matches!(order, ControlToCore::Fence(_))));
-    rig.deliver(0, 1, 1, Message::Opinion(Opinion { round: 1, ..opinion }));
+    rig.deliver(0, 1, 1, Message::Opinion(PreVoteReply { round: 1, ..pre_vote }));
     rig.run(50);
     assert!(rig.nodes[0].reported.iter().any(|order| matches!(order, ControlToCore::Fence(_))));
 }

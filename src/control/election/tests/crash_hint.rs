@@ -3,7 +3,7 @@
 use super::rig::{Rig, TIMEOUT_NS};
 use crate::control::election::Input;
 use crate::control::message::Message;
-use crate::frame::members::Pact;
+use crate::frame::members::DesignatedPrimary;
 use crate::link::CoreToControl;
 use crate::types::{Nanos, NodeId, Sequence};
 
@@ -142,8 +142,9 @@ fn hint_is_ignored_while_the_group_stops() {
 fn hint_does_not_shorten_the_solo_wait() {
     let goes_alone_ms = |hinted: &[usize]| {
         let mut rig = group(&[1; 2]);
-        let pact = Pact { alone: NodeId(1), other: NodeId(0), parted: false, wait_s: 1 };
-        rig.nodes[1].machine.agree(Some(pact), Nanos::SECOND);
+        let primary =
+            DesignatedPrimary { alone: NodeId(1), other: NodeId(0), parted: false, wait_s: 1 };
+        rig.nodes[1].machine.agree(Some(primary), Nanos::SECOND);
         rig.kill(0);
         hint(&mut rig, hinted);
         rig.run(30);

@@ -3,8 +3,8 @@
 use super::rig::{Rig, TIMEOUT_NS, leadership, member, settings};
 use crate::control::election::{Election, ElectionSettings, Input, Output};
 use crate::control::event::Event;
-use crate::control::message::{Envelope, Message, Standing};
-use crate::frame::members::Pact;
+use crate::control::message::{Envelope, Message, VoterStatus};
+use crate::frame::members::DesignatedPrimary;
 use crate::link::{ControlToCore, CoreToControl, Recency};
 use crate::types::{Durable, Generation, Leadership, Nanos, NodeId, Term};
 
@@ -53,13 +53,16 @@ fn leader_and_followers_leave_at_once_and_durably_for_a_successor() {
     for machine in rig.nodes.iter_mut().map(|node| &mut node.machine) {
         machine.leave_for(now, entered.generation);
         assert!(fences(&drain(machine), entered) && !machine.hears(now));
-        let is_written = |output: &Output| matches!(output, Output::Persist(state) if state.leadership == entered && !state.may_ack_memory);
+        let is_written = |output: &Output| match output {
+            Output::Persist(state) => state.leadership == entered && !state.may_ack_memory,
+            _ => false,
+        };
         assert!(answer(machine, now, entered).iter().any(is_written));
         machine.handle(now, Input::Persisted);
         let (outputs, from, to) = (drain(machine), leadership(3).generation, entered.generation);
         assert!(outputs.contains(&Output::Renew), "{outputs:?}");
         assert!(outputs.contains(&Output::Event(Event::GenerationLeft { from, to })));
-        assert_eq!((machine.standing(), machine.promised()), (Standing::Provisional, entered));
+        assert_eq!((machine.standing(), machine.promised()), (VoterStatus::Provisional, entered));
     }
 }
 
@@ -84,34 +87,34 @@ fn empty_nodes_do_not_bootstrap_a_forced_generation_that_they_have_entered() {
 
 #[test]
 fn only_the_designated_primary_continues_alone_after_the_wait() {
-    let pact = |alone, other| Pact {
+    let primary = |alone, other| DesignatedPrimary {
         alone: NodeId(alone),
         other: NodeId(other),
         parted: false,
         wait_s: 5,
     };
-    let goes = |settings: ElectionSettings, pact, after_ns| {
+    let goes = |settings: ElectionSettings, primary, after_ns| {
         let mut machine = Election::new(settings);
-        machine.agree(pact, ALONE_NS);
+        machine.agree(primary, ALONE_NS);
         machine.handle(BEGIN, Input::Tick);
         machine.handle(BEGIN.plus(after_ns), Input::Tick);
         core::iter::from_fn(|| machine.poll()).any(|output| output == Output::GoAlone)
     };
     let two = || member(0, &[1, 1], 3);
-    assert!(goes(two(), Some(pact(0, 1)), ALONE_NS));
-    assert!(!goes(two(), Some(pact(0, 1)), ALONE_NS - 1));
-    assert!(!goes(two(), Some(pact(1, 0)), ALONE_NS), "the other one may");
+    assert!(goes(two(), Some(primary(0, 1)), ALONE_NS));
+    assert!(!goes(two(), Some(primary(0, 1)), ALONE_NS - 1));
+    assert!(!goes(two(), Some(primary(1, 0)), ALONE_NS), "the other one may");
     assert!(!goes(two(), None, ALONE_NS));
-    let lost = ElectionSettings { standing: Standing::Provisional, ..two() };
-    assert!(!goes(lost, Some(pact(0, 1)), ALONE_NS), "it cannot know that it has everything");
-    assert!(!goes(member(0, &[0, 1], 3), Some(pact(0, 1)), ALONE_NS), "it never leads");
+    let lost = ElectionSettings { standing: VoterStatus::Provisional, ..two() };
+    assert!(!goes(lost, Some(primary(0, 1)), ALONE_NS), "it cannot know that it has everything");
+    assert!(!goes(member(0, &[0, 1], 3), Some(primary(0, 1)), ALONE_NS), "it never leads");
 }
 
 /// A sole voter by its own list must not lead in another node's generation, beside that node.
 #[test]
 fn node_does_not_campaign_in_a_newer_generation_before_admission() {
     let stands = |left| {
-        let (standing, start_wait_ns) = (Standing::Provisional, 0);
+        let (standing, start_wait_ns) = (VoterStatus::Provisional, 0);
         let settings = ElectionSettings { standing, left, start_wait_ns, ..member(0, &[1], 3) };
         let mut machine = Election::new(settings);
         let mut wanted = Vec::new();

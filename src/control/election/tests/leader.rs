@@ -2,9 +2,9 @@
 
 use super::rig::{Rig, Role, leadership, recency};
 use crate::control::event::{Event, TransferFailure};
-use crate::control::message::{Message, Opinion, Standing};
+use crate::control::message::{Message, PreVoteReply, VoterStatus};
 use crate::control::monitor::disk::DiskState;
-use crate::frame::members::Pact;
+use crate::frame::members::DesignatedPrimary;
 use crate::link::ControlToCore;
 use crate::types::NodeId;
 
@@ -18,15 +18,15 @@ fn led(priorities: &[u8]) -> Rig {
 
 /// Tells the leader that `node` has persisted term 3.
 fn report_newer_term(rig: &mut Rig, node: u16) {
-    let opinion = Opinion {
+    let pre_vote = PreVoteReply {
         round: 0,
         hears: true,
         seen_leader: true,
-        standing: Standing::Clean,
+        standing: VoterStatus::Clean,
         recency: recency(2, 128),
         disk: DiskState::Good,
     };
-    rig.deliver(0, node, 3, Message::Opinion(opinion));
+    rig.deliver(0, node, 3, Message::Opinion(pre_vote));
 }
 
 /// The sender has restarted, or has given up its role for a log sync, whatever it reported before.
@@ -80,7 +80,7 @@ fn follower_is_told_of_a_solo_agreement_that_the_leader_learns_late() {
     let covered =
         |rig: &Rig| rig.nodes[1].reported.contains(&ControlToCore::Covered(leadership(2)));
     assert!(!covered(&rig));
-    let pact = Pact { alone: NodeId(0), other: NodeId(1), parted: true, wait_s: 5 };
-    rig.nodes[0].machine.agree(Some(pact), 0);
+    let primary = DesignatedPrimary { alone: NodeId(0), other: NodeId(1), parted: true, wait_s: 5 };
+    rig.nodes[0].machine.agree(Some(primary), 0);
     assert!(rig.until(100, covered).is_some());
 }

@@ -2,7 +2,7 @@
 
 use super::rig::{Rig, Role, leadership, member, recency, settings};
 use crate::control::election::Input;
-use crate::control::message::{Message, Standing};
+use crate::control::message::{Message, VoterStatus};
 use crate::link::Recency;
 use crate::types::{Incarnation, Nanos, NodeId};
 
@@ -41,7 +41,7 @@ fn paused_candidate_does_not_win_with_expired_votes() {
         let vote = Message::Vote {
             granted: true,
             instance: rig.nodes[0].settings.instance,
-            standing: Standing::Clean,
+            standing: VoterStatus::Clean,
             incarnation: Incarnation(1),
             least: Recency::default(),
         };
@@ -61,5 +61,5 @@ fn node_without_state_follows_an_unlisted_leader_but_gives_it_no_vote() {
     assert_eq!(rig.nodes[0].writes, 0);
     rig.deliver(0, 3, 5, Message::Lead { founder: Some(Incarnation(100)), covers: false });
     assert_eq!(rig.nodes[0].role, Role::Follows(leadership(5), NodeId(3)));
-    assert_eq!(rig.nodes[0].machine.standing(), Standing::Stateless, "until it is admitted");
+    assert_eq!(rig.nodes[0].machine.standing(), VoterStatus::Stateless, "until it is admitted");
 }

@@ -1,11 +1,13 @@
 //! A single-threaded test cluster of election state machines, with fake cores, disks, links and clock.
 
 use crate::control::election::{
-    Election, ElectionSettings, Glance, Input, Member, Mutants, Output,
+    CoreStatus, Election, ElectionSettings, Input, Member, Mutants, Output,
 };
 use crate::control::event::Event;
-use crate::control::message::{Envelope, Message, Standing};
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Durability, Promise, Recency, Rung};
+use crate::control::message::{Envelope, Message, VoterStatus};
+use crate::link::{
+    ControlToCore, CoreEvent, CoreToControl, Durability, DurabilityLevel, HardState, Recency,
+};
 use crate::types::{
     Durable, Generation, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Term,
 };
@@ -68,12 +70,12 @@ pub(crate) fn settings(node: u16, priorities: &[u8]) -> ElectionSettings {
         members: priorities.iter().enumerate().map(member).collect(),
         promised: Leadership::default(),
         vote: None,
-        standing: Standing::Stateless,
+        standing: VoterStatus::Stateless,
         won_founding: false,
         left: false,
         may_ack_memory: false,
         incarnation: Incarnation(u32::from(node) + 100),
-        durability: Durability { leader: Rung::Disk, follower: Rung::Memory },
+        durability: Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory },
         leader_timeout_ns: TIMEOUT_NS,
         takeover: false,
         start_wait_ns: 5 * Nanos::SECOND,
@@ -88,7 +90,7 @@ pub(crate) fn settings(node: u16, priorities: &[u8]) -> ElectionSettings {
 pub(crate) fn member(node: u16, priorities: &[u8], promised: u32) -> ElectionSettings {
     ElectionSettings {
         promised: leadership(promised),
-        standing: Standing::Clean,
+        standing: VoterStatus::Clean,
         may_ack_memory: true,
         ..settings(node, priorities)
     }
@@ -205,8 +207,8 @@ impl Rig {
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
             if node.up && !node.paused {
-                let glance = Glance { heard: node.heard, recency: node.recency };
-                node.machine.handle(now, Input::Glance(glance));
+                let core_status = CoreStatus { heard: node.heard, recency: node.recency };
+                node.machine.handle(now, Input::Glance(core_status));
                 node.machine.handle(now, Input::Tick);
                 self.execute(index);
             }
@@ -238,8 +240,8 @@ impl Rig {
             let heard = node.echoes.iter().filter(|at| **at >= oldest).count() + 1;
             if heard < node.settings.quorum() && self.now.since(node.since) > TIMEOUT_NS {
                 node.role = Role::None;
-                let fact = CoreToControl::Event(CoreEvent::Quorum { present: false });
-                node.machine.handle(self.now, Input::Core(fact));
+                let notice = CoreToControl::Event(CoreEvent::Quorum { present: false });
+                node.machine.handle(self.now, Input::Core(notice));
                 self.execute(leader);
             }
         }
@@ -271,7 +273,8 @@ impl Rig {
                     let recency = self.nodes[from.0 as usize].recency;
                     let node = &mut self.nodes[index];
                     node.recency = recency;
-                    node.machine.handle(now, Input::Glance(Glance { heard: node.heard, recency }));
+                    node.machine
+                        .handle(now, Input::Glance(CoreStatus { heard: node.heard, recency }));
                     node.machine.handle(now, Input::Pulled(true));
                 }
                 Output::Event(event) => node.events.push(event),
@@ -309,15 +312,15 @@ impl Node {
     }
 
     /// Stores the hard state.
-    fn keep(&mut self, promise: Promise) {
+    fn keep(&mut self, promise: HardState) {
         let settings = &mut self.settings;
         assert!(promise.leadership >= settings.promised, "promises never go back");
         if promise.leadership == settings.promised && settings.vote.is_some() {
             assert_eq!(promise.vote, settings.vote, "one vote in one term");
         }
         if promise.leadership.generation != settings.promised.generation {
-            settings.standing = settings.standing.max(Standing::Provisional);
-            settings.left = settings.standing != Standing::Stateless;
+            settings.standing = settings.standing.max(VoterStatus::Provisional);
+            settings.left = settings.standing != VoterStatus::Stateless;
         }
         let settled = promise.leadership == settings.promised && promise.readmitted.is_none();
         settings.won_founding =
@@ -325,7 +328,7 @@ impl Node {
         (settings.promised, settings.vote) = (promise.leadership, promise.vote);
         settings.may_ack_memory |= promise.may_ack_memory;
         if promise.admitted || promise.readmitted.is_some() {
-            (settings.standing, settings.left) = (Standing::Clean, false);
+            (settings.standing, settings.left) = (VoterStatus::Clean, false);
         }
     }
 
@@ -334,8 +337,8 @@ impl Node {
             ControlToCore::Fence(leadership) => {
                 self.role = Role::None;
                 let durable = Durable(self.recency.tail.0);
-                let fact = CoreToControl::Fenced { leadership, recency: self.recency, durable };
-                self.machine.handle(now, Input::Core(fact));
+                let notice = CoreToControl::Fenced { leadership, recency: self.recency, durable };
+                self.machine.handle(now, Input::Core(notice));
             }
             ControlToCore::Lead(leadership) => {
                 self.role = Role::Leads(leadership);
@@ -343,19 +346,19 @@ impl Node {
                 self.echoes.fill(Nanos(0));
                 let tail = Tail(self.recency.tail.0.plus(64));
                 self.recency = Recency { last: leadership, tail };
-                let fact = CoreToControl::Entered { leadership, leads: true, tail };
-                self.machine.handle(now, Input::Core(fact));
+                let notice = CoreToControl::Entered { leadership, leads: true, tail };
+                self.machine.handle(now, Input::Core(notice));
                 return Some(leadership);
             }
             ControlToCore::Follow { leadership, leader } => {
                 self.role = Role::Follows(leadership, leader);
                 let tail = self.recency.tail;
-                let fact = CoreToControl::Entered { leadership, leads: false, tail };
-                self.machine.handle(now, Input::Core(fact));
+                let notice = CoreToControl::Entered { leadership, leads: false, tail };
+                self.machine.handle(now, Input::Core(notice));
             }
             ControlToCore::HandOver { to } => {
-                let fact = CoreToControl::HandOver { to, behind: None };
-                self.machine.handle(now, Input::Core(fact));
+                let notice = CoreToControl::HandOver { to, behind: None };
+                self.machine.handle(now, Input::Core(notice));
             }
             _ => {}
         }

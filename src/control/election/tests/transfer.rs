@@ -2,7 +2,7 @@
 
 use super::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency};
 use crate::control::event::{Event, TransferFailure};
-use crate::control::message::{Message, Standing};
+use crate::control::message::{Message, VoterStatus};
 use crate::link::{ControlToCore, Recency};
 use crate::types::{Nanos, NodeId, Tail, Term};
 
@@ -188,7 +188,7 @@ fn only_clean_followers_reserve_and_only_for_their_leader() {
     rig.deliver(2, 0, 2, Message::Reserve { term: Term(2), candidate: TO });
     assert_eq!(rig.nodes[2].settings.promised, leadership(2));
     let mut rig = Rig::new((0..3).map(|node| member(node, &[1; 3], 1)));
-    rig.nodes[2].settings.standing = Standing::Provisional;
+    rig.nodes[2].settings.standing = VoterStatus::Provisional;
     rig.restart(2);
     rig.settle();
     rig.deliver(2, 0, 2, RESERVE);
@@ -203,7 +203,7 @@ fn a_vote_counts_for_no_log_that_is_shorter_than_the_one_it_was_granted_to() {
         rig.deliver(1, 0, 2, RESERVE);
         let Recency { last, tail } = rig.nodes[1].recency;
         let least = Recency { last, tail: Tail(tail.0.plus(longer)) };
-        let (instance, standing) = (rig.nodes[1].settings.instance, Standing::Clean);
+        let (instance, standing) = (rig.nodes[1].settings.instance, VoterStatus::Clean);
         let incarnation = rig.nodes[2].settings.incarnation;
         let vote = Message::Vote { granted: true, instance, standing, incarnation, least };
         rig.deliver(1, 0, 2, Message::Stand);

@@ -5,7 +5,7 @@ use zerocopy::IntoBytes;
 use super::*;
 use crate::control::admission::GroupConstants;
 use crate::control::election::tests::rig::{leadership, recency};
-use crate::control::message::{Envelope, Standing};
+use crate::control::message::{Envelope, VoterStatus};
 use crate::control::monitor::disk::DiskState;
 use crate::frame::members::Solo;
 use crate::types::GroupId;
@@ -24,14 +24,21 @@ fn list(voters: u16) -> MemberList {
         .unwrap()
 }
 
-fn opinion(tail: u64) -> Opinion {
-    let (standing, disk) = (Standing::Clean, DiskState::Good);
-    Opinion { round: 1, hears: false, seen_leader: true, standing, recency: recency(2, tail), disk }
+fn pre_vote(tail: u64) -> PreVoteReply {
+    let (standing, disk) = (VoterStatus::Clean, DiskState::Good);
+    PreVoteReply {
+        round: 1,
+        hears: false,
+        seen_leader: true,
+        standing,
+        recency: recency(2, tail),
+        disk,
+    }
 }
 
 fn survivor() -> Survivor {
-    let opinion = opinion(64);
-    Survivor { node: OWN, opinion, astray: false, always_follower: false, has_marks: true }
+    let pre_vote = pre_vote(64);
+    Survivor { node: OWN, pre_vote, astray: false, always_follower: false, has_marks: true }
 }
 
 /// Whether each member votes, its priority and its marks.
@@ -41,10 +48,10 @@ fn summary(list: &MemberList) -> Vec<(bool, u8, u8)> {
 
 #[test]
 fn recovery_is_refused_while_a_quorum_answers() {
-    let level = [(NodeId(1), opinion(64))];
-    let newer = [(NodeId(1), opinion(96))];
-    let led = [(NodeId(1), Opinion { hears: true, ..opinion(64) })];
-    let observer = [(NodeId(5), opinion(64))];
+    let level = [(NodeId(1), pre_vote(64))];
+    let newer = [(NodeId(1), pre_vote(96))];
+    let led = [(NodeId(1), PreVoteReply { hears: true, ..pre_vote(64) })];
+    let observer = [(NodeId(5), pre_vote(64))];
     let behind = OverrideRefusal::Behind { node: NodeId(1), tail: recency(2, 96).tail };
     let mut later = level;
     later[0].1.recency.last.generation.counter += 1;
@@ -69,15 +76,15 @@ fn recovery_is_refused_while_a_quorum_answers() {
 
 #[test]
 fn recovery_is_refused_on_an_unsuitable_node() {
-    let with = |opinion| Survivor { opinion, ..survivor() };
+    let with = |pre_vote| Survivor { pre_vote, ..survivor() };
     let stateless = Refusal::Other(OverrideRefusal::Stateless(OWN));
     for (survivor, refusal) in [
-        (with(Opinion { hears: true, ..opinion(64) }), Refusal::Led(OWN)),
-        (with(Opinion { standing: Standing::Stateless, ..opinion(0) }), stateless),
+        (with(PreVoteReply { hears: true, ..pre_vote(64) }), Refusal::Led(OWN)),
+        (with(PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0) }), stateless),
         (Survivor { always_follower: true, ..survivor() }, Refusal::AlwaysFollower),
         (Survivor { has_marks: false, ..survivor() }, Refusal::Level),
     ] {
-        let decided = recovery_list(&list(5), &survivor, &[(NodeId(1), opinion(64))], TWO);
+        let decided = recovery_list(&list(5), &survivor, &[(NodeId(1), pre_vote(64))], TWO);
         assert_eq!(decided, Err(refusal));
     }
 }
@@ -89,13 +96,13 @@ fn a_designated_primary_is_overridden_only_explicitly_and_while_silent() {
     let list = list(2).map(|member| member.agreed(solo(member.node())));
     let decide = |said: &[_], request| recovery_list(&list, &survivor(), said, request);
     assert_eq!(decide(&[], ONE), Err(Refusal::Other(OverrideRefusal::Agreed(primary))));
-    assert_eq!(decide(&[(primary, opinion(64))], OVERWRITE), Err(Refusal::Quorum));
+    assert_eq!(decide(&[(primary, pre_vote(64))], OVERWRITE), Err(Refusal::Quorum));
     assert_eq!(decide(&[], OVERWRITE).unwrap().pact(), None);
 }
 
 #[test]
 fn answering_voters_rejoin_only_if_several_nodes_are_required() {
-    let said = [(NodeId(2), opinion(64)), (NodeId(4), opinion(64))];
+    let said = [(NodeId(2), pre_vote(64)), (NodeId(4), pre_vote(64))];
     let decide = |request| summary(&recovery_list(&list(4), &survivor(), &said, request).unwrap());
     let (own, out) = ((true, 2, 0), (false, 0, 0));
     assert_eq!(decide(ONE), [own, out, out, out, out]);
@@ -120,7 +127,8 @@ fn notices_do_not_change_the_message() {
     let request =
         Message::VoteRequest { recency: recency(1, 64), instance: 1, transfer: false, asked: 0 };
     let call = Message::Lead { founder: None, covers: false };
-    for (message, fits) in [(call, true), (Message::Opinion(opinion(64)), true), (request, false)] {
+    for (message, fits) in [(call, true), (Message::Opinion(pre_vote(64)), true), (request, false)]
+    {
         for never_leads in [false, true] {
             let notice = Notice { never_leads, overwrites: !never_leads, diverged: false };
             let envelope = Envelope { from: OWN, leadership: leadership(1), message };

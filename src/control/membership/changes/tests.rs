@@ -16,15 +16,19 @@ fn leader() -> Changes {
     Changes::new(NodeId(0), MemberList::of(list).unwrap(), ListInForce::default())
 }
 
-fn known(node: NodeId) -> Weighed {
+fn known(node: NodeId) -> MemberProgress {
     let commit = Commit(Position(640));
     let (term_opened, promised) = (Position(64), Position(640));
-    Weighed { node, term_opened, commit, provisional: false, promised }
+    MemberProgress { node, term_opened, commit, provisional: false, promised }
 }
 
 /// Makes a request and reports `known` for the core. Returns the list to append, if any.
-fn ordered(changes: &mut Changes, wish: Wish, known: &Weighed) -> Option<ListOrder> {
-    changes.ask(NOW, wish, Nanos::SECOND).unwrap();
+fn ordered(
+    changes: &mut Changes,
+    request: MembershipChange,
+    known: &MemberProgress,
+) -> Option<ListRequest> {
+    changes.ask(NOW, request, Nanos::SECOND).unwrap();
     changes.tick(NOW, true);
     changes.weighed(known, |_| true);
     core::iter::from_fn(|| changes.poll()).find_map(|output| match output {
@@ -34,21 +38,21 @@ fn ordered(changes: &mut Changes, wish: Wish, known: &Weighed) -> Option<ListOrd
 }
 
 /// Runs a request until its list is committed.
-fn done(changes: &mut Changes, wish: Wish) {
-    let known = known(wish.node());
-    let order = ordered(changes, wish, &known).expect("nothing stands against it");
+fn done(changes: &mut Changes, request: MembershipChange) {
+    let known = known(request.node());
+    let order = ordered(changes, request, &known).expect("nothing stands against it");
     let sequence = Sequence(order.after.0 + 1);
     changes.adopt(&ListInForce { sequence, end: Position(640), list: order.list });
-    assert_eq!(changes.fate().1, Fate::Open(None), "not before it is known as committed");
+    assert_eq!(changes.fate().1, ChangeProgress::Open(None), "not before it is known as committed");
     changes.weighed(&known, |_| true);
-    assert_eq!(changes.fate().1, Fate::Done);
+    assert_eq!(changes.fate().1, ChangeProgress::Done);
 }
 
-fn refused(changes: &mut Changes, wish: Wish) -> WishRefusal {
-    let known = known(wish.node());
-    assert_eq!(ordered(changes, wish, &known), None);
+fn refused(changes: &mut Changes, request: MembershipChange) -> ChangeRefusal {
+    let known = known(request.node());
+    assert_eq!(ordered(changes, request, &known), None);
     match changes.fate().1 {
-        Fate::Refused(why) => why,
+        ChangeProgress::Refused(why) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -57,16 +61,16 @@ fn refused(changes: &mut Changes, wish: Wish) -> WishRefusal {
 fn removed_node_id_and_name_are_not_reused_by_accident() {
     let mut changes = leader();
     let new = member(3, MemberRole::Observer);
-    done(&mut changes, Wish::Add { member: new, again: false });
-    done(&mut changes, Wish::Promote { node: NodeId(3), priority: 2 });
+    done(&mut changes, MembershipChange::Add { member: new, again: false });
+    done(&mut changes, MembershipChange::Promote { node: NodeId(3), priority: 2 });
     assert_eq!(changes.members().iter().filter(|member| member.voter).count(), 4);
-    done(&mut changes, Wish::Remove(NodeId(3)));
+    done(&mut changes, MembershipChange::Remove(NodeId(3)));
     assert_eq!(changes.members().len(), 3);
-    let used = WishRefusal::UsedBefore(NodeId(3));
-    assert_eq!(refused(&mut changes, Wish::Add { member: new, again: false }), used);
+    let used = ChangeRefusal::UsedBefore(NodeId(3));
+    assert_eq!(refused(&mut changes, MembershipChange::Add { member: new, again: false }), used);
     let named = ListedMember::new(NodeId(4), MemberRole::Observer, 1, "node-3");
-    assert_eq!(refused(&mut changes, Wish::Add { member: named, again: false }), used);
-    done(&mut changes, Wish::Add { member: new, again: true });
+    assert_eq!(refused(&mut changes, MembershipChange::Add { member: named, again: false }), used);
+    done(&mut changes, MembershipChange::Add { member: new, again: true });
     assert_eq!(changes.list().all().count(), 4, "it is not on the list twice");
 }
 
@@ -82,7 +86,7 @@ fn few_voters_are_those_who_are_no_majority_of_the_configurations() {
     }
     let mut shrunk = leader();
     for node in [1, 2] {
-        done(&mut shrunk, Wish::Remove(NodeId(node)));
+        done(&mut shrunk, MembershipChange::Remove(NodeId(node)));
     }
     assert_eq!(shrunk.few_voters(), None, "removed members cannot be promoted");
 }
@@ -90,42 +94,48 @@ fn few_voters_are_those_who_are_no_majority_of_the_configurations() {
 #[test]
 fn each_invalid_request_gets_its_specific_refusal() {
     let mut changes = leader();
-    let list = WishRefusal::List;
+    let list = ChangeRefusal::List;
     let (leads, other, nobody) = (NodeId(0), NodeId(1), NodeId(9));
-    assert_eq!(refused(&mut changes, Wish::Remove(leads)), list(Refusal::Leads(leads)));
-    assert_eq!(refused(&mut changes, Wish::Demote(nobody)), list(Refusal::Unknown(nobody)));
-    let twice = Wish::Add { member: member(1, MemberRole::Observer), again: false };
+    assert_eq!(refused(&mut changes, MembershipChange::Remove(leads)), list(Refusal::Leads(leads)));
+    assert_eq!(
+        refused(&mut changes, MembershipChange::Demote(nobody)),
+        list(Refusal::Unknown(nobody))
+    );
+    let twice = MembershipChange::Add { member: member(1, MemberRole::Observer), again: false };
     assert_eq!(refused(&mut changes, twice), list(Refusal::Known(other)));
     let mut taken = member(1, MemberRole::Observer);
     taken.node = 4.into();
-    let wish = Wish::Add { member: taken, again: false };
-    assert_eq!(refused(&mut changes, wish), WishRefusal::NameTaken(other));
+    let request = MembershipChange::Add { member: taken, again: false };
+    assert_eq!(refused(&mut changes, request), ChangeRefusal::NameTaken(other));
     let named = ListedMember::new(NodeId(4), MemberRole::Observer, 1, "new");
     let (data, control, catch_up) = (taken.data, taken.control, taken.catch_up);
     let named = named.at(data.into(), control.into(), catch_up.into());
-    let wish = Wish::Add { member: named, again: false };
-    assert_eq!(refused(&mut changes, wish), WishRefusal::AddressTaken(other));
-    changes.ask(NOW, Wish::Remove(other), Nanos::SECOND).unwrap();
-    assert_eq!(changes.ask(NOW, Wish::Remove(other), 1), Err(WishRefusal::Busy));
+    let request = MembershipChange::Add { member: named, again: false };
+    assert_eq!(refused(&mut changes, request), ChangeRefusal::AddressTaken(other));
+    changes.ask(NOW, MembershipChange::Remove(other), Nanos::SECOND).unwrap();
+    assert_eq!(changes.ask(NOW, MembershipChange::Remove(other), 1), Err(ChangeRefusal::Busy));
     changes.weighed(&known(other), |_| false);
-    let alone = WishRefusal::NoMajority { live: 1, needed: 2 };
-    assert_eq!(changes.fate().1, Fate::Refused(alone));
-    changes.ask(NOW, Wish::Remove(other), Nanos::SECOND).unwrap();
+    let alone = ChangeRefusal::NoMajority { live: 1, needed: 2 };
+    assert_eq!(changes.fate().1, ChangeProgress::Refused(alone));
+    changes.ask(NOW, MembershipChange::Remove(other), Nanos::SECOND).unwrap();
     changes.tick(NOW, false);
-    assert_eq!(changes.fate().1, Fate::Refused(WishRefusal::NotLeading));
+    assert_eq!(changes.fate().1, ChangeProgress::Refused(ChangeRefusal::NotLeading));
 }
 
 #[test]
 fn temporary_refusal_is_retried_and_reported_on_timeout() {
     let mut changes = leader();
-    done(&mut changes, Wish::Add { member: member(3, MemberRole::Observer), again: false });
-    let promote = Wish::Promote { node: NodeId(3), priority: 1 };
-    let blank = Weighed { provisional: true, ..known(NodeId(3)) };
+    done(
+        &mut changes,
+        MembershipChange::Add { member: member(3, MemberRole::Observer), again: false },
+    );
+    let promote = MembershipChange::Promote { node: NodeId(3), priority: 1 };
+    let blank = MemberProgress { provisional: true, ..known(NodeId(3)) };
     assert_eq!(ordered(&mut changes, promote, &blank), None);
-    let why = WishRefusal::List(Refusal::Provisional(NodeId(3)));
-    assert_eq!(changes.fate().1, Fate::Open(Some(why)));
+    let why = ChangeRefusal::List(Refusal::Provisional(NodeId(3)));
+    assert_eq!(changes.fate().1, ChangeProgress::Open(Some(why)));
     changes.tick(NOW.plus(2 * Nanos::SECOND), true);
-    assert_eq!(changes.fate().1, Fate::Refused(why));
+    assert_eq!(changes.fate().1, ChangeProgress::Refused(why));
     done(&mut changes, promote);
 }
 
@@ -136,32 +146,49 @@ fn two() -> Changes {
 
 #[test]
 fn at_most_one_of_exactly_two_voters_is_designated() {
-    let may = |node| Wish::Solo { node: NodeId(node), after_s: Some(7) };
-    assert_eq!(refused(&mut leader(), may(1)), WishRefusal::NotTwo);
+    let may = |node| MembershipChange::Solo { node: NodeId(node), after_s: Some(7) };
+    assert_eq!(refused(&mut leader(), may(1)), ChangeRefusal::NotTwo);
     let mut changes = two();
     let all = Commit(Position(640));
     assert_eq!(changes.pact(all), None, "by itself");
     done(&mut changes, may(1));
-    let pact = Pact { alone: NodeId(1), other: NodeId(0), parted: false, wait_s: 7 };
-    assert_eq!(changes.pact(all), Some(pact));
-    done(&mut changes, Wish::Add { member: member(2, MemberRole::Observer), again: false });
-    let solo = WishRefusal::Solo(NodeId(1));
-    assert_eq!(refused(&mut changes, Wish::Promote { node: NodeId(2), priority: 1 }), solo);
-    assert_eq!(refused(&mut changes, Wish::Remove(NodeId(1))), solo);
-    assert_eq!(refused(&mut changes, Wish::Demote(NodeId(1))), solo);
-    assert_eq!(refused(&mut changes, Wish::Rank { node: NodeId(1), priority: 0 }), solo);
+    let primary =
+        DesignatedPrimary { alone: NodeId(1), other: NodeId(0), parted: false, wait_s: 7 };
+    assert_eq!(changes.pact(all), Some(primary));
+    done(
+        &mut changes,
+        MembershipChange::Add { member: member(2, MemberRole::Observer), again: false },
+    );
+    let solo = ChangeRefusal::Solo(NodeId(1));
+    assert_eq!(
+        refused(&mut changes, MembershipChange::Promote { node: NodeId(2), priority: 1 }),
+        solo
+    );
+    assert_eq!(refused(&mut changes, MembershipChange::Remove(NodeId(1))), solo);
+    assert_eq!(refused(&mut changes, MembershipChange::Demote(NodeId(1))), solo);
+    assert_eq!(
+        refused(&mut changes, MembershipChange::Rank { node: NodeId(1), priority: 0 }),
+        solo
+    );
     done(&mut changes, may(0));
-    assert_eq!(changes.pact(all).map(|pact| pact.alone), Some(NodeId(0)), "the last one wins");
-    done(&mut changes, Wish::Solo { node: NodeId(0), after_s: None });
+    assert_eq!(
+        changes.pact(all).map(|primary| primary.alone),
+        Some(NodeId(0)),
+        "the last one wins"
+    );
+    done(&mut changes, MembershipChange::Solo { node: NodeId(0), after_s: None });
     assert_eq!(changes.pact(all), None);
-    done(&mut changes, Wish::Promote { node: NodeId(2), priority: 1 });
+    done(&mut changes, MembershipChange::Promote { node: NodeId(2), priority: 1 });
 }
 
 #[test]
 fn designation_starts_at_commit_and_ends_at_append() {
     let mut changes = two();
-    let order =
-        ordered(&mut changes, Wish::Solo { node: NodeId(0), after_s: Some(5) }, &known(NodeId(0)));
+    let order = ordered(
+        &mut changes,
+        MembershipChange::Solo { node: NodeId(0), after_s: Some(5) },
+        &known(NodeId(0)),
+    );
     let on = ListInForce { sequence: Sequence(1), end: Position(640), list: order.unwrap().list };
     changes.adopt(&on);
     assert_eq!(changes.pact(Commit(Position(608))), None, "the other one may not know it");
@@ -201,7 +228,7 @@ fn returning_peer_is_promoted_automatically_after_operator_requests() {
     let now = ListInForce { sequence: Sequence(9), end: Position(64), list };
     let mut changes = two();
     changes.adopt(&now);
-    let orders = |changes: &mut Changes, at: Nanos, known: Weighed| {
+    let orders = |changes: &mut Changes, at: Nanos, known: MemberProgress| {
         changes.tick(at, true);
         changes.weighed(&known, |_| true);
         let lists = core::iter::from_fn(|| changes.poll()).filter_map(|output| match output {
@@ -210,14 +237,16 @@ fn returning_peer_is_promoted_automatically_after_operator_requests() {
         });
         lists.last()
     };
-    let blank = Weighed { provisional: true, ..known(NodeId(1)) };
+    let blank = MemberProgress { provisional: true, ..known(NodeId(1)) };
     assert_eq!(orders(&mut changes, NOW, blank), None);
-    let number = changes.ask(NOW, Wish::Rank { node: NodeId(0), priority: 3 }, 1).unwrap();
+    let number =
+        changes.ask(NOW, MembershipChange::Rank { node: NodeId(0), priority: 3 }, 1).unwrap();
     changes.tick(NOW.plus(2), true);
-    assert_eq!(changes.fate(), (number, Fate::Refused(WishRefusal::TooSlow)));
+    assert_eq!(changes.fate(), (number, ChangeProgress::Refused(ChangeRefusal::TooSlow)));
     let list = orders(&mut changes, NOW.plus(3), known(NodeId(1))).unwrap();
-    let pact = Pact { alone: NodeId(0), other: NodeId(1), parted: false, wait_s: 5 };
-    assert_eq!(list.pact(), Some(pact), "for the next time too");
+    let primary =
+        DesignatedPrimary { alone: NodeId(0), other: NodeId(1), parted: false, wait_s: 5 };
+    assert_eq!(list.pact(), Some(primary), "for the next time too");
     assert_eq!(changes.fate().0, number, "nobody asked for it");
 }
 
@@ -241,7 +270,7 @@ fn marked_observers_are_promoted_in_turn_and_lose_their_mark() {
 #[test]
 fn deposed_leader_says_that_its_proposed_change_may_still_commit() {
     let (mut changes, node) = (leader(), NodeId(1));
-    assert!(ordered(&mut changes, Wish::Demote(node), &known(node)).is_some());
+    assert!(ordered(&mut changes, MembershipChange::Demote(node), &known(node)).is_some());
     changes.tick(NOW, false);
-    assert_eq!(changes.fate().1, Fate::Refused(WishRefusal::Deposed));
+    assert_eq!(changes.fate().1, ChangeProgress::Refused(ChangeRefusal::Deposed));
 }

@@ -26,7 +26,7 @@ fn outputs(repairs: &mut Repairs) -> Vec<RepairOutput> {
 }
 
 /// The latest request.
-fn asked(repairs: &mut Repairs) -> (NodeId, LaneRequest) {
+fn asked(repairs: &mut Repairs) -> (NodeId, CatchUpRequest) {
     let asks = outputs(repairs).into_iter().filter_map(|output| match output {
         RepairOutput::Ask(node, request) => Some((node, request)),
         _ => None,
@@ -34,15 +34,17 @@ fn asked(repairs: &mut Repairs) -> (NodeId, LaneRequest) {
     asks.last().expect("a question")
 }
 
-fn told(repairs: &mut Repairs, now: u64, from: NodeId, answer: LaneAnswer) {
-    repairs.lane(Nanos(now), &LaneInput::Answered { from, answer });
+fn told(repairs: &mut Repairs, now: u64, from: NodeId, answer: CatchUpAnswer) {
+    repairs.lane(Nanos(now), &CatchUpInput::Answered { from, answer });
 }
 
 /// The requested peer reports the range as purged.
 fn gone(repairs: &mut Repairs, now: u64) {
-    let (node, LaneRequest::Range(range)) = asked(repairs) else { panic!("bytes are asked for") };
+    let (node, CatchUpRequest::Range(range)) = asked(repairs) else {
+        panic!("bytes are asked for")
+    };
     let first = Position(5 * SEGMENT);
-    told(repairs, now, node, LaneAnswer::Gone { number: range.number, first });
+    told(repairs, now, node, CatchUpAnswer::Gone { number: range.number, first });
 }
 
 /// Every peer reports the range as purged.
@@ -52,15 +54,15 @@ fn all_gone(repairs: &mut Repairs) {
 }
 
 fn piece(repairs: &mut Repairs, now: u64, position: Position, bytes: usize) -> NodeId {
-    let (node, LaneRequest::Snapshot(request)) = asked(repairs) else { panic!("a snapshot") };
+    let (node, CatchUpRequest::Snapshot(request)) = asked(repairs) else { panic!("a snapshot") };
     assert!(repairs.has_asked(request.number) && !repairs.has_asked(request.number + 1));
     let bytes = vec![7; bytes];
     let piece = SnapshotPiece { position, total: 1000, from: request.from, bytes };
-    told(repairs, now, node, LaneAnswer::Part { number: request.number, piece });
+    told(repairs, now, node, CatchUpAnswer::Part { number: request.number, piece });
     node
 }
 
-fn orders(said: &[RepairOutput]) -> Vec<&RepairOrder> {
+fn orders(said: &[RepairOutput]) -> Vec<&RepairCommand> {
     let orders = said.iter().filter_map(|output| match output {
         RepairOutput::Order(order) => Some(order),
         _ => None,
@@ -70,7 +72,7 @@ fn orders(said: &[RepairOutput]) -> Vec<&RepairOrder> {
 
 fn gives_up(repairs: &mut Repairs, why: &NotRepaired) {
     let said = outputs(repairs);
-    assert_eq!(orders(&said), [&RepairOrder::Leave]);
+    assert_eq!(orders(&said), [&RepairCommand::Leave]);
     let told = said.iter().any(|output| {
         matches!(output, RepairOutput::Event(RepairEvent::NotRepaired { why: told, .. }) if told == why)
     });
@@ -82,13 +84,13 @@ fn purged_range_is_covered_by_a_local_or_fetched_snapshot() {
     let mut repairs = asking();
     all_gone(&mut repairs);
     let said = outputs(&mut repairs);
-    assert_eq!(orders(&said), [&RepairOrder::Cover(BASE)], "an own one first");
+    assert_eq!(orders(&said), [&RepairCommand::Cover(BASE)], "an own one first");
     repairs.handle(Nanos(5), RepairReport::Uncovered(BASE));
     let node = piece(&mut repairs, 6, SNAPSHOT, 600);
     assert_eq!(node, NodeId(2));
     let said = outputs(&mut repairs);
     assert!(
-        matches!(orders(&said)[..], [RepairOrder::Piece { node: NodeId(2), piece, .. }] if piece.bytes.len() == 600),
+        matches!(orders(&said)[..], [RepairCommand::Piece { node: NodeId(2), piece, .. }] if piece.bytes.len() == 600),
         "{said:?}"
     );
     let what = SnapshotTaken::Part { position: SNAPSHOT, total: 1000, end: 600 };
@@ -97,7 +99,7 @@ fn purged_range_is_covered_by_a_local_or_fetched_snapshot() {
     let _ = outputs(&mut repairs);
     let what = SnapshotTaken::Whole(SNAPSHOT);
     repairs.handle(Nanos(9), RepairReport::Took { base: BASE, node, what });
-    assert_eq!(orders(&outputs(&mut repairs)), [&RepairOrder::Cover(BASE)]);
+    assert_eq!(orders(&outputs(&mut repairs)), [&RepairCommand::Cover(BASE)]);
     let next = Position(2 * SEGMENT);
     repairs.handle(Nanos(9), RepairReport::Damaged(next));
     let report = RepairReport::Covered { base: BASE, through: next, by: SNAPSHOT, segments: 3 };
@@ -116,25 +118,25 @@ fn silent_peer_is_retried_a_limited_number_of_times() {
     for attempt in 0..=SILENT_TRIES {
         gone(&mut repairs, now);
         let (node, _) = asked(&mut repairs);
-        repairs.lane(Nanos(now + 1), &LaneInput::Broken(node));
+        repairs.lane(Nanos(now + 1), &CatchUpInput::Broken(node));
         if attempt == SILENT_TRIES {
             break;
         }
         let said = outputs(&mut repairs);
-        assert_eq!(orders(&said), [&RepairOrder::Leave], "attempt {attempt}");
+        assert_eq!(orders(&said), [&RepairCommand::Leave], "attempt {attempt}");
         now = repairs.deadline().0;
         repairs.tick(Nanos(now));
         needs(&mut repairs, now);
     }
-    assert_eq!(orders(&outputs(&mut repairs)), [&RepairOrder::Cover(BASE)]);
+    assert_eq!(orders(&outputs(&mut repairs)), [&RepairCommand::Cover(BASE)]);
     // Unless a peer reports the range as purged, no snapshot is ever fetched.
     let mut repairs = asking();
     for _ in 0..10 {
         for _ in 0..2 {
             let (node, _) = asked(&mut repairs);
-            repairs.lane(Nanos(now), &LaneInput::Broken(node));
+            repairs.lane(Nanos(now), &CatchUpInput::Broken(node));
         }
-        assert_eq!(orders(&outputs(&mut repairs)), [&RepairOrder::Leave]);
+        assert_eq!(orders(&outputs(&mut repairs)), [&RepairCommand::Leave]);
         now = repairs.deadline().0;
         repairs.tick(Nanos(now));
         needs(&mut repairs, now);
@@ -168,9 +170,9 @@ fn snapshots_that_do_not_cover_it_or_do_not_fit_are_refused_one_node_after_the_o
         let _ = outputs(&mut repairs);
         repairs.handle(Nanos(5), RepairReport::Uncovered(BASE));
         fails(&mut repairs);
-        let (node, LaneRequest::Snapshot(request)) = asked(&mut repairs) else { panic!("next") };
+        let (node, CatchUpRequest::Snapshot(request)) = asked(&mut repairs) else { panic!("next") };
         assert_eq!((node, request.at_most, request.from), (NodeId(0), REACH, 0));
-        repairs.lane(Nanos(9), &LaneInput::Broken(node));
+        repairs.lane(Nanos(9), &CatchUpInput::Broken(node));
         gives_up(&mut repairs, &NotRepaired::NoSnapshot);
         assert_eq!(repairs.deadline(), Nanos(9 + AGAIN_NS));
     }
@@ -196,9 +198,9 @@ fn first_segment_with_a_corrupt_header_needs_a_snapshot() {
     let mut repairs = asking();
     let _ = outputs(&mut repairs);
     repairs.handle(Nanos(3), RepairReport::Unjoined(BASE));
-    assert_eq!(orders(&outputs(&mut repairs)), [&RepairOrder::Cover(BASE)]);
+    assert_eq!(orders(&outputs(&mut repairs)), [&RepairCommand::Cover(BASE)]);
     repairs.handle(Nanos(4), RepairReport::Uncovered(BASE));
-    assert!(matches!(asked(&mut repairs), (NodeId(2), LaneRequest::Snapshot(_))));
+    assert!(matches!(asked(&mut repairs), (NodeId(2), CatchUpRequest::Snapshot(_))));
 }
 
 #[test]
@@ -210,6 +212,6 @@ fn starting_node_accepts_no_snapshot_above_its_synced_log() {
     all_gone(&mut repairs);
     let _ = outputs(&mut repairs);
     repairs.handle(Nanos(5), RepairReport::Uncovered(BASE));
-    let (_, LaneRequest::Snapshot(request)) = asked(&mut repairs) else { panic!("a snapshot") };
+    let (_, CatchUpRequest::Snapshot(request)) = asked(&mut repairs) else { panic!("a snapshot") };
     assert_eq!(request.at_most, SNAPSHOT);
 }

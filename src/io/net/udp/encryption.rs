@@ -12,11 +12,11 @@ use socket2::SockAddr;
 use zerocopy::IntoBytes;
 
 use super::{BAD_KEY_REPLY_NS, SendSockets, Sockets, is_elsewhere};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::net::cipher::{Cipher, OVERHEAD_BYTES, Port, is_encrypted};
 use crate::io::net::faults::FaultLayer;
 use crate::limits::{DATAGRAM_HEADER_BYTES, NODES_MAX};
-use crate::stream::auth::authenticator::{Guard, KeyRefusal};
+use crate::stream::auth::authenticator::{Authenticator, KeyRefusal};
 use crate::stream::auth::keys::{Encryption, KeyKind, Keyring, TAG_BYTES};
 use crate::stream::transport::datagram::{
     DatagramHeader, DatagramKind, REFUSE_BAD_KEY, RefuseBody, parse,
@@ -53,7 +53,7 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    pub(super) fn new(guard: &Guard, node: Option<NodeId>) -> Self {
+    pub(super) fn new(guard: &Authenticator, node: Option<NodeId>) -> Self {
         let port = node.map_or(Port::Client, Port::Data);
         let cipher = |(group, keys)| Box::new(Cipher::new(group, port, keys));
         Self {
@@ -70,7 +70,7 @@ impl Protection {
 
     /// Follows the guard's new keys.
     #[cold]
-    pub(super) fn renew(&mut self, guard: &Guard) {
+    pub(super) fn renew(&mut self, guard: &Authenticator) {
         if let Some((cipher, keys)) = self.cipher.as_mut().zip(guard.keys()) {
             cipher.set_keys(keys);
             self.mode = keys.encryption();
@@ -113,7 +113,7 @@ impl Protection {
         &mut self,
         from: SocketAddr,
         datagram: &[u8],
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         members: Members<'_>,
     ) -> Option<Range<usize>> {
         let header = guard.group().and_then(|group| parse(datagram, group).ok());
@@ -138,11 +138,11 @@ impl Protection {
         &mut self,
         from: SocketAddr,
         datagram: &mut [u8],
-        guard: &mut Guard,
+        guard: &mut Authenticator,
         members: Members<'_>,
     ) -> Option<Range<usize>> {
         let decrypted = match &mut self.cipher {
-            Some(cipher) => cipher.decrypt(datagram, || HostClock.now()),
+            Some(cipher) => cipher.decrypt(datagram, || SystemClock.now()),
             None => Err(KeyRefusal::UnknownKey),
         };
         let decrypted = match decrypted {
@@ -205,7 +205,7 @@ impl Protection {
             return;
         }
         if !is_authentic {
-            let now = HostClock.now();
+            let now = SystemClock.now();
             if now < self.notice_at {
                 return;
             }
@@ -232,7 +232,7 @@ impl Sockets {
         &mut self,
         faults: Option<&mut FaultLayer>,
         index: usize,
-        guard: &mut Guard,
+        guard: &mut Authenticator,
     ) -> Option<Range<usize>> {
         let first = self.unicast.ring.len();
         let held = faults.map_or(Err(index), |faults| faults.held_mut(index));
@@ -252,7 +252,7 @@ impl Sockets {
     /// with the right key start encrypting. To any other client, the notice explains its failure
     /// to connect.
     #[cold]
-    pub(super) fn send_notices(&mut self, guard: &mut Guard) {
+    pub(super) fn send_notices(&mut self, guard: &mut Authenticator) {
         while let Some(to) = self.protection.notices.pop() {
             let required = self.protection.mode == Encryption::Required;
             if let Some(cipher) = self.protection.cipher.as_mut().filter(|_| required) {

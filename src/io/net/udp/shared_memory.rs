@@ -11,8 +11,8 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::{SendSockets, Sockets, UdpNetwork};
 use crate::io::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
 use crate::link::Wake;
-use crate::stream::auth::authenticator::Guard;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::auth::authenticator::Authenticator;
+use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 use crate::stream::transport::network::{Destination, Recipients};
 use crate::types::GroupId;
 
@@ -78,7 +78,7 @@ impl SharedMemory {
 
     /// Ends a poll that has received `from_socket` datagrams by UDP. Returns how many came through the rings.
     #[inline]
-    pub(super) fn poll(&mut self, guard: &mut Guard, from_socket: usize) -> usize {
+    pub(super) fn poll(&mut self, guard: &mut Authenticator, from_socket: usize) -> usize {
         match self {
             Self::Off => {}
             Self::Node(node) => node.poll(guard),
@@ -174,7 +174,7 @@ impl UdpNetwork {
                 let mut header = *header;
                 (header.kind, header.flags) = (DatagramKind::Heartbeat as u8, FLAG_LANE);
                 header.position.set(0);
-                let (lane, body) = (prefix.get(..size_of::<LaneHeader>()), offer.as_bytes());
+                let (lane, body) = (prefix.get(..size_of::<ChannelHeader>()), offer.as_bytes());
                 let to = Recipients::Destination(Destination::Address(to));
                 sockets.send(guard, to, &header, lane.unwrap_or(prefix), body, body.len());
                 Some(0)

@@ -19,7 +19,8 @@ fn repair(leaves_before: usize) -> (Vec<RepairReport>, Option<Vec<u8>>, bool) {
     let whole = rig.disk.bytes(&name).unwrap();
     rig.disk.rot(&name, 9000, |bytes| bytes[0] ^= 1);
     let settings = ScrubSettings { group: GROUP, segment_bytes: SEGMENT, interval_ns: 1_000_000 };
-    let mut mender = Mender::new(rig.disk.clone(), rig.node().shared.clone(), settings, Nanos(0));
+    let mut repair_worker =
+        RepairWorker::new(rig.disk.clone(), rig.node().shared.clone(), settings, Nanos(0));
     let (mut turn, mut said) = (0, Vec::new());
     let mut next_turn = || {
         if turn == leaves_before {
@@ -27,28 +28,28 @@ fn repair(leaves_before: usize) -> (Vec<RepairReport>, Option<Vec<u8>>, bool) {
         }
         turn += 1;
     };
-    let mut order = Some(RepairOrder::Examine(BASE));
+    let mut order = Some(RepairCommand::Examine(BASE));
     while let Some(next) = order.take() {
         next_turn();
-        mender.obey(next);
+        repair_worker.obey(next);
         next_turn();
         for _ in 0..STEPS {
-            mender.step(Nanos(5));
+            repair_worker.step(Nanos(5));
         }
-        while let Some(report) = mender.poll_report() {
+        while let Some(report) = repair_worker.poll_report() {
             order = match report {
                 RepairReport::Needs { base, from, to } => {
                     let at = |position: Position| 4096 + position.0 as usize;
                     let bytes = whole[at(from)..at(to)].into();
-                    Some(RepairOrder::Patch { base, node: NodeId(2), from, bytes })
+                    Some(RepairCommand::Patch { base, node: NodeId(2), from, bytes })
                 }
-                RepairReport::Whole(base) => Some(RepairOrder::Swap(base)),
+                RepairReport::Whole(base) => Some(RepairCommand::Swap(base)),
                 _ => order,
             };
             said.push(report);
         }
     }
-    assert!(!mender.is_repairing());
+    assert!(!repair_worker.is_repairing());
     (said, rig.disk.bytes(&name), turn == 6)
 }
 

@@ -52,20 +52,20 @@ struct Fixture {
     shared: Arc<SharedWords>,
     core: CoreLink<HeapMemory>,
     sync: SyncLink<HeapView>,
-    keeper: Keeper<MemoryDisk, Tier>,
+    allocator: SegmentAllocator<MemoryDisk, Tier>,
     now: Nanos,
 }
 
 impl Fixture {
-    fn new(change: impl FnOnce(&mut KeeperSettings)) -> Self {
+    fn new(change: impl FnOnce(&mut AllocatorSettings)) -> Self {
         let disk = MemoryDisk::new();
         let tier = Tier { heap: HeapHotTier::new(SEGMENT, 1), full: Arc::default() };
         let shared = Arc::new(SharedWords::default());
         let (core, _, sync, keeper_link) = link();
         let mut settings =
-            KeeperSettings { piece_bytes: 16 * 1024, ..KeeperSettings::new(SEGMENT) };
+            AllocatorSettings { piece_bytes: 16 * 1024, ..AllocatorSettings::new(SEGMENT) };
         change(&mut settings);
-        let keeper = Keeper::new(
+        let allocator = SegmentAllocator::new(
             disk.clone(),
             tier.clone(),
             keeper_link,
@@ -74,12 +74,12 @@ impl Fixture {
             Position(0),
             Position(0),
         );
-        Self { disk, tier, shared, core, sync, keeper, now: Nanos(1) }
+        Self { disk, tier, shared, core, sync, allocator, now: Nanos(1) }
     }
 
     /// Steps until there is nothing to do.
     fn run(&mut self) -> usize {
-        let steps = (0..1000).take_while(|_| self.keeper.step(self.now) > 0).count();
+        let steps = (0..1000).take_while(|_| self.allocator.step(self.now) > 0).count();
         assert!(steps < 1000, "it comes to rest");
         steps
     }
@@ -132,7 +132,7 @@ fn sync_thread_is_notified_before_the_core() {
     let mut fixture = Fixture::new(|_| {});
     let mut told = 0;
     for _ in 0..200 {
-        fixture.keeper.step(fixture.now);
+        fixture.allocator.step(fixture.now);
         told += fixture.opened().len();
         let ready = fixture.ready().len();
         assert!(ready <= told);
@@ -165,28 +165,28 @@ fn full_disk_is_reported_once_and_retried_with_backoff() {
     fixture.disk.set_space(Some(SEGMENT + 4096 + 20_000));
     fixture.run();
     assert_eq!(bases(&fixture.ready()), [0], "as far as the space goes");
-    let event = fixture.keeper.poll_event().unwrap();
+    let event = fixture.allocator.poll_event().unwrap();
     let (base, kind) = (Position(SEGMENT), io::ErrorKind::StorageFull);
-    assert_eq!(event, KeeperEvent::Blocked { step: KeeperStep::DurableFile, base, kind });
-    assert!(fixture.keeper.is_blocked());
+    assert_eq!(event, AllocatorEvent::Blocked { step: AllocatorStep::DurableFile, base, kind });
+    assert!(fixture.allocator.is_blocked());
     assert_eq!(fixture.disk.bytes(&segment_name(base)), None, "what was begun is cleared away");
     let mut waits = Vec::new();
     for _ in 0..8 {
-        let until = fixture.keeper.deadline().unwrap();
+        let until = fixture.allocator.deadline().unwrap();
         waits.push(until.since(fixture.now));
-        assert_eq!(fixture.keeper.step(Nanos(until.0 - 1)), 0);
+        assert_eq!(fixture.allocator.step(Nanos(until.0 - 1)), 0);
         fixture.now = until;
         fixture.run();
     }
     assert!(waits.windows(2).all(|pair| pair[1] == (2 * pair[0]).min(2 * Nanos::SECOND)));
     assert_eq!(*waits.last().unwrap(), 2 * Nanos::SECOND);
-    assert_eq!(fixture.keeper.poll_event(), None, "said once");
+    assert_eq!(fixture.allocator.poll_event(), None, "said once");
     fixture.disk.set_space(None);
-    fixture.now = fixture.keeper.deadline().unwrap();
+    fixture.now = fixture.allocator.deadline().unwrap();
     fixture.run();
-    assert_eq!(fixture.keeper.poll_event(), Some(KeeperEvent::Resumed { base }));
+    assert_eq!(fixture.allocator.poll_event(), Some(AllocatorEvent::Resumed { base }));
     assert_eq!(bases(&fixture.ready()), [1, 2]);
-    assert!(!fixture.keeper.is_blocked());
+    assert!(!fixture.allocator.is_blocked());
 }
 
 #[test]
@@ -195,17 +195,17 @@ fn full_memory_is_an_event_and_the_durable_file_is_not_made_twice() {
     fixture.tier.full.store(true, Ordering::Relaxed);
     fixture.run();
     let (base, kind) = (Position(0), io::ErrorKind::StorageFull);
-    let blocked = KeeperEvent::Blocked { step: KeeperStep::HotSegment, base, kind };
-    assert_eq!(fixture.keeper.poll_event(), Some(blocked));
+    let blocked = AllocatorEvent::Blocked { step: AllocatorStep::HotSegment, base, kind };
+    assert_eq!(fixture.allocator.poll_event(), Some(blocked));
     assert_eq!(fixture.tier.list().unwrap(), []);
     let syncs = fixture.disk.syncs();
-    fixture.now = fixture.keeper.deadline().unwrap();
+    fixture.now = fixture.allocator.deadline().unwrap();
     fixture.run();
     assert_eq!(fixture.disk.syncs(), syncs);
     fixture.tier.full.store(false, Ordering::Relaxed);
-    fixture.keeper.retry_now();
+    fixture.allocator.retry_now();
     fixture.run();
-    assert_eq!(fixture.keeper.poll_event(), Some(KeeperEvent::Resumed { base }));
+    assert_eq!(fixture.allocator.poll_event(), Some(AllocatorEvent::Resumed { base }));
     assert_eq!(bases(&fixture.ready()), [0, 1]);
 }
 
@@ -214,9 +214,9 @@ fn a_file_that_is_there_already_is_not_touched() {
     let mut fixture = Fixture::new(|settings| settings.segments_ahead = 1);
     fixture.disk.put(&segment_name(Position(SEGMENT)), b"somebody's");
     fixture.run();
-    let event = fixture.keeper.poll_event().unwrap();
+    let event = fixture.allocator.poll_event().unwrap();
     assert!(
-        matches!(event, KeeperEvent::Blocked { kind: io::ErrorKind::AlreadyExists, .. }),
+        matches!(event, AllocatorEvent::Blocked { kind: io::ErrorKind::AlreadyExists, .. }),
         "{event:?}"
     );
     let bytes = fixture.disk.bytes(&segment_name(Position(SEGMENT))).unwrap();
@@ -240,12 +240,12 @@ fn leftover_hot_segment_is_replaced() {
 #[test]
 fn allocator_is_behind_while_the_log_is_in_its_last_segment() {
     let mut fixture = Fixture::new(|_| {});
-    assert!(!fixture.keeper.is_behind(), "it has only begun");
+    assert!(!fixture.allocator.is_behind(), "it has only begun");
     fixture.run();
     for (verified, behind) in [(2 * SEGMENT - 32, false), (2 * SEGMENT + 32, true)] {
         fixture.shared.verified.store(verified, Ordering::Release);
-        assert_eq!(fixture.keeper.is_behind(), behind);
+        assert_eq!(fixture.allocator.is_behind(), behind);
     }
     fixture.run();
-    assert!(!fixture.keeper.is_behind());
+    assert!(!fixture.allocator.is_behind());
 }

@@ -210,9 +210,9 @@ fn io_error_is_reported_with_its_position() {
         }
     }
     let mut walker = Walker::new(Broken, SEGMENT, Predecessor::genesis(GROUP));
-    let trouble = walker.next_frame(ALL).unwrap_err();
-    assert_eq!(trouble.to_string(), "at 0: unreadable sector");
-    assert!(!trouble.may_be_end());
+    let failure = walker.next_frame(ALL).unwrap_err();
+    assert_eq!(failure.to_string(), "at 0: unreadable sector");
+    assert!(!failure.may_be_end());
 }
 
 proptest! {

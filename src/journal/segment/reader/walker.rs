@@ -5,7 +5,7 @@ use std::io;
 
 use zerocopy::FromBytes;
 
-use super::{Cause, Found, FrameWalker, HeldFrames, LogBytes, Trouble};
+use super::{Cause, Found, FrameWalker, HeldFrames, LogBytes, ReadFailure};
 use crate::frame::run::{self, INNER_REACH, Unpacker};
 use crate::frame::{FrameError, FrameHeader, Predecessor};
 use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
@@ -84,9 +84,9 @@ impl<S: LogBytes> Walker<S> {
     /// limit, which may lie inside a run: the next frame's `flags` are then read, and the whole run.
     ///
     /// # Errors
-    /// [`Trouble`]. Another call reads the bytes again.
+    /// [`ReadFailure`]. Another call reads the bytes again.
     #[inline(always)]
-    pub fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, Trouble> {
+    pub fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, ReadFailure> {
         Ok(match self.prepare(limit)? {
             Next::Nothing => None,
             Next::Frame => Some(self.frames.take_verified()),
@@ -108,12 +108,12 @@ impl<S: LogBytes> Walker<S> {
     /// reaches `limit` first.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// [`ReadFailure`].
     pub fn seek(
         &mut self,
         limit: Position,
         mut reached: impl FnMut(Position, &FrameHeader) -> bool,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, ReadFailure> {
         loop {
             match self.prepare(limit)? {
                 Next::Nothing => return Ok(false),
@@ -143,7 +143,7 @@ impl<S: LogBytes> Walker<S> {
 
     /// Verifies the next entry without advancing.
     #[inline(always)]
-    fn prepare(&mut self, limit: Position) -> Result<Next, Trouble> {
+    fn prepare(&mut self, limit: Position) -> Result<Next, ReadFailure> {
         if self.inside.is_none() {
             if !self.frames.verify_next(limit)? {
                 self.enter_run_around(limit)?;
@@ -157,12 +157,13 @@ impl<S: LogBytes> Walker<S> {
     }
 
     #[inline(never)]
-    fn prepare_command(&mut self, limit: Position) -> Result<Next, Trouble> {
+    fn prepare_command(&mut self, limit: Position) -> Result<Next, ReadFailure> {
         let Some(before) = self.inside.filter(|before| before.position < limit) else {
             return Ok(Next::Nothing);
         };
         if self.commands.peek().is_none() {
-            self.resume(before).map_err(|cause| Trouble { position: before.position, cause })?;
+            self.resume(before)
+                .map_err(|cause| ReadFailure { position: before.position, cause })?;
         }
         let next = self.commands.peek().filter(|(at, header)| at.plus(header.span()) <= limit);
         Ok(next.map_or(Next::Nothing, |(_, header)| Next::Command(header)))
@@ -186,7 +187,7 @@ impl<S: LogBytes> Walker<S> {
     /// Unpacks the next frame if `limit` is one of its inner positions, so that the commands before
     /// the limit are not left out.
     #[cold]
-    fn enter_run_around(&mut self, limit: Position) -> Result<(), Trouble> {
+    fn enter_run_around(&mut self, limit: Position) -> Result<(), ReadFailure> {
         let before = self.frames.before();
         let is_near = (before.position..before.position.plus(INNER_REACH)).contains(&limit);
         if !is_near || !run::is_inner(limit) {
@@ -194,7 +195,7 @@ impl<S: LogBytes> Walker<S> {
         }
         let mut start = [0; THROUGH_FLAGS_BYTES];
         let read = self.source().read(before.position, &mut start);
-        read.map_err(|error| Trouble { position: before.position, cause: Cause::Host(error) })?;
+        read.map_err(|error| ReadFailure { position: before.position, cause: Cause::Host(error) })?;
         let [.., further] = start;
         if limit <= run::entry_position(before.position, further.into())
             && self.load_run(before, limit)?
@@ -206,7 +207,7 @@ impl<S: LogBytes> Walker<S> {
 
     /// Unpacks the frame after `before`, and moves `frames` past it, if it is a run that has the
     /// inner position `position`.
-    fn load_run(&mut self, before: Predecessor, position: Position) -> Result<bool, Trouble> {
+    fn load_run(&mut self, before: Predecessor, position: Position) -> Result<bool, ReadFailure> {
         let mut one = FrameWalker::new(self.frames.source(), self.frames.segment_bytes, before);
         let Some((run, _)) = one.run_around(position)? else { return Ok(false) };
         self.commands.load(run.position, &run.header, run.payload);
@@ -243,7 +244,7 @@ impl<S: LogBytes> Walker<S> {
                 chain: last.chain(),
             }
         };
-        if !self.load_run(before, wanted.position).map_err(|trouble| trouble.cause)? {
+        if !self.load_run(before, wanted.position).map_err(|failure| failure.cause)? {
             return Err(Cause::Frame(FrameError::NoEntry));
         }
         while self.commands.peek().is_some_and(|(at, _)| at < wanted.position) {

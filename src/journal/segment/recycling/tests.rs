@@ -49,7 +49,7 @@ fn entered(recycled: bool) -> Rig {
         rig.keep();
         rig.step_sync();
     }
-    assert_eq!(rig.node().keeper.recycled, 2 * u64::from(recycled));
+    assert_eq!(rig.node().allocator.recycled, 2 * u64::from(recycled));
     rig
 }
 
@@ -106,10 +106,10 @@ fn at_every_step(
     let mut step = 0;
     loop {
         let mut rig = prepared();
-        rig.node().keeper.mutants = mutants;
+        rig.node().allocator.mutants = mutants;
         rig.disk.stop_after(step);
         let finished = life_cycle(&mut rig).is_some();
-        let used = (rig.node().keeper.recycled, rig.node().syncer.joint_writes().batches);
+        let used = (rig.node().allocator.recycled, rig.node().syncer.joint_writes().batches);
         restart(&mut rig, step)?;
         assert_no_stale_bytes(&mut rig);
         if finished {

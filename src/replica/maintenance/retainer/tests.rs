@@ -61,21 +61,25 @@ fn first(rig: &Rig) -> u64 {
 #[test]
 fn segments_covered_by_two_snapshots_are_deleted_and_the_node_restarts() {
     let mut rig = long(6);
-    let mut keeper = retainer(&mut rig, None);
-    run(&mut keeper, &[]);
-    assert_eq!((first(&rig), keeper.view().pin), (0, Some(Pin::Snapshots)), "without a snapshot");
+    let mut retention = retainer(&mut rig, None);
+    run(&mut retention, &[]);
+    assert_eq!(
+        (first(&rig), retention.view().pin),
+        (0, Some(Pin::Snapshots)),
+        "without a snapshot"
+    );
     snapshot(&rig, 3 * SEGMENT + 2000);
-    run(&mut keeper, &[]);
+    run(&mut retention, &[]);
     assert_eq!(first(&rig), 0, "with one, which may be damaged tomorrow");
     snapshot(&rig, 5 * SEGMENT + 2000);
     let behind = [(NodeId(1), Some(Position(2 * SEGMENT)))];
-    run(&mut keeper, &behind);
-    assert_eq!((first(&rig), keeper.view().pin), (2 * SEGMENT, Some(Pin::Member(NodeId(1)))));
+    run(&mut retention, &behind);
+    assert_eq!((first(&rig), retention.view().pin), (2 * SEGMENT, Some(Pin::Member(NodeId(1)))));
     let there = [(NodeId(1), Some(Position(6 * SEGMENT)))];
-    run(&mut keeper, &there);
+    run(&mut retention, &there);
     assert_eq!(first(&rig), 3 * SEGMENT, "what the older snapshot stands on stays");
     let mut reported = 0;
-    while let Some(event) = keeper.poll_event() {
+    while let Some(event) = retention.poll_event() {
         match event {
             RetentionEvent::Left { segments, .. } => reported += segments,
             other => panic!("{other:?}"),
@@ -101,8 +105,8 @@ fn start_of_a_compacted_log_is_known() {
     let mut rig = long(4);
     snapshot(&rig, 2 * SEGMENT + 2000);
     snapshot(&rig, 3 * SEGMENT + 2000);
-    let mut keeper = retainer(&mut rig, None);
-    run(&mut keeper, &[]);
+    let mut retention = retainer(&mut rig, None);
+    run(&mut retention, &[]);
     rig.crash_process();
     rig.start().unwrap();
     let files = LogFiles::new(&rig.disk, SEGMENT);
@@ -154,13 +158,13 @@ fn corrupt_snapshot_keeps_the_segments_that_the_older_one_needs() {
     snapshot(&rig, 2 * SEGMENT + 2000);
     let damaged = snapshot(&rig, 5 * SEGMENT + 2000);
     rig.disk.rot(&snapshot_name(damaged), 40, |bytes| bytes[0] ^= 1);
-    let mut keeper = retainer(&mut rig, None);
-    run(&mut keeper, &[]);
-    let event = keeper.poll_event();
+    let mut retention = retainer(&mut rig, None);
+    run(&mut retention, &[]);
+    let event = retention.poll_event();
     assert!(matches!(event, Some(RetentionEvent::Damaged { position, .. }) if position == damaged));
     assert_eq!(first(&rig), 0, "one good snapshot is not enough");
     snapshot(&rig, 6 * SEGMENT + 900);
-    run(&mut keeper, &[]);
+    run(&mut retention, &[]);
     assert_eq!(first(&rig), 2 * SEGMENT);
 }
 
@@ -172,7 +176,7 @@ fn segment_that_cannot_be_archived_is_kept() {
     let archive = MemoryDisk::new();
     let refuses = Arc::new(AtomicBool::new(true));
     let (copy, no) = (archive.clone(), Arc::clone(&refuses));
-    let mut keeper = retainer(
+    let mut retention = retainer(
         &mut rig,
         Some(Box::new(move |disk: &MemoryDisk, name: &str, _: Paced<'_>| {
             if no.load(Relaxed) {
@@ -182,16 +186,16 @@ fn segment_that_cannot_be_archived_is_kept() {
             Ok(())
         })),
     );
-    run(&mut keeper, &[]);
-    run(&mut keeper, &[]);
+    run(&mut retention, &[]);
+    run(&mut retention, &[]);
     assert_eq!(first(&rig), 0);
-    assert!(matches!(keeper.poll_event(), Some(RetentionEvent::NotArchived { .. })));
-    assert!(keeper.poll_event().is_none(), "it is said once");
-    assert!(keeper.view().failure.is_some());
+    assert!(matches!(retention.poll_event(), Some(RetentionEvent::NotArchived { .. })));
+    assert!(retention.poll_event().is_none(), "it is said once");
+    assert!(retention.view().failure.is_some());
     let before: Vec<_> = (0..3).map(|number| rig.payload(number * SEGMENT)).collect();
     refuses.store(false, Relaxed);
-    run(&mut keeper, &[]);
-    assert_eq!((first(&rig), keeper.view().failure.clone()), (3 * SEGMENT, None));
+    run(&mut retention, &[]);
+    assert_eq!((first(&rig), retention.view().failure.clone()), (3 * SEGMENT, None));
     for (number, payload) in before.iter().enumerate() {
         let kept = archive.open(&segment_name(Position(number as u64 * SEGMENT))).unwrap();
         let mut bytes = vec![0; SEGMENT as usize];
@@ -206,16 +210,16 @@ fn power_may_fail_at_any_step_of_the_removal() {
         let mut rig = long(6);
         snapshot(&rig, 4 * SEGMENT + 2000);
         snapshot(&rig, 5 * SEGMENT + 2000);
-        let mut keeper = retainer(&mut rig, None);
+        let mut retention = retainer(&mut rig, None);
         rig.disk.stop_after(changes);
-        run(&mut keeper, &[]);
+        run(&mut retention, &[]);
         let stopped = rig.disk.has_stopped();
         let tail = rig.tail();
         rig.power_loss(changes * 31 + 7);
         rig.start().unwrap();
         assert_eq!(rig.tail(), tail, "after {changes} changes");
-        let mut keeper = retainer(&mut rig, None);
-        run(&mut keeper, &[]);
+        let mut retention = retainer(&mut rig, None);
+        run(&mut retention, &[]);
         assert_eq!(first(&rig), 4 * SEGMENT);
         if !stopped {
             return;
@@ -228,12 +232,12 @@ fn a_failure_is_tried_again_later() {
     let mut rig = long(4);
     snapshot(&rig, 2 * SEGMENT + 2000);
     snapshot(&rig, 3 * SEGMENT + 2000);
-    let mut keeper = retainer(&mut rig, None);
+    let mut retention = retainer(&mut rig, None);
     rig.disk.stop_after(0);
-    assert_eq!(keeper.step(Nanos(0), Timestamp(7), &[], &mut |_| Ok(())), 1, "it verifies");
-    assert_eq!(keeper.step(Nanos(0), Timestamp(7), &[], &mut |_| Ok(())), 0);
-    assert!(matches!(keeper.poll_event(), Some(RetentionEvent::NotRemoved { .. })));
-    assert_eq!(keeper.check_at, Nanos(RETRY_NS));
+    assert_eq!(retention.step(Nanos(0), Timestamp(7), &[], &mut |_| Ok(())), 1, "it verifies");
+    assert_eq!(retention.step(Nanos(0), Timestamp(7), &[], &mut |_| Ok(())), 0);
+    assert!(matches!(retention.poll_event(), Some(RetentionEvent::NotRemoved { .. })));
+    assert_eq!(retention.check_at, Nanos(RETRY_NS));
 }
 
 #[test]
@@ -261,22 +265,22 @@ fn log_for_an_absent_member_is_released_only_while_space_is_short() {
     let mut rig = long(7);
     snapshot(&rig, 5 * SEGMENT + 2000);
     snapshot(&rig, 6 * SEGMENT + 2000);
-    let mut keeper = retainer(&mut rig, None);
-    keeper.release_below_bytes = Some(10 * SEGMENT);
+    let mut retention = retainer(&mut rig, None);
+    retention.release_below_bytes = Some(10 * SEGMENT);
     rig.disk.set_space(Some(10 * SEGMENT));
-    run(&mut keeper, &absent);
-    assert_eq!((first(&rig), keeper.released), (0, None));
+    run(&mut retention, &absent);
+    assert_eq!((first(&rig), retention.released), (0, None));
     rig.disk.set_space(Some(9 * SEGMENT));
     while first(&rig) < 2 * SEGMENT {
-        assert_eq!(keeper.step(keeper.check_at, Timestamp(7), &absent, &mut |_| Ok(())), 1);
+        assert_eq!(retention.step(retention.check_at, Timestamp(7), &absent, &mut |_| Ok(())), 1);
     }
     let released = Released { member: NodeId(1), free_bytes: Some(9 * SEGMENT) };
-    assert_eq!(keeper.released, Some(released));
+    assert_eq!(retention.released, Some(released));
     rig.disk.set_space(Some(11 * SEGMENT));
-    run(&mut keeper, &absent);
-    assert_eq!((first(&rig), keeper.view().pin), (2 * SEGMENT, Some(Pin::Member(NodeId(1)))));
+    run(&mut retention, &absent);
+    assert_eq!((first(&rig), retention.view().pin), (2 * SEGMENT, Some(Pin::Member(NodeId(1)))));
     // No segment can be allocated, as when inodes run out. The log that the snapshots need stays.
     rig.node().shared.segments_blocked.store(1, Relaxed);
-    run(&mut keeper, &absent);
-    assert_eq!((first(&rig), keeper.view().pin), (5 * SEGMENT, Some(Pin::Snapshots)));
+    run(&mut retention, &absent);
+    assert_eq!((first(&rig), retention.view().pin), (5 * SEGMENT, Some(Pin::Snapshots)));
 }

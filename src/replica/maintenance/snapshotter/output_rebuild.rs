@@ -178,7 +178,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             wanted = wanted && take(state, end, published);
         });
         written?;
-        *at = match applied.map_err(|trouble| trouble.cause) {
+        *at = match applied.map_err(|failure| failure.cause) {
             Ok(at) => at,
             Err(Cause::Host(error)) if state.stopped().is_none() => return Err(error),
             Err(_) => return Ok(Step::Impossible),

@@ -4,7 +4,7 @@ use crate::client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTi
 use crate::io::net::udp::UdpNetwork;
 use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;
-use crate::runtime::client::session::{ConnectError, HostClient};
+use crate::runtime::client::session::{ConnectError, UdpClient};
 use crate::types::{ClientSequence, Nanos};
 
 /// Identifies a client on its thread. It stays the same when the client opens a new session.
@@ -66,12 +66,12 @@ pub(super) trait Carrier: Send {
 /// One session with a socket of its own.
 #[derive(Default)]
 pub(super) struct Direct {
-    host: Option<HostClient>,
+    host: Option<UdpClient>,
     line: LineId,
 }
 
 impl Direct {
-    fn host(&mut self) -> Result<&mut HostClient, Refusal> {
+    fn host(&mut self) -> Result<&mut UdpClient, Refusal> {
         self.host.as_mut().ok_or(Refusal::Closed)
     }
 }

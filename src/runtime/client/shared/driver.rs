@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use super::backlog::Backlog;
 use super::carrier::{Carrier, Event, LineId};
 use super::line::{Job, Line};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::events::{ClientEvents, EventSender};
@@ -132,7 +132,7 @@ impl Driver {
         let (mut idle, mut worked_at) = (Idle::new(IdleKind::Adaptive), Nanos(0));
         while !self.is_stopping || !self.lines.is_empty() {
             let mail = self.receive();
-            let now = HostClock.now();
+            let now = SystemClock.now();
             if now >= self.sweep_at {
                 let lines = self.lines.values_mut();
                 let next = lines.map(|line| line.expire(&mut *self.carrier, now)).min();
@@ -144,7 +144,7 @@ impl Driver {
                 IdleAction::Continue => worked_at = now,
                 IdleAction::Yield if now.since(worked_at) < YIELD_NS => {
                     std::thread::yield_now();
-                    idle.yielded(now, HostClock.now());
+                    idle.yielded(now, SystemClock.now());
                 }
                 _ => self.sleep(now),
             }
@@ -221,7 +221,7 @@ impl Driver {
         let latest = now.plus(if self.waiting.is_empty() { Nanos::SECOND } else { SWEEP_NS });
         let until = due.unwrap_or(latest).min(latest).min(self.sweep_at);
         let descriptors = network.iter().flat_map(|network| network.descriptors());
-        self.parker.park(descriptors, Some(until.since(HostClock.now())), || {
+        self.parker.park(descriptors, Some(until.since(SystemClock.now())), || {
             !self.inbox.is_empty() || network.iter().any(|network| network.waits())
         });
     }

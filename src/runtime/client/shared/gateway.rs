@@ -16,7 +16,7 @@ use crate::io::net::udp::UdpNetwork;
 use crate::runtime::client::background::nanoseconds;
 use crate::runtime::client::events::Status;
 use crate::runtime::client::file::ClientConfig;
-use crate::runtime::client::gateway::HostGateway;
+use crate::runtime::client::gateway::UdpGateway;
 use crate::runtime::client::session::ConnectError;
 use crate::types::{ClientSequence, Nanos};
 
@@ -76,13 +76,13 @@ impl fmt::Debug for SharedGateway {
 
 struct Multiplexed {
     config: ClientConfig,
-    host: Option<HostGateway>,
+    host: Option<UdpGateway>,
     keys: BTreeMap<LineId, SessionKey>,
     lines: BTreeMap<SessionKey, LineId>,
 }
 
 impl Multiplexed {
-    fn session(&mut self, line: LineId) -> Result<(&mut HostGateway, SessionKey), Refusal> {
+    fn session(&mut self, line: LineId) -> Result<(&mut UdpGateway, SessionKey), Refusal> {
         self.host.as_mut().zip(self.keys.get(&line).copied()).ok_or(Refusal::Closed)
     }
 }

@@ -11,12 +11,12 @@ use super::json::{self, Decoder, Fetched};
 use super::line;
 use super::operation::{Operation, Response};
 use super::pending::ClientError;
-use crate::client::{Demand, Outcome, READS_MAX, ReadOutcome};
-use crate::io::clock::HostClock;
+use crate::client::{Outcome, READS_MAX, ReadConsistency, ReadOutcome};
+use crate::io::clock::SystemClock;
 use crate::io::process::host_process::spawn_without_signals;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::file::ClientConfig;
-use crate::runtime::client::reader::HostReader;
+use crate::runtime::client::reader::UdpReader;
 use crate::runtime::client::schema;
 use crate::runtime::names::LiveMembers;
 use crate::service::Rejection;
@@ -125,7 +125,7 @@ fn serve(config: &ClientConfig, live: &LiveMembers, inbox: &Receiver<Job>, parke
 }
 
 struct Reads {
-    host: HostReader,
+    host: UdpReader,
     members: Vec<(NodeId, SocketAddr)>,
     /// The index of the member that is asked first.
     preferred: usize,
@@ -164,7 +164,7 @@ impl Reads {
                     .values()
                     .map(|job| job.read.deadline)
                     .fold(reader.deadline(), Nanos::min);
-                parker.park(network.descriptors(), Some(until.since(HostClock.now())), || {
+                parker.park(network.descriptors(), Some(until.since(SystemClock.now())), || {
                     network.waits() || (self.has_room() && !inbox.is_empty())
                 });
             }
@@ -184,7 +184,7 @@ impl Reads {
     }
 
     fn ask(&mut self, job: Job, member: usize) {
-        let (now, member) = (HostClock.now(), member % self.members.len());
+        let (now, member) = (SystemClock.now(), member % self.members.len());
         if now >= job.read.deadline {
             return job.not_sent("timed out behind earlier reads");
         }
@@ -197,9 +197,10 @@ impl Reads {
             Operation::LocalQuery(query, demand) if job.read.is_json == decoder.is_some() => {
                 (&query[..], *demand)
             }
-            _ => (Schema::QUERY, Demand::default()),
+            _ => (Schema::QUERY, ReadConsistency::default()),
         };
-        let demand = Demand { wait_ns: demand.wait_ns.min(job.read.deadline.since(now)), ..demand };
+        let demand =
+            ReadConsistency { wait_ns: demand.wait_ns.min(job.read.deadline.since(now)), ..demand };
         match self.host.reader.ask(now, self.members[member].1, query, demand) {
             Ok(number) => drop(self.in_flight.insert(number, Job { decoder, member, ..job })),
             Err(refusal) => job.not_sent(refusal),
@@ -207,7 +208,7 @@ impl Reads {
     }
 
     fn poll(&mut self) -> usize {
-        let (now, mut failed, mut again) = (HostClock.now(), Vec::new(), Vec::new());
+        let (now, mut failed, mut again) = (SystemClock.now(), Vec::new(), Vec::new());
         let work = self.host.reader.poll(now, |reading| {
             self.is_outdated |= reading.outcome == ReadOutcome::Silent;
             let Some(job) = self.in_flight.remove(&reading.number) else { return };

@@ -32,7 +32,7 @@ use super::events::ClientEvents;
 use super::file::ClientConfig;
 use super::stop::StopCause;
 use crate::client::{SessionTicket, Takeover};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::typed::Schema;
 use crate::typed::schema::registry;
 use crate::types::{ClientSequence, NodeId};
@@ -163,7 +163,7 @@ impl<M> Client<M> {
 
     fn queue(&self, operation: Operation, recipient: Recipient) {
         let responder = Responder::new(&operation, recipient);
-        let deadline = HostClock.now().plus(nanoseconds(self.timeout));
+        let deadline = SystemClock.now().plus(nanoseconds(self.timeout));
         let job =
             Job { operation, is_json: self.is_json, number: self.number, deadline, responder };
         match job.operation {

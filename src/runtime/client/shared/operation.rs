@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::pending::ClientError;
-use crate::client::{Demand, Lag, Outcome, SessionTicket, Takeover};
+use crate::client::{Lag, Outcome, ReadConsistency, SessionTicket, Takeover};
 use crate::runtime::client::exit::{self, Unread};
 use crate::runtime::client::stop::StopCause;
 use crate::service::Rejection;
@@ -22,7 +22,7 @@ pub enum Operation {
     /// A linearizable read.
     Query(Vec<u8>),
     /// A read of one node's own state.
-    LocalQuery(Vec<u8>, Demand),
+    LocalQuery(Vec<u8>, ReadConsistency),
     /// See [`Client::ticket`](super::Client::ticket). The reply is the ticket's text.
     Ticket,
     /// Closes the session after the earlier requests.

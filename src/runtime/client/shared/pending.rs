@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::driver::YIELD_NS;
 use super::operation::{Completion, Ended};
 use crate::client::ReadOutcome;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::runtime::client::background::nanoseconds;
 use crate::runtime::client::file::ClientFileError;
 use crate::runtime::client::stop::StopCause;
@@ -184,12 +184,12 @@ pub fn yield_until(timeout: Duration, mut is_done: impl FnMut() -> bool) -> bool
     }
     let action =
         |work, now| IDLE.with_borrow_mut(|idle| idle.idle(work, Deadlines::default(), now));
-    let mut now = HostClock.now();
+    let mut now = SystemClock.now();
     let end = now.plus(YIELD_NS.min(nanoseconds(timeout)));
     action(1, now);
     while now < end && action(0, now) == IdleAction::Yield {
         std::thread::yield_now();
-        let left = std::mem::replace(&mut now, HostClock.now());
+        let left = std::mem::replace(&mut now, SystemClock.now());
         IDLE.with_borrow_mut(|idle| idle.yielded(left, now));
         if is_done() {
             return true;

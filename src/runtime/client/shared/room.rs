@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::operation::{Completion, Operation, Recipient, Responder};
 use super::{Client, ClientError, Pending};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::runtime::client::background::nanoseconds;
 use crate::types::Nanos;
 
@@ -17,7 +17,7 @@ struct Waiting<'a, M> {
 
 impl<'a, M> Waiting<'a, M> {
     fn new(client: &'a Client<M>) -> Self {
-        let deadline = HostClock.now().plus(nanoseconds(client.timeout));
+        let deadline = SystemClock.now().plus(nanoseconds(client.timeout));
         Self { client, deadline, has_room: false }
     }
 
@@ -25,7 +25,7 @@ impl<'a, M> Waiting<'a, M> {
     fn next(&mut self) -> Option<Pending<()>> {
         self.has_room = self.client.has_room();
         (!self.has_room).then(|| {
-            let left = Duration::from_nanos(self.deadline.since(HostClock.now()));
+            let left = Duration::from_nanos(self.deadline.since(SystemClock.now()));
             let room = self.client.with_timeout(left).start(Operation::Room);
             Pending::new(room, |ended| ended.map(drop))
         })

@@ -2,7 +2,7 @@
 
 use super::room::unsent;
 use super::{Client, ClientError, Completion, Operation, Pending, Response};
-use crate::client::{Demand, Lag};
+use crate::client::{Lag, ReadConsistency};
 use crate::service::batch_items;
 use crate::typed::{MACHINE_ERROR, Machine, Message, schema};
 use crate::types::Sequence;
@@ -33,7 +33,7 @@ impl<M: Machine> Client<M> {
     }
 
     /// Like `execute`, and also returns the sequence number of the command's log entry. Pass it as
-    /// [`Demand::at_least`] to read your own write.
+    /// [`ReadConsistency::at_least`] to read your own write.
     pub fn execute_at(&self, command: &M::Command) -> Pending<(Sequence, M::Reply), M::Error> {
         pending(self.command(command), M::Error::decode, |(entry, _), bytes| {
             Some((entry, M::Reply::decode(bytes)?))
@@ -70,7 +70,7 @@ impl<M: Machine> Client<M> {
     pub fn query_local(
         &self,
         query: &M::Query,
-        demand: Demand,
+        demand: ReadConsistency,
     ) -> Pending<(Lag, M::Answer), M::Error> {
         let submitted = self.ask(|query| Operation::LocalQuery(query, demand), query);
         pending(submitted, M::Error::decode, |(_, lag), bytes| lag.zip(M::Answer::decode(bytes)))

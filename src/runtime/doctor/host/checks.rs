@@ -1,9 +1,9 @@
-//! What a host should be like for latencies that are the program's own. Pure: [`Facts`] in, findings out.
+//! What a host should be like for latencies that are the program's own. Pure: [`HostInfo`] in, findings out.
 
 use std::ops::RangeInclusive;
 
 use super::cpus::is_virtual;
-use super::facts::Facts;
+use super::facts::HostInfo;
 use crate::limits::SEGMENT_BYTES_DEFAULT;
 use crate::runtime::doctor::Verdict;
 
@@ -27,7 +27,7 @@ const BUFFER_BYTES: &str = "{buffer}";
 /// One property of the host.
 struct Check {
     name: &'static str,
-    judge: fn(&Facts) -> Option<Judged>,
+    judge: fn(&HostInfo) -> Option<Judged>,
     wanted: &'static str,
     effect: &'static str,
     fix: &'static str,
@@ -56,7 +56,7 @@ pub struct HostCheck {
 
 /// Checks every property of a host, the most important first.
 #[must_use]
-pub fn check_host(facts: &Facts) -> Vec<HostCheck> {
+pub fn check_host(facts: &HostInfo) -> Vec<HostCheck> {
     let buffer_bytes = facts.wanted_buffer_bytes().to_string();
     let run = |check: &Check| {
         let judged = (check.judge)(facts);
@@ -196,24 +196,24 @@ const fn good_if(holds: bool) -> Verdict {
     if holds { Verdict::Good } else { Verdict::Finding }
 }
 
-fn stolen(facts: &Facts) -> Option<Judged> {
+fn stolen(facts: &HostInfo) -> Option<Judged> {
     let percent = facts.disturbance?.stolen;
     Some((format!("{percent} %"), good_if(percent < STOLEN_PERCENT_MAX)))
 }
 
-fn others(facts: &Facts) -> Option<Judged> {
+fn others(facts: &HostInfo) -> Option<Judged> {
     let percent = facts.disturbance?.others;
     Some((format!("{percent} %"), good_if(percent < OTHERS_PERCENT_MAX)))
 }
 
-fn isolated(facts: &Facts) -> Option<Judged> {
+fn isolated(facts: &HostInfo) -> Option<Judged> {
     match facts.text("/sys/devices/system/cpu/isolated")? {
         "" => Some(("none".to_owned(), Verdict::Finding)),
         list => Some((list.to_owned(), Verdict::Good)),
     }
 }
 
-fn interrupts(facts: &Facts) -> Option<Judged> {
+fn interrupts(facts: &HostInfo) -> Option<Judged> {
     let isolated = cpu_list(facts.text("/sys/devices/system/cpu/isolated")?)?;
     let lists = facts.all("/proc/irq/", "/smp_affinity_list");
     let lists: Vec<_> = lists.map(|(_, list)| cpu_list(list)).collect::<Option<_>>()?;
@@ -243,7 +243,7 @@ fn cpu_list(text: &str) -> Option<Vec<Cpus>> {
     parts.map(range).collect()
 }
 
-fn governor(facts: &Facts) -> Option<Judged> {
+fn governor(facts: &HostInfo) -> Option<Judged> {
     let all = facts.all("/sys/devices/system/cpu/cpu", "/cpufreq/scaling_governor");
     let mut names: Vec<_> = all.map(|(_, name)| name).collect();
     names.sort_unstable();
@@ -252,7 +252,7 @@ fn governor(facts: &Facts) -> Option<Judged> {
     (!names.is_empty()).then(|| (names.join(", "), good_if(good)))
 }
 
-fn sleep_states(facts: &Facts) -> Option<Judged> {
+fn sleep_states(facts: &HostInfo) -> Option<Judged> {
     if facts.text("/sys/devices/system/cpu/cpuidle/current_driver") == Some("none") {
         return Some(("none".to_owned(), Verdict::Good));
     }
@@ -265,7 +265,7 @@ fn sleep_states(facts: &Facts) -> Option<Judged> {
     Some((format!("up to {longest_us} us exit latency"), good_if(longest_us <= WAKE_UP_US_MAX)))
 }
 
-fn smt(facts: &Facts) -> Option<Judged> {
+fn smt(facts: &HostInfo) -> Option<Judged> {
     match facts.text("/sys/devices/system/cpu/smt/active")? {
         "0" => Some(("one".to_owned(), Verdict::Good)),
         "1" => Some(("several".to_owned(), Verdict::Finding)),
@@ -273,13 +273,13 @@ fn smt(facts: &Facts) -> Option<Judged> {
     }
 }
 
-fn clock_source(facts: &Facts) -> Option<Judged> {
+fn clock_source(facts: &HostInfo) -> Option<Judged> {
     let path = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     let name = facts.text(path)?;
     Some((name.to_owned(), good_if(QUICK_CLOCKS.contains(&name))))
 }
 
-fn huge_pages(facts: &Facts) -> Option<Judged> {
+fn huge_pages(facts: &HostInfo) -> Option<Judged> {
     // The choices, the one in force in brackets.
     let choices = facts.text("/sys/kernel/mm/transparent_hugepage/enabled")?;
     let (_, chosen) = choices.split_once('[')?;
@@ -287,7 +287,7 @@ fn huge_pages(facts: &Facts) -> Option<Judged> {
     Some((chosen.to_owned(), good_if(chosen != "always")))
 }
 
-fn swap(facts: &Facts) -> Option<Judged> {
+fn swap(facts: &HostInfo) -> Option<Judged> {
     let areas = facts.text("/proc/swaps")?.lines().skip(1);
     let names: Vec<_> = areas.filter_map(|line| line.split_whitespace().next()).collect();
     if names.is_empty() {
@@ -296,12 +296,12 @@ fn swap(facts: &Facts) -> Option<Judged> {
     Some((names.join(", "), Verdict::Finding))
 }
 
-fn socket_buffers(facts: &Facts, path: &str) -> Option<Judged> {
+fn socket_buffers(facts: &HostInfo, path: &str) -> Option<Judged> {
     let bytes: usize = facts.text(path)?.parse().ok()?;
     Some((format!("{bytes} bytes"), good_if(bytes >= facts.wanted_buffer_bytes())))
 }
 
-fn memory_file_system(facts: &Facts) -> Option<Judged> {
+fn memory_file_system(facts: &HostInfo) -> Option<Judged> {
     let mut mounts = facts.text("/proc/mounts")?.lines();
     if !mounts.any(|line| line.split(' ').skip(1).take(2).eq(["/dev/shm", "tmpfs"])) {
         return Some(("missing".to_owned(), Verdict::Finding));
@@ -311,25 +311,25 @@ fn memory_file_system(facts: &Facts) -> Option<Judged> {
 }
 
 /// The soft limit of this name.
-fn limit<'a>(facts: &'a Facts, name: &str) -> Option<&'a str> {
+fn limit<'a>(facts: &'a HostInfo, name: &str) -> Option<&'a str> {
     let mut lines = facts.text("/proc/self/limits")?.lines();
     lines.find_map(|line| line.strip_prefix(name)?.split_whitespace().next())
 }
 
-fn open_files(facts: &Facts) -> Option<Judged> {
+fn open_files(facts: &HostInfo) -> Option<Judged> {
     let limit = limit(facts, "Max open files")?;
     let enough = limit == "unlimited" || limit.parse::<u64>().ok()? >= OPEN_FILES_MIN;
     Some((limit.to_owned(), good_if(enough)))
 }
 
-fn locked_memory(facts: &Facts) -> Option<Judged> {
+fn locked_memory(facts: &HostInfo) -> Option<Judged> {
     match limit(facts, "Max locked memory")? {
         "unlimited" => Some(("unlimited".to_owned(), Verdict::Good)),
         bytes => Some((format!("{bytes} bytes"), Verdict::Note)),
     }
 }
 
-fn mitigations(facts: &Facts) -> Option<Judged> {
+fn mitigations(facts: &HostInfo) -> Option<Judged> {
     let folder = "/sys/devices/system/cpu/vulnerabilities/";
     let mut known = facts.all(folder, "").peekable();
     known.peek()?;
@@ -341,7 +341,7 @@ fn mitigations(facts: &Facts) -> Option<Judged> {
     Some((names.join(", "), Verdict::Note))
 }
 
-fn virtual_machine(facts: &Facts) -> Option<Judged> {
+fn virtual_machine(facts: &HostInfo) -> Option<Judged> {
     let found = is_virtual(facts.text("/proc/cpuinfo")?)?;
     let (text, verdict) = if found { ("yes", Verdict::Note) } else { ("no", Verdict::Good) };
     Some((text.to_owned(), verdict))
@@ -356,12 +356,12 @@ mod tests {
     const IDLE: &str = "/sys/devices/system/cpu/cpu1/cpuidle";
 
     /// What is found under this name on such a host.
-    fn found(name: &str, facts: &Facts) -> (String, Verdict) {
+    fn found(name: &str, facts: &HostInfo) -> (String, Verdict) {
         let check = named(name, facts);
         (check.value, check.verdict)
     }
 
-    fn named(name: &str, facts: &Facts) -> HostCheck {
+    fn named(name: &str, facts: &HostInfo) -> HostCheck {
         let check = check_host(facts).into_iter().find(|check| check.name == name);
         check.unwrap_or_else(|| panic!("no check is called {name}"))
     }
@@ -373,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_host_that_tells_nothing_is_unknown_throughout() {
-        for check in check_host(&Facts::default()) {
+        for check in check_host(&HostInfo::default()) {
             assert_eq!(check.verdict, Verdict::Unknown, "{}", check.name);
         }
     }
@@ -392,7 +392,7 @@ mod tests {
         ];
         paths.extend(fixed.map(str::to_owned));
         for path in &paths {
-            let facts = Facts::from([
+            let facts = HostInfo::from([
                 (path.as_str(), "\u{1}-,[x 7-"),
                 ("/sys/devices/system/cpu/isolated", "1"),
             ]);
@@ -407,7 +407,7 @@ mod tests {
     #[test]
     fn who_else_has_the_cpus() {
         let of = |stolen, others| {
-            let mut facts = Facts::default();
+            let mut facts = HostInfo::default();
             facts.disturbance = Some(Disturbance { stolen, others });
             facts
         };
@@ -524,7 +524,7 @@ mod tests {
         let limits = "Max open files            1023     4096    files\nMax locked memory    unlimited    unlimited   bytes\n";
         expect("open files", [("/proc/self/limits", limits)], "1023", Finding);
         expect("locked memory", [("/proc/self/limits", limits)], "unlimited", Good);
-        let mut host = Facts::from([(
+        let mut host = HostInfo::from([(
             "/proc/mounts",
             "proc /proc proc rw 0 0\ntmpfs /dev/shm tmpfs rw 0 0\n",
         )]);
@@ -542,7 +542,7 @@ mod tests {
 
     #[test]
     fn socket_buffers_are_checked_against_the_configured_size() {
-        let mut facts = Facts::from([("/proc/sys/net/core/rmem_max", "4194304")]);
+        let mut facts = HostInfo::from([("/proc/sys/net/core/rmem_max", "4194304")]);
         facts.socket_buffer_bytes = Some(8_000_000);
         let check = named("receive buffers", &facts);
         assert_eq!(check.verdict, Verdict::Finding);
@@ -552,7 +552,7 @@ mod tests {
     #[test]
     fn figures_in_the_advice_are_those_that_are_judged_by() {
         let text = |name| {
-            let check = named(name, &Facts::default());
+            let check = named(name, &HostInfo::default());
             format!("{} {}", check.wanted, check.fix)
         };
         for (name, figure) in [

@@ -34,7 +34,7 @@ const PATTERNS: &[&str] = &[
 
 /// All that is judged.
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct HostInfo {
     texts: BTreeMap<String, String>,
     /// Who else had the CPUs while they were watched.
     pub(crate) disturbance: Option<Disturbance>,
@@ -44,7 +44,7 @@ pub struct Facts {
     pub(crate) socket_buffer_bytes: Option<usize>,
 }
 
-impl Facts {
+impl HostInfo {
     /// Reads the facts, and watches the CPUs for a second.
     #[must_use]
     pub fn watch() -> Self {
@@ -115,7 +115,7 @@ fn inside(folder: &Path, begin: &str, end: &str) -> Vec<PathBuf> {
 }
 
 #[cfg(test)]
-impl<const N: usize> From<[(&str, &str); N]> for Facts {
+impl<const N: usize> From<[(&str, &str); N]> for HostInfo {
     fn from(texts: [(&str, &str); N]) -> Self {
         let texts = texts.map(|(path, text)| (path.to_owned(), text.to_owned()));
         Self { texts: texts.into(), ..Self::default() }
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn files_are_found_by_both_ends_of_their_paths() {
         let facts =
-            Facts::from([("/a/1/x", "one\n"), ("/a/2/x", "two\n"), ("/a/2/y", ""), ("/b", "")]);
+            HostInfo::from([("/a/1/x", "one\n"), ("/a/2/x", "two\n"), ("/a/2/y", ""), ("/b", "")]);
         assert_eq!(
             facts.all("/a/", "/x").collect::<Vec<_>>(),
             [("/a/1/x", "one"), ("/a/2/x", "two")]

@@ -6,4 +6,7 @@ mod facts;
 
 pub use checks::{HostCheck, check_host};
 pub use cpus::{CpuWatch, Disturbance, cpu_model, is_virtual};
-pub use facts::Facts;
+pub use facts::HostInfo;
+
+#[doc(hidden)]
+pub use self::HostInfo as Facts;

@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 
-use crate::edge::{CallId, Calls, End, Life, LinkId, ModuleCall, Request, Response, Told};
+use crate::edge::{
+    CallId, Calls, End, Instance, LinkId, ModuleCall, Request, Response, TaskReport,
+};
 use crate::types::Nanos;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,17 +25,24 @@ pub(crate) struct EdgeCalls {
 
 impl EdgeCalls {
     /// Somebody wants this. Returns what he is told if that cannot be.
-    pub(crate) fn ask(&mut self, now: Nanos, by: CalledBy, call: ModuleCall) -> Option<End<Told>> {
+    pub(crate) fn ask(
+        &mut self,
+        now: Nanos,
+        by: CalledBy,
+        call: ModuleCall,
+    ) -> Option<End<TaskReport>> {
         let until = now.plus(u64::from(call.within_ms) * Nanos::MILLISECOND);
         let Some(id) = self.calls.ask(call, until) else {
-            return Some(End::Answered(Told::untaken("too many calls in progress; retry later")));
+            return Some(End::Answered(TaskReport::untaken(
+                "too many calls in progress; retry later",
+            )));
         };
         self.callers.insert(id, by);
         None
     }
 
     /// The link is up, to a node in that leadership.
-    pub(crate) fn connected(&mut self, leadership: Life) {
+    pub(crate) fn connected(&mut self, leadership: Instance) {
         self.calls.connected(leadership);
     }
 
@@ -47,13 +56,16 @@ impl EdgeCalls {
     }
 
     /// The group has answered.
-    pub(crate) fn answered(&mut self, answer: Response<Told>) -> Option<(CalledBy, End<Told>)> {
+    pub(crate) fn answered(
+        &mut self,
+        answer: Response<TaskReport>,
+    ) -> Option<(CalledBy, End<TaskReport>)> {
         let (id, end) = self.calls.answered(answer)?;
         Some((self.callers.remove(&id)?, end))
     }
 
     /// The next one whose time is over.
-    pub(crate) fn expired(&mut self, now: Nanos) -> Option<(CalledBy, End<Told>)> {
+    pub(crate) fn expired(&mut self, now: Nanos) -> Option<(CalledBy, End<TaskReport>)> {
         let (id, end) = self.calls.expired(now)?;
         Some((self.callers.remove(&id)?, end))
     }

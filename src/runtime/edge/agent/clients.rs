@@ -10,8 +10,8 @@ use std::thread::{self, JoinHandle};
 use super::calls::CalledBy;
 use super::{EdgeAgent, EdgeOptions, NO_MODULES};
 use crate::edge::{
-    Act, Ask, CALLS_MAX, CallId, Change, Charge, EdgeFrame, End, LinkId, ModuleCall, Pointed,
-    Pointer, Reception, Response, Task, TaskEnd, Told,
+    Act, Ask, CALLS_MAX, CallId, Change, EdgeFrame, End, LinkId, ModuleCall, Ownership, Pointed,
+    Pointer, Response, Routing, Task, TaskEnd, TaskReport,
 };
 use crate::frame::locations::{Body, Record, RecordId};
 use crate::link::Wake;
@@ -33,7 +33,7 @@ const REFUSED_NS: u64 = 10 * Nanos::SECOND;
 
 /// The clients of an edge.
 pub(super) struct Clients {
-    door: ListenerHandle,
+    listener: ListenerHandle,
     at: SocketAddr,
     next: u64,
     /// What modules here are doing for them.
@@ -46,7 +46,7 @@ struct Open {
     link: LinkId,
     id: CallId,
     /// With what the edge was in charge then.
-    charge: Charge,
+    charge: Ownership,
     until: Nanos,
 }
 
@@ -67,20 +67,20 @@ impl Clients {
         }
         let server = pinned_server(secret).map_err(|error| error.to_string())?;
         let (waker, ended) = (Arc::clone(waker), Arc::clone(ended));
-        let (door, link) = EdgeListener::open(at, Arc::new(server), waker, ended)
+        let (listener, link) = EdgeListener::open(at, Arc::new(server), waker, ended)
             .map_err(|error| format!("cannot listen for clients on {at}: {error}"))?;
-        let thread = thread::Builder::new().name("quorate-clients".into()).spawn(|| door.run());
+        let thread = thread::Builder::new().name("quorate-clients".into()).spawn(|| listener.run());
         let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
         let (next, open, refused_at) = (FIRST_NUMBER, BTreeMap::new(), None);
-        Ok(Some((thread, Self { door: link, at, next, open, refused_at })))
+        Ok(Some((thread, Self { listener: link, at, next, open, refused_at })))
     }
 
     /// What finds no room is for a client that waits, and says later that it does not know.
     fn order(&self, order: ListenerCommand) {
-        self.door.order(order);
+        self.listener.order(order);
     }
 
-    pub(super) fn answer(&self, link: LinkId, id: CallId, end: End<Told>) {
+    pub(super) fn answer(&self, link: LinkId, id: CallId, end: End<TaskReport>) {
         self.order(ListenerCommand::Answer(link, response(id, end)));
     }
 }
@@ -128,7 +128,7 @@ impl EdgeAgent<'_> {
             clients.answer(late.link, late.id, End::Unknown);
         }
         while let Some(news) =
-            self.clients.as_ref().and_then(|clients| clients.door.news.try_recv().ok())
+            self.clients.as_ref().and_then(|clients| clients.listener.news.try_recv().ok())
         {
             match news {
                 ListenerEvent::Knocks(link, location, client) => {
@@ -194,10 +194,10 @@ impl EdgeAgent<'_> {
 
     fn ask_from_client(&mut self, now: Nanos, link: LinkId, ask: Ask) {
         let charge = self.charge(now);
-        let (id, linked) = (ask.id, self.outpost.is_linked());
-        let refused = match (Reception::of(charge.is_some(), linked, ask.pass_on), charge) {
-            (Reception::Here, Some(charge)) => self.have_done(now, link, charge, ask).err(),
-            (Reception::PassOn | Reception::Here, _) => match call_of(self.records.known(), &ask) {
+        let (id, linked) = (ask.id, self.agent.is_linked());
+        let refused = match (Routing::of(charge.is_some(), linked, ask.pass_on), charge) {
+            (Routing::Here, Some(charge)) => self.have_done(now, link, charge, ask).err(),
+            (Routing::PassOn | Routing::Here, _) => match call_of(self.records.known(), &ask) {
                 Some(call) => {
                     let refused = self.calls.ask(now, CalledBy::Client(link, id), call);
                     return refused.into_iter().for_each(|end| {
@@ -206,38 +206,39 @@ impl EdgeAgent<'_> {
                 }
                 None => Some("no such module at this location"),
             },
-            (Reception::Point | Reception::Offline, _) => return self.point(now, link, id),
+            (Routing::Point | Routing::Offline, _) => return self.point(now, link, id),
         };
         if let Some(why) = refused {
-            let end = End::Answered(Told::untaken(why));
+            let end = End::Answered(TaskReport::untaken(why));
             self.order(ListenerCommand::Answer(link, response(id, end)));
         }
     }
 
     /// With what the edge is in charge, if it is.
-    pub(super) fn charge(&self, now: Nanos) -> Option<Charge> {
-        let token = if self.crew.is_some() { self.driven.1 } else { self.outpost.site().drives() };
-        Some(Charge { token: token?, age_ms: self.outpost.silent_ns(now) / Nanos::MILLISECOND })
+    pub(super) fn charge(&self, now: Nanos) -> Option<Ownership> {
+        let token =
+            if self.supervisor.is_some() { self.driven.1 } else { self.agent.site().drives() };
+        Some(Ownership { token: token?, age_ms: self.agent.silent_ns(now) / Nanos::MILLISECOND })
     }
 
     /// A client wants a module to be otherwise. It is at once, and the group hears of it.
     fn change_from_client(&mut self, now: Nanos, link: LinkId, change: Change) {
         let id = change.order;
         let Some(right) = self.charge(now) else { return self.point(now, link, id) };
-        let told = match self.records.change(&self.options.data_dir, change) {
+        let reported = match self.records.change(&self.options.data_dir, change) {
             Ok(()) => {
                 self.drive_anew();
                 let text = "applied at the edge and queued for the cluster".to_owned();
-                Told { end: TaskEnd::Done(text), charge: Some(right) }
+                TaskReport { end: TaskEnd::Done(text), charge: Some(right) }
             }
-            Err(why) => Told::untaken(why.to_string()),
+            Err(why) => TaskReport::untaken(why.to_string()),
         };
-        self.order(ListenerCommand::Answer(link, Response { id, result: Some(told) }));
+        self.order(ListenerCommand::Answer(link, Response { id, result: Some(reported) }));
     }
 
     /// Takes what the group says of a change that was made here. False: it is of something else.
-    pub(super) fn take_judgement(&mut self, answer: &Response<Told>) -> bool {
-        let Some(Told { end, .. }) = &answer.result else { return false };
+    pub(super) fn take_judgement(&mut self, answer: &Response<TaskReport>) -> bool {
+        let Some(TaskReport { end, .. }) = &answer.result else { return false };
         let taken = matches!(end, TaskEnd::Done(_));
         let change = match self.records.judged(&self.options.data_dir, answer.id, taken) {
             Ok(None) => return false,
@@ -260,8 +261,8 @@ impl EdgeAgent<'_> {
 
     /// Says where the group is, and whether it can be asked.
     fn point(&self, now: Nanos, link: LinkId, id: CallId) {
-        let silent_ms = self.outpost.silent_ns(now) / Nanos::MILLISECOND;
-        let is_there = self.outpost.is_linked();
+        let silent_ms = self.agent.silent_ns(now) / Nanos::MILLISECOND;
+        let is_there = self.agent.is_linked();
         let why = if is_there { Pointed::There } else { Pointed::Offline(silent_ms) };
         let place = nodes_text(&self.nodes.located());
         self.order(ListenerCommand::Point(link, Pointer { id, why, place }));
@@ -272,10 +273,10 @@ impl EdgeAgent<'_> {
         &mut self,
         now: Nanos,
         link: LinkId,
-        charge: Charge,
+        charge: Ownership,
         ask: Ask,
     ) -> Result<(), &'static str> {
-        let (Some(clients), Some(crew)) = (&mut self.clients, &self.crew) else {
+        let (Some(clients), Some(supervisor)) = (&mut self.clients, &self.supervisor) else {
             return Err(NO_MODULES);
         };
         if clients.open.len() >= CALLS_MAX {
@@ -287,7 +288,7 @@ impl EdgeAgent<'_> {
         clients.next += 1;
         self.ledger.count();
         clients.open.insert(number, Open { link, id, charge, until });
-        crew.order(SupervisorCommand::task(
+        supervisor.order(SupervisorCommand::task(
             0,
             number,
             &Task { act: Act::Exec, target, method, text },
@@ -303,8 +304,8 @@ impl EdgeAgent<'_> {
         // One that took too long was answered.
         if let Some(Open { link, id, charge, .. }) = clients.open.remove(&number) {
             let end = Option::from(end.clone());
-            let told = |end| End::Answered(Told { end, charge: Some(charge) });
-            clients.answer(link, id, end.map_or(End::Unknown, told));
+            let reported = |end| End::Answered(TaskReport { end, charge: Some(charge) });
+            clients.answer(link, id, end.map_or(End::Unknown, reported));
         }
         true
     }

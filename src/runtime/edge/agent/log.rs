@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::EdgeAgent;
 use crate::edge::{Copier, EdgeFrame, Here, LogPiece, LogWant};
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER};
 use crate::link::Wake;
 use crate::types::{Chain, Nanos, Position};
@@ -52,7 +52,7 @@ struct Written {
     copied: Option<Copied>,
     /// Another piece cannot just follow: whether the group has the same log is to be seen anew.
     is_doubtful: bool,
-    told: Option<String>,
+    reported: Option<String>,
 }
 
 /// The main thread's side.
@@ -67,7 +67,7 @@ pub(super) struct LogFetcher {
     is_same: bool,
     /// Where the group's log ended when the last piece was sent, and whether it was told that all of it is here.
     end: Position,
-    told: bool,
+    reported: bool,
 }
 
 impl LogFetcher {
@@ -95,7 +95,7 @@ impl LogFetcher {
             writes: false,
             is_same: false,
             end: Position(0),
-            told: false,
+            reported: false,
         };
         Ok(Some((thread, desk)))
     }
@@ -103,12 +103,12 @@ impl LogFetcher {
     /// Takes what has been written; returns what people want to know.
     fn hear(&mut self) -> Vec<String> {
         let mut texts = Vec::new();
-        while let Ok(Written { copied, is_doubtful, told }) = self.written.try_recv() {
+        while let Ok(Written { copied, is_doubtful, reported }) = self.written.try_recv() {
             (self.copied, self.writes) = (copied, false);
             self.is_same &= !is_doubtful;
-            texts.extend(told);
+            texts.extend(reported);
             let come = copied.unwrap_or_default().come;
-            if self.is_same && come >= self.end && !core::mem::replace(&mut self.told, true) {
+            if self.is_same && come >= self.end && !core::mem::replace(&mut self.reported, true) {
                 texts.push(format!("the log copy is up to date at position {come}"));
             }
         }
@@ -163,7 +163,7 @@ impl EdgeAgent<'_> {
         let is_last = !piece.begins && end >= piece.end;
         log.copier.came(now, piece.bytes.len(), is_last);
         (log.end, log.is_same) = (piece.end, true);
-        log.told &= !piece.begins;
+        log.reported &= !piece.begins;
         // What was asked for twice comes twice: the second is passed over.
         log.writes |= log.pieces.try_send(piece).is_ok();
     }
@@ -180,9 +180,9 @@ struct Writer {
 
 impl Writer {
     fn run(self) {
-        let mut told = String::new();
+        let mut reported = String::new();
         while !self.ended.load(Ordering::Acquire) {
-            let error = match HostDisk::open(&self.folder) {
+            let error = match FileDisk::open(&self.folder) {
                 Ok(disk) => match self.copy(disk) {
                     Ok(()) => return,
                     Err(error) => format!("{}: {error}", self.folder.display()),
@@ -191,9 +191,9 @@ impl Writer {
             };
             let text = format!("cannot copy the cluster's log: {error}");
             // Once, however long it lasts.
-            let news = (text != told).then(|| text.clone());
-            told = text;
-            self.tell(Written { copied: None, is_doubtful: true, told: news });
+            let news = (text != reported).then(|| text.clone());
+            reported = text;
+            self.tell(Written { copied: None, is_doubtful: true, reported: news });
             for _ in 0..RETRY_SLEEPS {
                 if !self.ended.load(Ordering::Acquire) {
                     thread::sleep(SLEEP);
@@ -203,10 +203,10 @@ impl Writer {
     }
 
     /// Writes what comes, until the edge ends.
-    fn copy(&self, disk: HostDisk) -> io::Result<()> {
+    fn copy(&self, disk: FileDisk) -> io::Result<()> {
         let mut copy = LogCopy::open(disk, self.keep)?;
         let mut synced = copy.come();
-        self.tell(Written { copied: Some(copied(&copy)), is_doubtful: true, told: None });
+        self.tell(Written { copied: Some(copied(&copy)), is_doubtful: true, reported: None });
         while !self.ended.load(Ordering::Acquire) {
             let Ok(piece) = self.pieces.recv_timeout(SLEEP) else {
                 copy.sync()?;
@@ -218,7 +218,7 @@ impl Writer {
             } else {
                 copy.take(piece.from, &piece.bytes)
             };
-            let told = match taken {
+            let reported = match taken {
                 Ok(()) if piece.begins => Some(format!(
                     "the log copy starts at position {}; any previous copy was moved to \
                      {OLD_FOLDER}",
@@ -228,7 +228,7 @@ impl Writer {
                 Err(CopyError::Host(error)) => return Err(error),
                 Err(error) => Some(format!("rejected log data from the leader: {error}")),
             };
-            let is_doubtful = told.is_some() && !piece.begins;
+            let is_doubtful = reported.is_some() && !piece.begins;
             if copy.come().0.abs_diff(synced.0) >= SYNC_BYTES {
                 copy.sync()?;
                 synced = copy.come();
@@ -236,7 +236,7 @@ impl Writer {
             if is_doubtful {
                 thread::sleep(AGAIN); // it would come again at once
             }
-            self.tell(Written { copied: Some(copied(&copy)), is_doubtful, told });
+            self.tell(Written { copied: Some(copied(&copy)), is_doubtful, reported });
         }
         copy.sync()
     }
@@ -248,6 +248,6 @@ impl Writer {
     }
 }
 
-fn copied(copy: &LogCopy<HostDisk>) -> Copied {
+fn copied(copy: &LogCopy<FileDisk>) -> Copied {
     Copied { last: copy.end().map(|end| (end.position, end.chain)), come: copy.come() }
 }

@@ -35,15 +35,15 @@ use super::net::connection::EdgeConnection;
 use super::net::connector::{Attempt, Handshake};
 use super::net::secret::{LocationSecret, SignaturePurpose};
 use super::supervisor::{
-    Answer, CrewOptions, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle,
+    Answer, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle, SupervisorOptions,
     open_supervisor,
 };
 use crate::edge::{
-    EdgeFrame, End, Knock, Ledger, Outpost, OutpostOutput, Request, Response, SILENCE_NS, Task,
-    Token, Told, next_life,
+    Agent, AgentOutput, EdgeFrame, EdgeHello, End, Ledger, Request, Response, SILENCE_NS, Task,
+    TaskReport, Token, next_life,
 };
 use crate::frame::locations::{Record, RecordId, is_id};
-use crate::io::clock::{HostClock, wall_time};
+use crate::io::clock::{SystemClock, wall_time};
 use crate::io::disk::files::Held;
 use crate::link::Wake;
 use crate::runtime::edge::net::secret::random_id;
@@ -102,7 +102,7 @@ struct EdgeAgent<'a> {
     nodes: MemberAddresses,
     secret: LocationSecret,
     trust: Trust,
-    outpost: Outpost,
+    agent: Agent,
     life: u64,
     random: Prng,
     poll: Poll,
@@ -117,7 +117,7 @@ struct EdgeAgent<'a> {
     dial_report: DialReport,
     records: EdgeRecords,
     ledger: Ledger,
-    crew: Option<SupervisorHandle>,
+    supervisor: Option<SupervisorHandle>,
     /// Number of the last order to the modules, and with what they are to run.
     driven: (u64, Option<Token>),
     tasks: EdgeTasks,
@@ -167,14 +167,14 @@ pub fn run_edge_with_nodes(
     let mut random = Prng::new(random_id());
     let life = next_life(last, wall_time().0 / Nanos::SECOND, random.next_u64());
     write_state(&options.data_dir, life, record).map_err(host)?;
-    let outpost = Outpost::new(HostClock.now(), life, record);
+    let agent = Agent::new(SystemClock.now(), life, record);
     let records = EdgeRecords::read(&options.data_dir, tell).map_err(host)?;
     let poll = Poll::new().map_err(host)?;
     let ended = Arc::new(AtomicBool::new(false));
     let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(host)?);
     let waker: Arc<dyn Wake> = waker;
-    let (keeper, crew) = crew(options, &waker, &ended).map_err(host)?.unzip();
-    let (door, clients) = Clients::open(options, &secret, &waker, &ended)?.unzip();
+    let (runner, supervisor) = supervisor(options, &waker, &ended).map_err(host)?.unzip();
+    let (listener, clients) = Clients::open(options, &secret, &waker, &ended)?.unzip();
     let (writer, log) =
         LogFetcher::open(&options.data_dir, options.log, &waker, &ended).map_err(host)?.unzip();
     let mut process = EdgeAgent {
@@ -182,7 +182,7 @@ pub fn run_edge_with_nodes(
         nodes: MemberAddresses::new(nodes, Family::Any),
         secret,
         trust,
-        outpost,
+        agent,
         life,
         random,
         poll,
@@ -194,7 +194,7 @@ pub fn run_edge_with_nodes(
         dial_report: DialReport::default(),
         records,
         ledger: read_ledger(options, tell),
-        crew,
+        supervisor,
         driven: (0, None),
         tasks: EdgeTasks::new(life),
         calls: EdgeCalls::default(),
@@ -207,33 +207,34 @@ pub fn run_edge_with_nodes(
     drop(process);
     ended.store(true, Ordering::Release);
     // If it panicked the process that runs the modules has lost its owner, and ended all of them.
-    keeper.map(JoinHandle::join);
-    door.map(JoinHandle::join);
+    runner.map(JoinHandle::join);
+    listener.map(JoinHandle::join);
     writer.map(JoinHandle::join);
     end
 }
 
 /// Starts the supervisor, if this host has modules or a guard key.
-fn crew(
+fn supervisor(
     options: &EdgeOptions,
     waker: &Arc<dyn Wake>,
     ended: &Arc<AtomicBool>,
 ) -> io::Result<Option<(JoinHandle<()>, SupervisorHandle)>> {
     let EdgeOptions { drivers, modules, guard_key, program, .. } = options.clone();
     let folder = options.data_dir.join(MODULES_FOLDER);
-    let options = CrewOptions { folder, drivers, guard_key };
-    let Some((crew, link)) = open_supervisor((Some(program), modules), options, waker, ended)?
+    let options = SupervisorOptions { folder, drivers, guard_key };
+    let Some((supervisor, link)) =
+        open_supervisor((Some(program), modules), options, waker, ended)?
     else {
         return Ok(None);
     };
-    Ok(Some((thread::Builder::new().name("quorate-modules".into()).spawn(crew)?, link)))
+    Ok(Some((thread::Builder::new().name("quorate-modules".into()).spawn(supervisor)?, link)))
 }
 
 impl EdgeAgent<'_> {
     fn run(&mut self) -> Result<(), String> {
         let mut polled = Events::with_capacity(16);
         loop {
-            let now = HostClock.now();
+            let now = SystemClock.now();
             if self.options.stop.load(Ordering::Acquire) {
                 self.leave(now, Ok(()));
             }
@@ -241,9 +242,9 @@ impl EdgeAgent<'_> {
             self.poll_clients(now);
             self.look_at_calls(now);
             self.copy_log(now);
-            self.note(now, self.outpost.site().drives());
+            self.note(now, self.agent.site().drives());
             if let Some((why, until)) = &self.leaves
-                && (self.outpost.site().drives().is_none() || now >= *until)
+                && (self.agent.site().drives().is_none() || now >= *until)
             {
                 let why = why.clone();
                 (self.tell)("stopped");
@@ -255,11 +256,11 @@ impl EdgeAgent<'_> {
             {
                 (self.tell)(&failures);
             }
-            self.outpost.tick(now);
-            while let Some(output) = self.outpost.poll() {
+            self.agent.tick(now);
+            while let Some(output) = self.agent.poll() {
                 self.obey(now, output)?;
             }
-            let next = self.outpost.deadline().min(self.give_up.unwrap_or(Nanos(u64::MAX)));
+            let next = self.agent.deadline().min(self.give_up.unwrap_or(Nanos(u64::MAX)));
             let next = next.min(self.next_piece_at());
             let sleep = next.since(now).clamp(Nanos::MILLISECOND, SLEEP_NS);
             match self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep))) {
@@ -268,7 +269,7 @@ impl EdgeAgent<'_> {
                 }
                 _ => {}
             }
-            let now = HostClock.now();
+            let now = SystemClock.now();
             self.listen(now);
             self.try_on(now);
         }
@@ -284,15 +285,15 @@ impl EdgeAgent<'_> {
 
     /// The modules are to run with this token, or to stop: at once, if somebody else may start them soon and asks nobody.
     fn drive(&mut self, token: Option<Token>, hurry: bool) {
-        let Some(crew) = &self.crew else { return self.outpost.drives(token) };
+        let Some(supervisor) = &self.supervisor else { return self.agent.drives(token) };
         let (number, driven) = &mut self.driven;
         (*number, *driven) = (*number + 1, token);
         let mut want = want(0, *number, self.options.location, token, self.records.known());
         want.hurry = hurry;
-        crew.order(SupervisorCommand::Want(want));
+        supervisor.order(SupervisorCommand::Want(want));
         if token.is_some() {
             // From now on they may act.
-            self.outpost.drives(token);
+            self.agent.drives(token);
         }
     }
 
@@ -304,11 +305,13 @@ impl EdgeAgent<'_> {
     }
 
     fn poll_supervisor(&mut self, now: Nanos) {
-        while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
+        while let Some(news) =
+            self.supervisor.as_ref().and_then(|supervisor| supervisor.news.try_recv().ok())
+        {
             match news {
                 SupervisorEvent::Stopped { number, .. } if self.driven == (number, None) => {
                     (self.tell)("all modules have stopped");
-                    self.outpost.drives(None);
+                    self.agent.drives(None);
                 }
                 SupervisorEvent::Refused { token, seen, .. } => {
                     if let Ok(token) = token.parse()
@@ -317,8 +320,8 @@ impl EdgeAgent<'_> {
                         (self.tell)(&format!(
                             "a guard rejected token {token} because it has seen {seen}"
                         ));
-                        self.outpost.refused(token);
-                        self.outpost.tick(now);
+                        self.agent.refused(token);
+                        self.agent.tick(now);
                     }
                 }
                 SupervisorEvent::Answered { number, end } => self.take_answer(now, number, end),
@@ -326,7 +329,7 @@ impl EdgeAgent<'_> {
                     let by = CalledBy::Module(number);
                     let refused = match call.read() {
                         Ok(call) => self.calls.ask(now, by, call),
-                        Err(why) => Some(End::Answered(Told::untaken(why))),
+                        Err(why) => Some(End::Answered(TaskReport::untaken(why))),
                     };
                     if let Some(end) = refused {
                         self.answer_caller(by, end);
@@ -359,50 +362,52 @@ impl EdgeAgent<'_> {
     }
 
     /// Tells a module or a client what came of its call.
-    fn answer_caller(&self, by: CalledBy, end: End<Told>) {
-        match (by, &self.crew, &self.clients) {
-            (CalledBy::Module(number), Some(crew), _) => crew.order(called(number, end)),
+    fn answer_caller(&self, by: CalledBy, end: End<TaskReport>) {
+        match (by, &self.supervisor, &self.clients) {
+            (CalledBy::Module(number), Some(supervisor), _) => {
+                supervisor.order(called(number, end))
+            }
             (CalledBy::Client(link, id), _, Some(clients)) => clients.answer(link, id, end),
             _ => {}
         }
     }
 
-    fn obey(&mut self, now: Nanos, output: OutpostOutput) -> Result<(), String> {
+    fn obey(&mut self, now: Nanos, output: AgentOutput) -> Result<(), String> {
         match output {
-            OutpostOutput::Dial => self.dial(now),
-            OutpostOutput::Say(word) => {
+            AgentOutput::Dial => self.dial(now),
+            AgentOutput::Say(word) => {
                 let said = self.link.as_mut().map(|(_, line)| line.say(&EdgeFrame::Word(word)));
                 if let Some(Err(error)) = said {
                     self.lost(now, &error);
                 }
             }
-            OutpostOutput::Close => {
+            AgentOutput::Close => {
                 (self.tell)("the leader is not responding; connection closed");
                 self.link = None;
                 self.calls.broken();
             }
-            OutpostOutput::Write(record) => {
+            AgentOutput::Write(record) => {
                 // Without it no effect may follow: an edge that cannot write ends.
                 write_state(&self.options.data_dir, self.life, Some(record))
                     .map_err(|error| format!("{}: {error}", self.options.data_dir.display()))?;
-                self.outpost.written(HostClock.now());
+                self.agent.written(SystemClock.now());
             }
-            OutpostOutput::Drive(token) => {
+            AgentOutput::Drive(token) => {
                 (self.tell)(&charge_text(token));
                 // While it leaves it takes nothing on.
                 if token.is_none() || self.leaves.is_none() {
-                    self.note(now, token.or(self.outpost.site().drives()));
-                    self.drive(token, token.is_none() && !self.outpost.is_linked());
+                    self.note(now, token.or(self.agent.site().drives()));
+                    self.drive(token, token.is_none() && !self.agent.is_linked());
                 }
             }
-            OutpostOutput::Decided(verdict) => (self.tell)(&format!("decided: {verdict}")),
-            OutpostOutput::Differs => {
+            AgentOutput::Decided(verdict) => (self.tell)(&format!("decided: {verdict}")),
+            AgentOutput::Differs => {
                 (self.tell)(
                     "following the leader's ownership decision, which differs from this \
                      edge's; check that both run the same version",
                 );
             }
-            OutpostOutput::End => {
+            AgentOutput::End => {
                 let why = "replaced by a newer edge of this location; exiting";
                 self.leave(now, Err(why.into()));
             }
@@ -428,7 +433,7 @@ impl EdgeAgent<'_> {
     fn listen(&mut self, now: Nanos) {
         while let Some((_, line)) = &mut self.link {
             match line.flush().and_then(|()| line.hear()) {
-                Ok(Some(EdgeFrame::Word(word))) => self.outpost.hear(now, word),
+                Ok(Some(EdgeFrame::Word(word))) => self.agent.hear(now, word),
                 Ok(None) => return,
                 Ok(Some(EdgeFrame::List(count))) => self.records.begin(count),
                 Ok(Some(EdgeFrame::Record(record))) => self.learn(&record),
@@ -448,13 +453,13 @@ impl EdgeAgent<'_> {
 
     /// A module here is to do something.
     fn take_task(&mut self, now: Nanos, asker: u64, request: &Request<Task>) {
-        let charge = match (&self.crew, self.charge(now)) {
+        let charge = match (&self.supervisor, self.charge(now)) {
             (Some(_), Some(charge)) => Ok(charge),
             (None, _) => Err(NO_MODULES),
             (_, None) => Err("the edge does not own the location"),
         };
-        match (self.tasks.take(asker, request, charge), &self.crew) {
-            (Dispatch::Order(order), Some(crew)) => crew.order(order),
+        match (self.tasks.take(asker, request, charge), &self.supervisor) {
+            (Dispatch::Order(order), Some(supervisor)) => supervisor.order(order),
             (Dispatch::Say(answer), _) => self.answer(now, Some(answer)),
             (Dispatch::Void, _) => self.lost(now, &ErrorKind::InvalidData.into()),
             (Dispatch::Wait | Dispatch::Order(_), _) => {}
@@ -470,7 +475,7 @@ impl EdgeAgent<'_> {
     }
 
     /// Says what came of a task. Without a link the group asks again.
-    fn answer(&mut self, now: Nanos, answer: Option<Response<Told>>) {
+    fn answer(&mut self, now: Nanos, answer: Option<Response<TaskReport>>) {
         if let (Some((_, line)), Some(answer)) = (&mut self.link, answer)
             && let Err(error) = line.say(&EdgeFrame::Answer(answer))
         {
@@ -494,7 +499,7 @@ impl EdgeAgent<'_> {
         self.link = None;
         self.calls.broken();
         (self.tell)(&format!("connection to the leader lost: {error}"));
-        self.outpost.closed(now, self.random.next_u64());
+        self.agent.closed(now, self.random.next_u64());
     }
 
     /// Starts a connection attempt to every node.
@@ -522,7 +527,7 @@ impl EdgeAgent<'_> {
             let greeted = attempt.step(|line| {
                 let proof =
                     self.secret.sign(SignaturePurpose::Edge, &line.challenge(&location, life)?);
-                Some(EdgeFrame::Knock(Knock { location, life, proof }))
+                Some(EdgeFrame::Knock(EdgeHello { location, life, proof }))
             });
             match greeted {
                 Handshake::In(leadership) => {
@@ -531,7 +536,7 @@ impl EdgeAgent<'_> {
                     self.doubted.remove(&attempt.node);
                     self.dial_report.dismiss();
                     self.link = Some((attempt.node, attempt.line));
-                    self.outpost.connected(now);
+                    self.agent.connected(now);
                     self.calls.connected(leadership);
                     self.records.connected();
                     self.copy_anew(now);
@@ -562,7 +567,7 @@ impl EdgeAgent<'_> {
             if let Some(text) = self.dial_report.end() {
                 (self.tell)(&text);
             }
-            self.outpost.closed(now, self.random.next_u64());
+            self.agent.closed(now, self.random.next_u64());
         } else {
             self.attempts = others;
         }

@@ -22,7 +22,7 @@ const CHANGES_NAME: &str = "edge.changes";
 #[derive(Debug, Default)]
 pub(crate) struct EdgeRecords {
     /// As the group has them.
-    told: Vec<Record>,
+    reported: Vec<Record>,
     /// The same with the changes.
     known: Vec<Record>,
     /// So many belong together, and have come so far.
@@ -66,8 +66,8 @@ impl EdgeRecords {
     /// What was known last. Records that are damaged are as good as none: the group tells them again. Nobody tells changes again:
     /// then the file is kept beside, and `tell` is told.
     pub(crate) fn read(folder: &Path, tell: &mut dyn FnMut(&str)) -> io::Result<Self> {
-        let told = read(&folder.join(RECORDS_NAME))?.unwrap_or_default().into_iter();
-        let told = told.filter_map(|frame| match frame {
+        let reported = read(&folder.join(RECORDS_NAME))?.unwrap_or_default().into_iter();
+        let reported = reported.filter_map(|frame| match frame {
             EdgeFrame::Record(record) => Some(*record),
             _ => None,
         });
@@ -86,7 +86,7 @@ impl EdgeRecords {
             _ => None,
         });
         let changes = Journal::new(changes);
-        let mut records = Self { told: told.collect(), changes, ..Self::default() };
+        let mut records = Self { reported: reported.collect(), changes, ..Self::default() };
         records.renew();
         Ok(records)
     }
@@ -101,7 +101,7 @@ impl EdgeRecords {
     }
 
     fn renew(&mut self) {
-        self.known.clone_from(&self.told);
+        self.known.clone_from(&self.reported);
         for change in self.changes.all() {
             // One that no longer fits the group refuses too.
             let _ = change_records(&mut self.known, change);
@@ -120,10 +120,10 @@ impl EdgeRecords {
         if coming.len() < *count {
             return Ok(false);
         }
-        self.told = core::mem::take(coming);
+        self.reported = core::mem::take(coming);
         self.coming = None;
         self.renew();
-        self.write_told(folder)?;
+        self.write_reported(folder)?;
         Ok(true)
     }
 
@@ -171,17 +171,17 @@ impl EdgeRecords {
         };
         if !taken {
             self.renew();
-        } else if !self.told.iter().any(has_it) {
+        } else if !self.reported.iter().any(has_it) {
             // The group tells it in a moment: until then it stays as it is.
-            let _ = change_records(&mut self.told, &change);
-            self.write_told(folder)?;
+            let _ = change_records(&mut self.reported, &change);
+            self.write_reported(folder)?;
         }
         self.write_changes(folder)?;
         Ok(Some(change))
     }
 
-    fn write_told(&self, folder: &Path) -> io::Result<()> {
-        let frames = self.told.iter().map(|record| EdgeFrame::Record(Box::new(*record)));
+    fn write_reported(&self, folder: &Path) -> io::Result<()> {
+        let frames = self.reported.iter().map(|record| EdgeFrame::Record(Box::new(*record)));
         write(&folder.join(RECORDS_NAME), frames)
     }
 
@@ -231,9 +231,9 @@ mod tests {
     use crate::io::disk::test_directory::TestDirectory;
 
     fn read_all(folder: &TestDirectory) -> (EdgeRecords, Vec<String>) {
-        let mut told = Vec::new();
-        let records = EdgeRecords::read(folder.path(), &mut |text| told.push(text.to_owned()));
-        (records.expect("it may read"), told)
+        let mut reported = Vec::new();
+        let records = EdgeRecords::read(folder.path(), &mut |text| reported.push(text.to_owned()));
+        (records.expect("it may read"), reported)
     }
 
     #[test]
@@ -312,8 +312,8 @@ mod tests {
         assert!(again.judged(folder.path(), 8, false).expect("it may write").is_some());
         assert_eq!((index(&again), index(&read_all(&folder).0)), (2, 2), "the group's holds");
         fs::write(folder.path().join(CHANGES_NAME), "torn").expect("it is ours");
-        let (last, told) = read_all(&folder);
-        assert!(index(&last) == 2 && told[0].contains("damaged"), "{told:?}");
+        let (last, reported) = read_all(&folder);
+        assert!(index(&last) == 2 && reported[0].contains("damaged"), "{reported:?}");
         assert!(folder.path().join("edge.damaged").exists());
     }
 }

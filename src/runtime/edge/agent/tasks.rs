@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 
 use crate::edge::{
-    Act, CallId, Charge, Life, Request, Response, Served, Serving, Task, TaskEnd, Told,
+    Act, CallId, Instance, Ownership, Request, Response, Served, Serving, Task, TaskEnd, TaskReport,
 };
 use crate::runtime::edge::supervisor::{CANCELLED, SupervisorCommand};
 
 /// The tasks of an edge.
 #[derive(Debug)]
 pub(crate) struct EdgeTasks {
-    life: Life,
+    life: Instance,
     /// The leadership that asks, and what it was answered.
     asker: u64,
-    served: Served<Told>,
+    served: Served<TaskReport>,
     /// What is being done: its number at the modules, the asker's, and with what the edge was in charge then.
-    open: BTreeMap<u64, (CallId, Charge)>,
+    open: BTreeMap<u64, (CallId, Ownership)>,
     next: u64,
 }
 
@@ -25,7 +25,7 @@ pub(crate) enum Dispatch {
     /// Have it done.
     Order(SupervisorCommand),
     /// Answer this.
-    Say(Response<Told>),
+    Say(Response<TaskReport>),
     /// It is being done.
     Wait,
     /// Whoever asks breaks the rules.
@@ -33,7 +33,7 @@ pub(crate) enum Dispatch {
 }
 
 impl EdgeTasks {
-    pub(crate) const fn new(life: Life) -> Self {
+    pub(crate) const fn new(life: Instance) -> Self {
         Self { life, asker: 0, served: Served::new(life), open: BTreeMap::new(), next: 1 }
     }
 
@@ -42,7 +42,7 @@ impl EdgeTasks {
         &mut self,
         asker: u64,
         request: &Request<Task>,
-        charge: Result<Charge, &str>,
+        charge: Result<Ownership, &str>,
     ) -> Dispatch {
         if asker != self.asker {
             // What the last one asked is still done, and nobody hears of it.
@@ -65,7 +65,7 @@ impl EdgeTasks {
         let charge = match if cancels { Err(CANCELLED) } else { charge } {
             Ok(charge) => charge,
             Err(why) => {
-                let answer = self.served.done(request.id, Told::untaken(why));
+                let answer = self.served.done(request.id, TaskReport::untaken(why));
                 return answer.map_or(Dispatch::Wait, Dispatch::Say);
             }
         };
@@ -76,10 +76,14 @@ impl EdgeTasks {
     }
 
     /// A module has answered; None: it has ended before. Returns what is to be said.
-    pub(crate) fn done(&mut self, number: u64, end: Option<TaskEnd>) -> Option<Response<Told>> {
+    pub(crate) fn done(
+        &mut self,
+        number: u64,
+        end: Option<TaskEnd>,
+    ) -> Option<Response<TaskReport>> {
         let (id, charge) = self.open.remove(&number)?;
         match end {
-            Some(end) => self.served.done(id, Told { end, charge: Some(charge) }),
+            Some(end) => self.served.done(id, TaskReport { end, charge: Some(charge) }),
             None => Some(self.served.lost(id)),
         }
     }

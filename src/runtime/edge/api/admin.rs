@@ -231,7 +231,7 @@ impl LocationCaller {
         note: &mut dyn FnMut(&str),
     ) -> Result<Value, LocationError> {
         let begin = Instant::now();
-        let (mut order_at, mut told, mut given) = (begin, Vec::new(), false);
+        let (mut order_at, mut reported, mut given) = (begin, Vec::new(), false);
         let (kind, id) = (text_of(&order["kind"]), text_of(&order["id"]));
         loop {
             if Instant::now() >= order_at {
@@ -251,9 +251,9 @@ impl LocationCaller {
                     Err(error) => return Err(error),
                 };
                 for warning in answer["warnings"].as_array().into_iter().flatten() {
-                    if !told.contains(warning) {
+                    if !reported.contains(warning) {
                         note(text_of(warning));
-                        told.push(warning.clone());
+                        reported.push(warning.clone());
                     }
                 }
                 given = true;

@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::client_credentials::ClientFile;
 use super::requests::{ClientEnd, RequestEnd};
 use crate::edge::{
-    Ask, BEAT_NS, CALL_MS, CallId, Change, EdgeFrame, Hail, Pointed, Pointer, Refused, Route,
-    SILENCE_NS, Side, Step, Word, is_task_text,
+    Ask, BEAT_NS, CALL_MS, CallId, Change, ClientHello, EdgeFrame, HandoffMessage, Pointed,
+    Pointer, Refused, Route, SILENCE_NS, Side, Step, is_task_text,
 };
 use crate::frame::locations::{RecordId, is_id};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::runtime::edge::net::connection::EdgeConnection;
 use crate::runtime::edge::net::connector::{Attempt, Handshake};
 use crate::runtime::edge::net::pinned_tls::pinned_client;
@@ -61,7 +61,7 @@ pub struct LocationClient {
 
 impl fmt::Debug for LocationClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Hail { location, name, .. } = self.file.hail;
+        let ClientHello { location, name, .. } = self.file.hello;
         write!(f, "LocationClient {name:?} of {location:?}")
     }
 }
@@ -125,7 +125,7 @@ impl LocationClient {
                 "invalid module ID {module:?}, or a change of more than 2,048 bytes"
             ));
         };
-        let (order, by) = (random_id(), self.file.hail.name);
+        let (order, by) = (random_id(), self.file.hello.name);
         self.want(within, |_, _, _| {
             let change = Change { order, target, by, base: 0, fields: fields.clone() };
             (order, EdgeFrame::Change(Box::new(change)))
@@ -283,10 +283,10 @@ impl LocationClient {
 
     /// Who this is, proven on that connection.
     fn greeting(&self, line: &EdgeConnection) -> Option<EdgeFrame> {
-        let hail = self.file.hail;
-        let challenge = line.challenge(&hail.location, hail.until_s)?;
+        let hello = self.file.hello;
+        let challenge = line.challenge(&hello.location, hello.until_s)?;
         let proof = self.file.secret.sign(SignaturePurpose::Client, &challenge);
-        Some(EdgeFrame::Hail(Box::new(Hail { proof, ..hail })))
+        Some(EdgeFrame::Hail(Box::new(ClientHello { proof, ..hello })))
     }
 }
 
@@ -307,7 +307,7 @@ const fn who(side: Side) -> &'static str {
 }
 
 fn now() -> Nanos {
-    HostClock.now()
+    SystemClock.now()
 }
 
 /// Sleeps until something comes, or until then.
@@ -359,7 +359,7 @@ fn exchange(
         }
         if now() >= beat_at {
             beat_at = now().plus(BEAT_NS);
-            line.say(&EdgeFrame::Word(Word::Beat(0)))?;
+            line.say(&EdgeFrame::Word(HandoffMessage::Beat(0)))?;
         }
         wait(poll, &mut events, beat_at.min(give_up));
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::edge::{Hail, Side};
+use crate::edge::{ClientHello, Side};
 use crate::frame::locations::{RecordId, is_id};
 use crate::runtime::edge::net::secret::{LocationSecret, SignaturePurpose, bytes};
 use crate::runtime::names::Endpoint;
@@ -60,7 +60,7 @@ struct ClientFileFields {
 
 /// A client, as its file describes it.
 pub(crate) struct ClientFile {
-    pub(crate) hail: Hail,
+    pub(crate) hello: ClientHello,
     pub(crate) secret: LocationSecret,
     /// By which the edge is known, and the nodes.
     pub(crate) key: [u8; 32],
@@ -117,7 +117,7 @@ pub fn make_client_with_nodes(
     Trust::parse(&trust).map_err(|error| named(&options.trust, &error))?;
     let own = LocationSecret::draw().map_err(|error| error.to_string())?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let hail = Hail {
+    let hello = ClientHello {
         location: options.location,
         name: options.name,
         until_s: (now + options.lasts).as_secs(),
@@ -127,15 +127,15 @@ pub fn make_client_with_nodes(
         proof: [0; 64],
     };
     let text = ClientFileFields {
-        location: hail.location.to_string(),
-        name: hail.name.to_string(),
-        until_s: hail.until_s,
-        changes: hail.changes,
+        location: hello.location.to_string(),
+        name: hello.name.to_string(),
+        until_s: hello.until_s,
+        changes: hello.changes,
         edge: options.edge,
         nodes: nodes_text(nodes),
         secret: hex::encode(own.seed()),
         key: hex::encode(location.public()),
-        voucher: hex::encode(location.sign(SignaturePurpose::Voucher, &hail.vouched())),
+        voucher: hex::encode(location.sign(SignaturePurpose::Voucher, &hello.vouched())),
         trust,
     };
     let text = toml::to_string(&text).map_err(|error| error.to_string())?;
@@ -171,14 +171,15 @@ impl ClientFile {
         };
         let trust = Trust::parse(&text.trust).map_err(|error| wrong(&error.to_string()))?;
         let (until_s, changes, proof) = (text.until_s, text.changes, [0; 64]);
-        let hail = Hail { location, name, until_s, changes, key: secret.public(), voucher, proof };
+        let hello =
+            ClientHello { location, name, until_s, changes, key: secret.public(), voucher, proof };
         let last = beside(path, ".last");
         let mut places = Addresses { edge: text.edge, nodes, first: Side::Edge };
         // It only saves a question: a client starts whatever is the matter with it.
         if let Ok(text) = fs::read(&last) {
             places.take(&String::from_utf8_lossy(&text));
         }
-        Ok(Self { hail, secret, key, trust, places, last })
+        Ok(Self { hello, secret, key, trust, places, last })
     }
 
     /// That side is in charge, and there; where it is not said where, it is where it was. The next start begins with that.
@@ -218,9 +219,10 @@ impl Addresses {
             // An edge reports IP addresses; a name outlasts them.
             let named =
                 |node| self.nodes.iter().find(|(id, at)| *id == node && at.host().is_some());
-            let keep_name = |told: (NodeId, Endpoint)| named(told.0).cloned().unwrap_or(told);
-            if let Some(told) = nodes_of(place) {
-                self.nodes = told.into_iter().map(keep_name).collect();
+            let keep_name =
+                |reported: (NodeId, Endpoint)| named(reported.0).cloned().unwrap_or(reported);
+            if let Some(reported) = nodes_of(place) {
+                self.nodes = reported.into_iter().map(keep_name).collect();
             }
             self.first = Side::Master;
         }
@@ -272,11 +274,11 @@ mod tests {
         assert_eq!(client.key, key);
         assert!(SignaturePurpose::Voucher.is_by(
             &key,
-            &client.hail.vouched(),
-            &client.hail.voucher
+            &client.hello.vouched(),
+            &client.hello.voucher
         ));
-        let later = Hail { until_s: client.hail.until_s + 1, ..client.hail };
-        for other in [later, Hail { changes: true, ..client.hail }] {
+        let later = ClientHello { until_s: client.hello.until_s + 1, ..client.hello };
+        for other in [later, ClientHello { changes: true, ..client.hello }] {
             assert!(!SignaturePurpose::Voucher.is_by(&key, &other.vouched(), &other.voucher));
         }
 

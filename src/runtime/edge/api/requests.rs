@@ -13,7 +13,7 @@ use super::admin::{LocationCaller, LocationError, TRIES_MAX, text_of};
 use super::views::{
     LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored, to_json, view,
 };
-use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
+use crate::edge::{Act, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
 use crate::frame::crc::crc32c;
 use crate::frame::locations::STAGES;
 use crate::runtime::admin::protocol::{Refusal, Request, Route};
@@ -123,24 +123,24 @@ pub struct ClientEnd {
     pub end: RequestEnd,
     /// The executing side's fencing token. `None` if the request was not executed or its outcome is
     /// unknown.
-    pub charge: Option<Charge>,
+    pub charge: Option<Ownership>,
 }
 
 impl ClientEnd {
     /// The object that `--json` prints: `end`, `text`, `token`, `authority` and `age_ms`.
     #[must_use]
     pub fn json(&self) -> Value {
-        let mut told = self.end.json();
-        told["token"] = self.charge.map(|charge| charge.token.to_string()).into();
-        told["authority"] = self.charge.map(|charge| charge.token.claim.name()).into();
-        told["age_ms"] = self.charge.map(|charge| charge.age_ms).into();
-        told
+        let mut reported = self.end.json();
+        reported["token"] = self.charge.map(|charge| charge.token.to_string()).into();
+        reported["authority"] = self.charge.map(|charge| charge.token.claim.name()).into();
+        reported["age_ms"] = self.charge.map(|charge| charge.age_ms).into();
+        reported
     }
 
-    fn of(told: &Value) -> Self {
-        let charge = text_of(&told["token"]).parse().ok().zip(told["age_ms"].as_u64());
-        let charge = charge.map(|(token, age_ms)| Charge { token, age_ms });
-        Self { end: RequestEnd::of(told), charge }
+    fn of(reported: &Value) -> Self {
+        let charge = text_of(&reported["token"]).parse().ok().zip(reported["age_ms"].as_u64());
+        let charge = charge.map(|(token, age_ms)| Ownership { token, age_ms });
+        Self { end: RequestEnd::of(reported), charge }
     }
 
     pub(crate) const fn without_charge(end: RequestEnd) -> Self {
@@ -148,10 +148,10 @@ impl ClientEnd {
     }
 }
 
-impl From<Option<Told>> for ClientEnd {
-    fn from(told: Option<Told>) -> Self {
-        let charge = told.as_ref().and_then(|told| told.charge);
-        Self { end: told.map(|told| told.end).into(), charge }
+impl From<Option<TaskReport>> for ClientEnd {
+    fn from(reported: Option<TaskReport>) -> Self {
+        let charge = reported.as_ref().and_then(|reported| reported.charge);
+        Self { end: reported.map(|reported| reported.end).into(), charge }
     }
 }
 
@@ -329,7 +329,7 @@ impl LocationCaller {
             let how = if module.fields.stopped {
                 Some(json!({"state": "stopped"}))
             } else {
-                ends.next().and_then(|told| how(&told))
+                ends.next().and_then(|reported| how(&reported))
             };
             to_json(&ModuleReport { module, how })
         };
@@ -373,7 +373,8 @@ impl LocationCaller {
             }
             for some in parts.chunks(PARTS_MAX) {
                 let ends = self.requests(some, until.saturating_duration_since(Instant::now()))?;
-                if let Some(end) = ends.into_iter().map(|told| told.end).find(|end| !end.is_done())
+                if let Some(end) =
+                    ends.into_iter().map(|reported| reported.end).find(|end| !end.is_done())
                 {
                     // Parts alone change nothing.
                     let end = RequestEnd::NotDone(format!("{name}: {end}"));
@@ -436,8 +437,9 @@ impl LocationCaller {
     fn settle(&self, module: &str, runs: bool, until: Instant) -> ClientEnd {
         let ask = LocationRequest::new(Act::Status, module, "");
         loop {
-            let told = self.request(&ask, STATUS_PATIENCE);
-            let ClientEnd { end, charge } = told.unwrap_or_else(|why| unknown(&why.to_string()));
+            let reported = self.request(&ask, STATUS_PATIENCE);
+            let ClientEnd { end, charge } =
+                reported.unwrap_or_else(|why| unknown(&why.to_string()));
             let ModuleStatus { state, .. } = serde_json::from_str(end.text()).unwrap_or_default();
             if end.is_done() && state == if runs { "up" } else { "none" } {
                 let end = RequestEnd::Done(if runs { "started" } else { "stopped" }.into());
@@ -466,10 +468,10 @@ fn unknown(why: &str) -> ClientEnd {
 }
 
 /// A module's status, with the authority of the side that reported it.
-fn how(told: &ClientEnd) -> Option<Value> {
-    let RequestEnd::Done(text) = &told.end else { return None };
-    let (mut how, told): (Map<_, _>, _) = (serde_json::from_str(text).ok()?, told.json());
-    how.extend(["authority", "token", "age_ms"].map(|key| (key.to_owned(), told[key].clone())));
+fn how(reported: &ClientEnd) -> Option<Value> {
+    let RequestEnd::Done(text) = &reported.end else { return None };
+    let (mut how, reported): (Map<_, _>, _) = (serde_json::from_str(text).ok()?, reported.json());
+    how.extend(["authority", "token", "age_ms"].map(|key| (key.to_owned(), reported[key].clone())));
     Some(how.into())
 }
 
@@ -493,7 +495,8 @@ impl ModuleListener<'_> {
     pub fn hear(&mut self) -> Result<(Vec<String>, u64), RequestEnd> {
         let request = LocationRequest::new(Act::Output, &self.module, &self.at);
         let end = self.caller.request(&request, STATUS_PATIENCE);
-        let end = end.map_or_else(|error| RequestEnd::NotDone(error.to_string()), |told| told.end);
+        let end = end
+            .map_or_else(|error| RequestEnd::NotDone(error.to_string()), |reported| reported.end);
         if !end.is_done() {
             return Err(end);
         }

@@ -17,7 +17,7 @@ use crate::edge::{
     question_text,
 };
 use crate::frame::crc::crc32c;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::disk::files::Held;
 use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::security::key_file::replace;
@@ -70,7 +70,7 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
     let seen = highest.map_or_else(|| "none".into(), |token| token.to_string());
     tell(&format!("listening on {address}; highest token: {seen}"));
     let post = GuardServer {
-        guard: Mutex::new(Guard::new(HostClock.now(), highest)),
+        guard: Mutex::new(Guard::new(SystemClock.now(), highest)),
         state: options.state.clone(),
         key: options.key.clone(),
         callers: AtomicUsize::new(0),
@@ -134,7 +134,7 @@ impl GuardServer {
         question: GuardQuestion,
         tell: &(dyn Fn(&str) + Sync),
     ) -> io::Result<GuardAnswer> {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         // Nothing panics while it is held; and if it did, what is there is what was written down.
         let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = guard.clone();
@@ -223,10 +223,10 @@ mod tests {
             key: key.clone(),
             stop: Arc::clone(&stop),
         };
-        let (told, tells) = mpsc::channel::<String>();
-        let told = Mutex::new(told);
+        let (reported, tells) = mpsc::channel::<String>();
+        let reported = Mutex::new(reported);
         let running = std::thread::spawn(move || {
-            let tell = |text: &str| drop(told.lock().expect("no panic").send(text.to_owned()));
+            let tell = |text: &str| drop(reported.lock().expect("no panic").send(text.to_owned()));
             run_guard(&options, &tell)
         });
         let Ok(first) = tells.recv() else { panic!("did not start: {:?}", running.join()) };
@@ -243,18 +243,18 @@ mod tests {
         let group = draw_guard_key().expect("random numbers");
         let of = |name| group.of(RecordId::new(name).expect("short")).expect("of all");
         let (key, other) = (of("london"), of("paris"));
-        let (edge, master) = (token(4, Claim::Autonomous), token(4, Claim::Failover));
+        let (edge, cluster_side) = (token(4, Claim::Autonomous), token(4, Claim::Failover));
         with_guard(&state, &key, |address| {
             let ask = |question| ask_guard(address, &key, question, PATIENCE).expect("answered");
             assert_eq!(ask(GuardQuestion::Act(edge)), GuardAnswer::Passes);
-            let refused = ask(GuardQuestion::Act(master));
+            let refused = ask(GuardQuestion::Act(cluster_side));
             assert!(matches!(refused, GuardAnswer::Refused(refusal) if refusal.seen == edge));
             let forged = ask_guard(address, &other, GuardQuestion::Act(edge), PATIENCE);
             assert!(matches!(forged, Err(AskError::Silent(_))), "{forged:?}");
         });
         with_guard(&state, &key, |address| {
             let ask = |question| ask_guard(address, &key, question, PATIENCE).expect("answered");
-            assert!(matches!(ask(GuardQuestion::Act(master)), GuardAnswer::Refused(_)));
+            assert!(matches!(ask(GuardQuestion::Act(cluster_side)), GuardAnswer::Refused(_)));
             let speak = GuardQuestion::Speak(Epoch(5), u64::MAX);
             assert!(matches!(ask(speak), GuardAnswer::Refused(_)), "it was heard just now");
             assert_eq!(ask(GuardQuestion::Speak(Epoch(5), 0)), GuardAnswer::Passes);

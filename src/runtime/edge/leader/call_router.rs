@@ -2,8 +2,8 @@
 
 use super::state::{Caller, LocationHandler};
 use crate::edge::{
-    Act, Ask, End, LinkId, ModuleCall, Pointed, Pointer, Reception, Request, Response, Serving,
-    Task, Told,
+    Act, Ask, End, LinkId, ModuleCall, Pointed, Pointer, Request, Response, Routing, Serving, Task,
+    TaskReport,
 };
 use crate::frame::locations::{Body, RecordId};
 use crate::runtime::edge::net::listener::reject_revoked;
@@ -20,7 +20,7 @@ impl LocationHandler {
         match call.read() {
             Ok(call) => self.call(now, Caller::Here(number), call),
             Err(why) => {
-                let end = End::Answered(Told::untaken(why));
+                let end = End::Answered(TaskReport::untaken(why));
                 self.tasks.called.push((Caller::Here(number), end));
             }
         }
@@ -54,7 +54,7 @@ impl LocationHandler {
         });
         let Some(target) = found.map(|kept| kept.record.head().id) else {
             let why = format!("system {system:?} has no module {name:?} {index}");
-            return self.tasks.called.push((caller, End::Answered(Told::untaken(why))));
+            return self.tasks.called.push((caller, End::Answered(TaskReport::untaken(why))));
         };
         let is_own = |of: RecordId| self.location_of(&target) == Some(of);
         // A location may have its own modules do whatever they can.
@@ -69,7 +69,7 @@ impl LocationHandler {
         let number = random_id();
         match self.start_task(now, number, task, within_ms.into()) {
             Ok(()) => drop(self.tasks.callers.insert(number, caller)),
-            Err(why) => self.tasks.called.push((caller, End::Answered(Told::untaken(why)))),
+            Err(why) => self.tasks.called.push((caller, End::Answered(TaskReport::untaken(why)))),
         }
     }
 
@@ -79,22 +79,25 @@ impl LocationHandler {
         if self.is_revoked(&location, &name) {
             return reject_revoked(link, ask.id).into_iter().for_each(|order| self.order(order));
         }
-        let Some(sight) = self.masters.sight(now, &location) else {
+        let Some(live) = self.masters.sight(now, &location) else {
             return self.order(ListenerCommand::Turn(link));
         };
         let Ask { id, target, method, text, within_ms, pass_on } = ask;
-        let why = match Reception::of(sight.token.is_some(), sight.linked, pass_on) {
-            Reception::Here | Reception::PassOn => {
+        let why = match Routing::of(live.token.is_some(), live.linked, pass_on) {
+            Routing::Here | Routing::PassOn => {
                 let caller = Caller::Client(link, id);
                 if self.location_of(&target) != Some(location) {
                     let why = format!("location {location:?} has no module {target:?}");
-                    return self.tasks.called.push((caller, End::Answered(Told::untaken(why))));
+                    return self
+                        .tasks
+                        .called
+                        .push((caller, End::Answered(TaskReport::untaken(why))));
                 }
                 let task = Task { act: Act::Exec, target, method, text };
                 return self.begin_call(now, caller, task, within_ms);
             }
-            Reception::Point => Pointed::There,
-            Reception::Offline => Pointed::Offline(sight.silent_ns / Nanos::MILLISECOND),
+            Routing::Point => Pointed::There,
+            Routing::Offline => Pointed::Offline(live.silent_ns / Nanos::MILLISECOND),
         };
         let place = self.place_for_clients(&location);
         self.order(ListenerCommand::Point(link, Pointer { id, why, place }));
@@ -105,14 +108,14 @@ impl LocationHandler {
         for (caller, end) in std::mem::take(&mut self.tasks.called) {
             match caller {
                 Caller::Here(number) => {
-                    if let Some(crew) = &self.crew {
-                        crew.order(called(number, end));
+                    if let Some(supervisor) = &self.supervisor {
+                        supervisor.order(called(number, end));
                     }
                 }
                 Caller::Edge(location, id) => {
                     let Some((_, served)) = self.tasks.served.get_mut(&location) else { continue };
                     let answer = match response(id, end) {
-                        Response { result: Some(told), .. } => served.done(id, told),
+                        Response { result: Some(reported), .. } => served.done(id, reported),
                         Response { result: None, .. } => Some(served.lost(id)),
                     };
                     if let Some(answer) = answer {
@@ -127,10 +130,10 @@ impl LocationHandler {
     }
 
     /// What does not reach it is asked again.
-    fn answer_edge(&self, location: &RecordId, answer: Response<Told>) {
+    fn answer_edge(&self, location: &RecordId, answer: Response<TaskReport>) {
         let link = self.tasks.links.iter().find(|(_, of)| *of == location).map(|(link, _)| *link);
-        if let (Some(link), Some(door)) = (link, &self.door) {
-            door.order(ListenerCommand::Answer(link, answer));
+        if let (Some(link), Some(listener)) = (link, &self.listener) {
+            listener.order(ListenerCommand::Answer(link, answer));
         }
     }
 }

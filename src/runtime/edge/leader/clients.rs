@@ -37,8 +37,8 @@ impl LocationHandler {
 
     /// Where the edge of a location serves clients, for people; empty: it never said so.
     pub(crate) fn place_for_clients(&self, location: &RecordId) -> String {
-        let told = self.served.get(location).map(|(place, _)| *place);
-        let place = told.or_else(|| self.clients_of(location)?.edge());
+        let reported = self.served.get(location).map(|(place, _)| *place);
+        let place = reported.or_else(|| self.clients_of(location)?.edge());
         place.map_or_else(String::new, |place| place.to_string())
     }
 

@@ -4,7 +4,7 @@
 use super::ownership::location;
 use super::state::LocationHandler;
 use super::unassigned;
-use crate::edge::{Epoch, FORMER_NS, LinkId, MastersOutput, Token};
+use crate::edge::{Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
 use crate::frame::locations::{Record, RecordId, RecordKind};
 use crate::runtime::edge::net::listener::ListenerCommand;
 use crate::runtime::edge::supervisor::want;
@@ -69,7 +69,9 @@ impl LocationHandler {
 
     /// The modules of a place are to run with this token, or to stop.
     pub(crate) fn drive(&mut self, now: Nanos, place: usize, token: Option<Token>) {
-        let Some(crew) = &self.crew else { return self.masters.drives(now, place, token) };
+        let Some(supervisor) = &self.supervisor else {
+            return self.masters.drives(now, place, token);
+        };
         let here = self.location_at(place);
         let (number, driven) = &mut self.driven;
         let id = match (driven.get(&place), here, token) {
@@ -82,7 +84,7 @@ impl LocationHandler {
         let mut want = want(place, *number, id, token, &records_of(&self.known, &id));
         want.pause_ms = self.led_at.plus(FORMER_NS).since(now) / Nanos::MILLISECOND;
         want.hurry = token.is_none() && !self.masters.leads();
-        crew.order(SupervisorCommand::Want(want.clone()));
+        supervisor.order(SupervisorCommand::Want(want.clone()));
         driven.insert(place, want);
         if token.is_some() {
             // From now on they may act.
@@ -96,7 +98,7 @@ impl LocationHandler {
         self.unassigned_token = None;
         self.drive(now, unassigned::PLACE, None);
         while let Some(output) = self.masters.poll() {
-            if let MastersOutput::Drive(place, token) = output {
+            if let LocationsOutput::Drive(place, token) = output {
                 self.drive(now, place, token);
             }
         }
@@ -113,26 +115,34 @@ impl LocationHandler {
                 "location {id:?}: the cluster is the owner, but cannot run its {modules} modules"
             )
         };
-        (self.crew.is_none() && modules > 0)
+        (self.supervisor.is_none() && modules > 0)
             .then(|| format!("{problem}; set edge.drivers on this node"))
     }
 
     /// The guards of a place are to speak for an edge that is silent.
     pub(crate) fn ask_guards(&self, place: usize, epoch: Epoch, silence_ns: u64) {
         let kept = self.known.at(place);
-        if let (Some(crew), Some(kept)) = (&self.crew, kept)
+        if let (Some(supervisor), Some(kept)) = (&self.supervisor, kept)
             && let Some(of) = location(kept)
         {
             let (location, guards) = (kept.record.head().id.to_string(), of.guards().collect());
             let epoch = epoch.0;
-            crew.order(SupervisorCommand::Speak { place, location, epoch, silence_ns, guards });
+            supervisor.order(SupervisorCommand::Speak {
+                place,
+                location,
+                epoch,
+                silence_ns,
+                guards,
+            });
         }
     }
 
     /// Takes what comes from the modules; returns what people want to know.
     pub(crate) fn poll_supervisor(&mut self, now: Nanos) -> Vec<String> {
         let mut texts = Vec::new();
-        while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
+        while let Some(news) =
+            self.supervisor.as_ref().and_then(|supervisor| supervisor.news.try_recv().ok())
+        {
             match news {
                 SupervisorEvent::Stopped { place, number } => {
                     if self.driven.1.get(&place).is_some_and(|want| want.number == number) {
@@ -182,7 +192,7 @@ impl LocationHandler {
     /// Tells an edge all that is known of its location, if that is news.
     pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId, events: &mut EventSink) {
         let records = records_of(&self.known, id);
-        let before = self.told.get(&link);
+        let before = self.reported.get(&link);
         if before == Some(&records) {
             return;
         }
@@ -196,8 +206,8 @@ impl LocationHandler {
             readable = records.iter().map(Record::without_module_settings).collect();
         }
         let order = ListenerCommand::Tell(link, readable);
-        if self.door.as_ref().is_some_and(|door| door.order(order)) {
-            self.told.insert(link, records);
+        if self.listener.as_ref().is_some_and(|listener| listener.order(order)) {
+            self.reported.insert(link, records);
         }
     }
 
@@ -215,7 +225,7 @@ impl LocationHandler {
 
     /// Drops what is known about a closed connection to an edge.
     pub(super) fn forget_link(&mut self, link: LinkId) {
-        self.told.remove(&link);
+        self.reported.remove(&link);
         self.copied.remove(&link);
         self.old_edges.remove(&link);
         self.tasks.broken(link);

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::lane::{LaneAnswer, RangeRequest, Source};
+use crate::control::catch_up::{CatchUpAnswer, RangeRequest, Source};
 use crate::edge::{Here, LOG_START_BYTES, LinkId, LogPiece, LogWant};
-use crate::io::clock::HostClock;
-use crate::journal::segment::files::{LogFiles, Standing, first_segment};
+use crate::io::clock::SystemClock;
+use crate::journal::segment::files::{LogFiles, Presence, first_segment};
 use crate::journal::{Disk, DurableFile, segment_name};
 use crate::link::{Purpose, Shared};
 use crate::runtime::catch_up_rate::{Pace, read_range};
@@ -31,7 +31,7 @@ pub(crate) struct LogServer<D: Disk> {
     shared: Shared,
     pace: Pace<LinkId>,
     wants: Receiver<(LinkId, LogWant)>,
-    door: ListenerSender,
+    listener: ListenerSender,
     ended: Arc<AtomicBool>,
 }
 
@@ -41,18 +41,18 @@ impl<D: Disk> LogServer<D> {
         disk: D,
         (group, segment_bytes, bytes_per_second): (GroupId, u64, u64),
         shared: Shared,
-        door: ListenerSender,
+        listener: ListenerSender,
         ended: Arc<AtomicBool>,
     ) -> (Self, Sender<(LinkId, LogWant)>) {
         let (to_log, wants) = bounded(QUEUE);
         let pace = Pace::new(bytes_per_second);
-        (Self { disk, group, segment_bytes, shared, pace, wants, door, ended }, to_log)
+        (Self { disk, group, segment_bytes, shared, pace, wants, listener, ended }, to_log)
     }
 
     /// Runs until the node ends.
     pub(crate) fn run(mut self) {
         while !self.ended.load(Ordering::Acquire) {
-            let now = HostClock.now();
+            let now = SystemClock.now();
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             let paid_in = self.pace.next_at(now).since(now);
             if paid_in > 0 {
@@ -62,8 +62,8 @@ impl<D: Disk> LogServer<D> {
             let Ok((link, want)) = self.wants.recv_timeout(SLEEP) else { continue };
             // What the disk does not give now is asked for again.
             if let Ok(piece) = self.piece(&want) {
-                self.pace.spend(HostClock.now(), link, piece.bytes.len() as u64);
-                self.door.order(ListenerCommand::Log(link, Box::new(piece)));
+                self.pace.spend(SystemClock.now(), link, piece.bytes.len() as u64);
+                self.listener.order(ListenerCommand::Log(link, Box::new(piece)));
             }
         }
     }
@@ -80,9 +80,9 @@ impl<D: Disk> LogServer<D> {
             Here::Entry(at, chain) => {
                 let files = LogFiles::new(&self.disk, self.segment_bytes);
                 match files.look_at(self.group, at)? {
-                    Standing::Entry(before) if before.chain == chain => at,
+                    Presence::Entry(before) if before.chain == chain => at,
                     // It is damaged: that will be repaired, or another leader knows.
-                    Standing::Unknown if first_segment(&self.disk)? <= Some(at) => {
+                    Presence::Unknown if first_segment(&self.disk)? <= Some(at) => {
                         return Err(io::ErrorKind::InvalidData.into());
                     }
                     _ => return self.beginning(end),
@@ -97,7 +97,7 @@ impl<D: Disk> LogServer<D> {
             purpose: Purpose::Repair,
         };
         match read_range(&self.disk, self.segment_bytes, source, &range, &mut Arc::default()) {
-            LaneAnswer::Bytes { bytes, .. } => {
+            CatchUpAnswer::Bytes { bytes, .. } => {
                 Ok(LogPiece { from, end, begins: false, bytes: bytes.to_vec() })
             }
             _ => self.beginning(end),

@@ -20,12 +20,12 @@ use std::collections::{BTreeMap, HashMap};
 use serde_json::{Map, Value};
 
 use self::ownership::report_ownership;
-use self::ownership::wish_of;
+use self::ownership::request_of;
 pub(crate) use self::state::{CorePort, LocationHandler};
 use self::state::{Ledgers, Tasks};
 use super::api::fields as location_fields;
 use super::api::fields::{FieldError, warnings};
-use crate::edge::{Masters, Wish};
+use crate::edge::{ClusterLocations, LocationRequest};
 use crate::frame::controls::Who;
 use crate::frame::levels::MODULE_SETTINGS_LEVEL;
 use crate::frame::locations::{
@@ -55,7 +55,7 @@ enum Act {
     Edit,
     Remove,
     /// Changes the location's owner.
-    Want(Wish),
+    Want(LocationRequest),
 }
 
 /// Why a `location` command is rejected.
@@ -94,7 +94,7 @@ enum Outcome {
     /// This entry has already made the change.
     Done(Sequence),
     /// A change of the location's owner.
-    Wish(RecordId, Wish),
+    Wish(RecordId, LocationRequest),
 }
 
 impl LocationHandler {
@@ -109,9 +109,9 @@ impl LocationHandler {
             unassigned_token: None,
             old_edges: BTreeMap::new(),
             known,
-            masters: Masters::default(),
-            door: None,
-            crew: None,
+            masters: ClusterLocations::default(),
+            listener: None,
+            supervisor: None,
             driven: (0, BTreeMap::new()),
             tasks: Tasks::default(),
             ledgers: Ledgers::new(),
@@ -119,7 +119,7 @@ impl LocationHandler {
             led_at: Nanos(0),
             changes: Vec::new(),
             served: BTreeMap::new(),
-            told: HashMap::new(),
+            reported: HashMap::new(),
             copied: HashMap::new(),
             refused_at: Nanos(0),
             window: (0, Nanos(0)),
@@ -136,7 +136,7 @@ impl LocationHandler {
                     .find(kind, &id)
                     .map(|kept| Stored::new(kept, Fields::of(&kept.record))),
                 edge: self.edge_status(now, &id).filter(|_| kind == RecordKind::Location),
-                refusals: self.door.as_ref().map(|door| door.refusals.counts()),
+                refusals: self.listener.as_ref().map(|listener| listener.refusals.counts()),
             });
         }
         locations_json(&self.known)
@@ -217,7 +217,7 @@ impl LocationHandler {
                 }
             }
             (Act::Create, None) => {}
-            (Act::Want(wish), _) => return Ok(Outcome::Wish(order.id, wish)),
+            (Act::Want(request), _) => return Ok(Outcome::Wish(order.id, request)),
         }
         let by = Who::new(who.as_bytes());
         let ordered = Ordered { after: order.after, order: order.number, by };
@@ -240,8 +240,8 @@ impl ChangeCommand {
             "create" => Act::Create,
             "edit" => Act::Edit,
             "remove" => Act::Remove,
-            other => match wish_of(other).filter(|_| word("kind") == "location") {
-                Some(wish) => Act::Want(wish),
+            other => match request_of(other).filter(|_| word("kind") == "location") {
+                Some(request) => Act::Want(request),
                 None => return Err(CommandError::Action(other.into())),
             },
         };
@@ -277,7 +277,7 @@ impl LocationHandler {
         now: Nanos,
     ) -> Answer {
         match self.decide(order, who, core.leads) {
-            Ok(Outcome::Wish(id, wish)) => self.want(now, &id, wish, who),
+            Ok(Outcome::Wish(id, request)) => self.want(now, &id, request, who),
             Ok(Outcome::Done(entry)) => Ok(Response::LocationChanged(entry)),
             Ok(Outcome::Wanted(record, _))
                 if record.module_settings().is_some()
@@ -456,8 +456,8 @@ mod tests {
                 "location \"nowhere\" does not exist",
             ),
         ] {
-            let told = handler.give(&order).expect_err("no order");
-            assert!(told.contains(why), "{order}: {told}");
+            let reported = handler.give(&order).expect_err("no order");
+            assert!(reported.contains(why), "{order}: {reported}");
         }
     }
 

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::state::{CorePort, LocationHandler, PendingChange};
-use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, Told};
+use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, TaskReport};
 use crate::frame::locations::{RecordId, RecordKind};
 use crate::runtime::admin::protocol::{self, Refusal, codec};
 use crate::runtime::edge::api::fields::fields_of;
@@ -39,13 +39,13 @@ impl LocationHandler {
             // An edge sends one change at a time, so this one replaces or repeats its last.
             self.changes.retain(|one| one.link != link);
         } else if self.changes.len() >= JOURNAL_MAX {
-            let told = Told::untaken("too many changes in progress; retry later");
-            return self.answer_change(link, change.order, Some(told));
+            let reported = TaskReport::untaken("too many changes in progress; retry later");
+            return self.answer_change(link, change.order, Some(reported));
         }
         self.changes.push(PendingChange { link, location, change, next: now });
     }
 
-    fn answer_change(&self, link: LinkId, id: u64, result: Option<Told>) {
+    fn answer_change(&self, link: LinkId, id: u64, result: Option<TaskReport>) {
         self.order(ListenerCommand::Answer(link, Response { id, result }));
     }
 
@@ -85,8 +85,8 @@ impl LocationHandler {
             } else if now < one.next {
                 self.changes.push(one);
             } else if let Some(end) = self.change_now(now, &one, core, events) {
-                let told = Told { end, charge: None };
-                self.answer_change(link, id, Some(told));
+                let reported = TaskReport { end, charge: None };
+                self.answer_change(link, id, Some(reported));
             } else {
                 one.next = now.plus(AGAIN_NS);
                 self.changes.push(one);

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::state::{CorePort, LocationHandler};
-use crate::edge::{LinkId, MastersOutput, Side, Window, Wish, Word};
+use crate::edge::{HandoffMessage, LinkId, LocationRequest, LocationsOutput, Side, Window};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
 use crate::io::clock::wall_time;
@@ -76,15 +76,17 @@ impl LocationHandler {
 
     /// New connections of edges are shown these certificates.
     pub(crate) fn renew(&self, credentials: &Credentials) {
-        if let Some(door) = &self.door {
-            door.order(ListenerCommand::Renew(Arc::clone(&credentials.edges)));
+        if let Some(listener) = &self.listener {
+            listener.order(ListenerCommand::Renew(Arc::clone(&credentials.edges)));
         }
     }
 
     /// An edge is told something; one that cannot be is given up.
-    fn say(&mut self, now: Nanos, link: LinkId, word: Word) {
-        let said =
-            self.door.as_ref().is_some_and(|door| door.order(ListenerCommand::Say(link, word)));
+    fn say(&mut self, now: Nanos, link: LinkId, word: HandoffMessage) {
+        let said = self
+            .listener
+            .as_ref()
+            .is_some_and(|listener| listener.order(ListenerCommand::Say(link, word)));
         if !said {
             self.masters.broken(now, link);
         }
@@ -92,7 +94,9 @@ impl LocationHandler {
 
     /// Handles events from the edge listener.
     fn poll_edges(&mut self, now: Nanos, events: &mut EventSink) {
-        while let Some(news) = self.door.as_ref().and_then(|door| door.news.try_recv().ok()) {
+        while let Some(news) =
+            self.listener.as_ref().and_then(|listener| listener.news.try_recv().ok())
+        {
             match news {
                 ListenerEvent::Knocks(link, id, client) => {
                     let is_void = client.is_some_and(|name| self.is_revoked(&id, &name));
@@ -137,9 +141,9 @@ impl LocationHandler {
                     self.change_module(now, link, of, *change);
                 }
                 ListenerEvent::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
-                ListenerEvent::Ledger(link, told) => {
+                ListenerEvent::Ledger(link, reported) => {
                     if let Some(&id) = self.tasks.links.get(&link) {
-                        self.ledger(id).hear(&told);
+                        self.ledger(id).hear(&reported);
                     }
                 }
                 ListenerEvent::Broken(link) => {
@@ -152,8 +156,8 @@ impl LocationHandler {
 
     /// What finds no room is of an edge that waits, and comes again.
     pub(crate) fn order(&self, order: ListenerCommand) {
-        if let Some(door) = &self.door {
-            door.order(order);
+        if let Some(listener) = &self.listener {
+            listener.order(order);
         }
     }
 
@@ -163,8 +167,7 @@ impl LocationHandler {
             return;
         }
         let has_one = |kept: &Kept| {
-            let linked =
-                || self.masters.sight(now, &kept.record.head().id).map(|sight| sight.linked);
+            let linked = || self.masters.sight(now, &kept.record.head().id).map(|live| live.linked);
             location(kept).is_some_and(|location| !location.window_start.is_empty())
                 && linked() == Some(true)
         };
@@ -187,21 +190,27 @@ impl LocationHandler {
 
     /// The state of a location's edge, which only the leader knows.
     pub(super) fn edge_status(&self, now: Nanos, id: &RecordId) -> Option<EdgeStatus> {
-        let sight = self.masters.sight(now, id)?;
+        let live = self.masters.sight(now, id)?;
         let mut linked = self.masters.linked().filter(|(_, of)| of == id);
         let copied = linked.next().and_then(|(link, _)| self.copied.get(&link));
         Some(EdgeStatus {
-            connected: sight.linked,
-            silent_ms: sight.silent_ns / Nanos::MILLISECOND,
-            group_acts_with: sight.token.map(|token| token.to_string()),
+            connected: live.linked,
+            silent_ms: live.silent_ns / Nanos::MILLISECOND,
+            group_acts_with: live.token.map(|token| token.to_string()),
             log: copied.map(|[to, end]| LogProgress { to: to.0, end: end.0 }),
             ignores_settings: self.has_old_edge(id),
         })
     }
 
     /// An operator wants something of who has a location.
-    pub(crate) fn want(&mut self, now: Nanos, id: &RecordId, wish: Wish, who: &str) -> Answer {
-        match self.masters.want(now, id, wish, Who::new(who.as_bytes())) {
+    pub(crate) fn want(
+        &mut self,
+        now: Nanos,
+        id: &RecordId,
+        request: LocationRequest,
+        who: &str,
+    ) -> Answer {
+        match self.masters.want(now, id, request, Who::new(who.as_bytes())) {
             Ok(()) => Ok(Response::Started),
             Err(why) => Err(Refusal::Declined(format!("location {id:?}: {why}"))),
         }
@@ -240,8 +249,8 @@ impl LocationHandler {
         self.poll_edges(now, events);
         self.look_at_changes(now, core, events);
         self.keep_places(now, core);
-        let crew = self.poll_supervisor(now);
-        for text in crew {
+        let supervisor = self.poll_supervisor(now);
+        for text in supervisor {
             events.module_report(&text);
         }
         self.look_at_windows(now);
@@ -250,22 +259,24 @@ impl LocationHandler {
         self.masters.tick(now);
         while let Some(output) = self.masters.poll() {
             match output {
-                MastersOutput::Log(record) => {
+                LocationsOutput::Log(record) => {
                     // What finds no room is said again.
                     core.propose(&record);
                 }
-                MastersOutput::Drive(place, token) => self.drive_or_warn(now, place, token, events),
-                MastersOutput::Say(link, word) => self.say(now, link, word),
-                MastersOutput::Close(link) => {
+                LocationsOutput::Drive(place, token) => {
+                    self.drive_or_warn(now, place, token, events)
+                }
+                LocationsOutput::Say(link, word) => self.say(now, link, word),
+                LocationsOutput::Close(link) => {
                     self.forget_link(link);
                     self.order(ListenerCommand::Close(link));
                 }
-                MastersOutput::Decided(place, verdict) => {
+                LocationsOutput::Decided(place, verdict) => {
                     let id =
                         self.known.at(place).map(|kept| kept.record.head().id).unwrap_or_default();
                     events.edge_connected(id, verdict.owner.name(), &verdict);
                 }
-                MastersOutput::AskGuards(place, epoch, silence_ns) => {
+                LocationsOutput::AskGuards(place, epoch, silence_ns) => {
                     self.ask_guards(place, epoch, silence_ns);
                 }
             }
@@ -293,12 +304,12 @@ fn is_open(location: &LocationRecord) -> bool {
 }
 
 /// The side that a wish names.
-pub(crate) fn wish_of(word: &str) -> Option<Wish> {
+pub(crate) fn request_of(word: &str) -> Option<LocationRequest> {
     Some(match word {
-        "take-over" => Wish::Give(Side::Master),
-        "void" => Wish::Void,
-        "restore" => Wish::Give(Side::Edge),
-        "ack" => Wish::Seen,
+        "take-over" => LocationRequest::Give(Side::Master),
+        "void" => LocationRequest::Void,
+        "restore" => LocationRequest::Give(Side::Edge),
+        "ack" => LocationRequest::Seen,
         _ => return None,
     })
 }

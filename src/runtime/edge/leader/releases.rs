@@ -33,7 +33,7 @@ impl LocationHandler {
     /// Whether this leader is so new that a running edge may not have found it yet.
     pub(crate) fn awaits_edges(&self, now: Nanos) -> bool {
         let is_new = !self.masters.leads() || now.since(self.led_at) < TIMEOUT_MIN_NS;
-        is_new && self.door.is_some() && self.edge_levels().any(|(_, level)| level.is_none())
+        is_new && self.listener.is_some() && self.edge_levels().any(|(_, level)| level.is_none())
     }
 
     /// Reports each connection of an older edge once. Call it while this node packs runs.

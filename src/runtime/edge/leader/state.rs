@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use serde_json::Value;
 
 use crate::edge::{
-    CallId, Calls, Change, Charge, End, Ledger, Life, LinkId, Masters, Served, Task, Token, Told,
+    CallId, Calls, Change, ClusterLocations, End, Instance, Ledger, LinkId, Ownership, Served,
+    Task, TaskReport, Token,
 };
 use crate::frame::locations::{Record, RecordId};
 use crate::link::{ControlLink, Wake};
@@ -20,11 +21,11 @@ use crate::types::{Nanos, Position};
 pub(crate) struct LocationHandler {
     pub(crate) known: Locations,
     /// While this node leads: who is in charge of them.
-    pub(crate) masters: Masters,
+    pub(crate) masters: ClusterLocations,
     /// Where their edges connect, if they can.
-    pub(crate) door: Option<ListenerHandle>,
+    pub(crate) listener: Option<ListenerHandle>,
     /// What runs their modules, if this node does.
-    pub(crate) crew: Option<SupervisorHandle>,
+    pub(crate) supervisor: Option<SupervisorHandle>,
     /// The number of the last order to it, and with what each place was last to run.
     pub(crate) driven: (u64, BTreeMap<usize, DesiredState>),
     /// Whether a system without a location has a module with a driver.
@@ -46,7 +47,7 @@ pub(crate) struct LocationHandler {
     /// Where edges serve clients, until the log has it; and when it is ordered next.
     pub(crate) served: BTreeMap<RecordId, (SocketAddr, Nanos)>,
     /// What each edge was told last of its location.
-    pub(crate) told: HashMap<LinkId, Vec<Record>>,
+    pub(crate) reported: HashMap<LinkId, Vec<Record>>,
     /// How far each edge's copy of the log was, and the log then.
     pub(crate) copied: HashMap<LinkId, [Position; 2]>,
     /// When it was told last that somebody was refused there.
@@ -107,9 +108,9 @@ pub(crate) struct Tasks {
     pub(crate) links: BTreeMap<LinkId, RecordId>,
     /// Tasks that modules want of others; and what came of those, to be told.
     pub(crate) callers: HashMap<u64, Caller>,
-    pub(crate) called: Vec<(Caller, End<Told>)>,
+    pub(crate) called: Vec<(Caller, End<TaskReport>)>,
     /// What edges, each in its life, want of modules elsewhere.
-    pub(crate) served: BTreeMap<RecordId, (Life, Served<Told>)>,
+    pub(crate) served: BTreeMap<RecordId, (Instance, Served<TaskReport>)>,
     /// When it is looked next which are too late.
     pub(crate) look_at: Nanos,
 }
@@ -121,7 +122,7 @@ pub(crate) struct TrackedTask {
     /// Until then it is to be done; or that is known.
     pub(crate) until: Nanos,
     /// It is done on this node, which was in charge with that.
-    pub(crate) here: Option<Charge>,
+    pub(crate) here: Option<Ownership>,
     /// The module, or the location.
     pub(crate) target: RecordId,
     /// How long that is known, ns.

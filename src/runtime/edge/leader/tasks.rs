@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::state::{LocationHandler, Tasks, TrackedTask};
 use crate::edge::{
-    Act, Charge, End, Life, LinkId, Response, Served, Task, TaskEnd, Told, is_task_text,
+    Act, End, Instance, LinkId, Ownership, Response, Served, Task, TaskEnd, TaskReport,
+    is_task_text,
 };
 use crate::frame::locations::{RecordId, RecordKind, is_id};
 use crate::runtime::admin::protocol::{self, Answer, Refusal};
@@ -20,7 +21,7 @@ use crate::types::Nanos;
 
 /// How long the result of a task is kept, ns. A read-only task is polled often, so its result is kept less long.
 const KEPT_NS: u64 = 60 * Nanos::SECOND;
-const TOLD_NS: u64 = 5 * Nanos::SECOND;
+const READ_ONLY_KEPT_NS: u64 = 5 * Nanos::SECOND;
 /// The interval between checks for expired tasks, ns.
 const LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The valid timeouts of a task, ms.
@@ -42,7 +43,7 @@ fn target_of(order: &Value) -> Option<(RecordId, bool)> {
 }
 
 impl Tasks {
-    fn end(&mut self, now: Nanos, number: u64, end: End<Told>) {
+    fn end(&mut self, now: Nanos, number: u64, end: End<TaskReport>) {
         if let Some(asked) = self.asked.get_mut(&number).filter(|asked| asked.end.is_none()) {
             let caller = self.callers.remove(&number);
             // A caller who is sent the result never polls for it.
@@ -58,8 +59,8 @@ impl Tasks {
         &mut self,
         link: LinkId,
         location: RecordId,
-        life: Life,
-        leadership: Life,
+        life: Instance,
+        leadership: Instance,
     ) {
         self.links.insert(link, location);
         if self.served.get(&location).is_none_or(|(of, _)| *of != life) {
@@ -80,7 +81,7 @@ impl Tasks {
     }
 
     /// An edge has answered.
-    pub(crate) fn answered(&mut self, now: Nanos, link: LinkId, answer: Response<Told>) {
+    pub(crate) fn answered(&mut self, now: Nanos, link: LinkId, answer: Response<TaskReport>) {
         let Some((calls, numbers)) =
             self.links.get(&link).and_then(|location| self.calls.get_mut(location))
         else {
@@ -96,7 +97,7 @@ impl Tasks {
     /// A module on this node has answered. `end` is `None` if it exited first.
     pub(crate) fn done_here(&mut self, now: Nanos, number: u64, end: Option<TaskEnd>) {
         let charge = self.asked.get(&number).and_then(|asked| asked.here);
-        let end = end.map_or(End::Unknown, |end| End::Answered(Told { end, charge }));
+        let end = end.map_or(End::Unknown, |end| End::Answered(TaskReport { end, charge }));
         self.end(now, number, end);
     }
 
@@ -207,16 +208,16 @@ impl LocationHandler {
         // The caller was authorized for the target that the command names.
         let asked = self.tasks.asked.get(&number).filter(|asked| asked.target == recall.target);
         let asked = asked.ok_or("unknown task ID on this node")?;
-        if let (Some(_), Some(crew)) = (asked.here, &self.crew) {
-            crew.order(SupervisorCommand::Cancel { number });
+        if let (Some(_), Some(supervisor)) = (asked.here, &self.supervisor) {
+            supervisor.order(SupervisorCommand::Cancel { number });
         }
         let unsent = self.tasks.calls.values_mut().find_map(|(calls, numbers)| {
             let (&id, _) = numbers.iter().find(|(_, of)| **of == number)?;
-            calls.cancel::<Told>(id, recall.clone())?;
+            calls.cancel::<TaskReport>(id, recall.clone())?;
             numbers.remove(&id)
         });
         if unsent.is_some() {
-            self.tasks.end(now, number, End::Answered(Told::untaken(CANCELLED)));
+            self.tasks.end(now, number, End::Answered(TaskReport::untaken(CANCELLED)));
         }
         Ok(())
     }
@@ -242,25 +243,25 @@ impl LocationHandler {
         if self.tasks.asked.len() >= TASKS_MAX {
             return Err("too many open or recently finished tasks; retry later".into());
         }
-        let (target, sight) = (task.target, self.masters.sight(now, &location));
-        if sight.is_some_and(|sight| sight.loads && !sight.linked) {
+        let (target, live) = (task.target, self.masters.sight(now, &location));
+        if live.is_some_and(|live| live.loads && !live.linked) {
             return Err(
                 "the cluster has just started and is waiting for the edge; retry shortly".into()
             );
         }
         let until = now.plus(within_ms * Nanos::MILLISECOND);
-        let kept_ns = if task.act.only_tells() { TOLD_NS } else { KEPT_NS };
+        let kept_ns = if task.act.only_tells() { READ_ONLY_KEPT_NS } else { KEPT_NS };
         let drives =
             |want: &&DesiredState| want.location == location.as_str() && want.token.is_some();
         let here = self.driven.1.values().find(drives);
         let here = here.and_then(|want| Some((want.place, want.token.as_deref()?.parse().ok()?)));
-        if let (Some((place, _)), Some(crew)) = (here, &self.crew) {
-            crew.order(SupervisorCommand::task(place, number, &task));
+        if let (Some((place, _)), Some(supervisor)) = (here, &self.supervisor) {
+            supervisor.order(SupervisorCommand::task(place, number, &task));
             if !task.act.only_tells() && !location.is_empty() {
                 self.ledger(location).count();
             }
         } else if location.is_empty() {
-            let cause = match self.crew {
+            let cause = match self.supervisor {
                 Some(_) => "it has no driver",
                 None => "it has no location, and edge.drivers is not set on the leader",
             };
@@ -272,8 +273,8 @@ impl LocationHandler {
                 .ok_or("too many open tasks at this location; retry later")?;
             numbers.insert(asked, number);
         }
-        let age_ms = sight.map_or(0, |sight| sight.silent_ns / Nanos::MILLISECOND);
-        let here = here.map(|(_, token)| Charge { token, age_ms });
+        let age_ms = live.map_or(0, |live| live.silent_ns / Nanos::MILLISECOND);
+        let here = here.map(|(_, token)| Ownership { token, age_ms });
         self.tasks.asked.insert(number, TrackedTask { end: None, until, here, target, kept_ns });
         Ok(())
     }
@@ -295,7 +296,7 @@ impl LocationHandler {
             let Some((calls, _)) = self.tasks.calls.get_mut(&location) else { continue };
             while let Some(request) = calls.send() {
                 let order = ListenerCommand::Task(link, leadership, Box::new(request));
-                if !self.door.as_ref().is_some_and(|door| door.order(order)) {
+                if !self.listener.as_ref().is_some_and(|listener| listener.order(order)) {
                     // The edge reconnects, and then gets the task again.
                     self.tasks.broken(link);
                     self.masters.broken(now, link);

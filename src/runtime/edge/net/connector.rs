@@ -9,8 +9,8 @@ use mio::{Interest, Poll, Token};
 use rustls::ClientConnection;
 
 use super::connection::{EdgeConnection, protocols};
-use crate::edge::{EdgeFrame, Life, Turned};
-use crate::runtime::environment::lane::dial;
+use crate::edge::{EdgeFrame, Instance, Rejected};
+use crate::runtime::environment::catch_up::dial;
 use crate::runtime::environment::tls::{TlsFault, TlsStream};
 use crate::runtime::security::certificates::Trust;
 use crate::types::NodeId;
@@ -20,7 +20,7 @@ pub(crate) enum Handshake {
     /// Nothing.
     Waits,
     /// It is let in, by who is in that life.
-    In(Life),
+    In(Instance),
     /// Not by this one now.
     Elsewhere,
     /// It never will be: there is no such location, or the proof is wrong.
@@ -101,8 +101,8 @@ impl Attempt {
         Ok(match heard {
             None => Handshake::Waits,
             Some(EdgeFrame::Welcome(life)) => Handshake::In(life),
-            Some(EdgeFrame::Turned(Turned::Elsewhere)) => Handshake::Elsewhere,
-            Some(EdgeFrame::Turned(Turned::Refused)) => Handshake::Refused,
+            Some(EdgeFrame::Turned(Rejected::Elsewhere)) => Handshake::Elsewhere,
+            Some(EdgeFrame::Turned(Rejected::Refused)) => Handshake::Refused,
             Some(_) => Handshake::Gone("unexpected answer".into()),
         })
     }

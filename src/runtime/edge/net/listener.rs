@@ -21,11 +21,12 @@ use super::connection::{EdgeConnection, protocols};
 use super::secret::SignaturePurpose;
 use crate::edge::CallId;
 use crate::edge::{
-    Ask, Change, EdgeFrame, EdgeFrameError, Hail, Knock, Life, LinkId, LogPiece, LogWant,
-    ModuleCall, Pointed, Pointer, Request, Response, SILENCE_NS, Task, Told, Turned, Word,
+    Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, HandoffMessage, Instance,
+    LinkId, LogPiece, LogWant, ModuleCall, Pointed, Pointer, Rejected, Request, Response,
+    SILENCE_NS, Task, TaskReport,
 };
 use crate::frame::locations::{LedgerRecord, Record, RecordId};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::link::Wake;
 use crate::runtime::edge::api::fields::ledger_in;
 use crate::runtime::edge::api::views::Rejections;
@@ -63,9 +64,9 @@ pub(crate) enum ListenerEvent {
     /// Somebody says to be the edge of a location, or a client, and proves nothing.
     Refused(IpAddr, RecordId, &'static str),
     /// It says something.
-    Word(LinkId, Word),
+    Word(LinkId, HandoffMessage),
     /// It says what came of a task.
-    Answer(LinkId, Response<Told>),
+    Answer(LinkId, Response<TaskReport>),
     /// A module there, or a client, calls one that runs elsewhere.
     Call(LinkId, Box<Request<ModuleCall>>),
     /// It serves clients there.
@@ -97,18 +98,18 @@ pub(crate) struct ClientRequest {
 pub(crate) enum ListenerCommand {
     /// Who knocks is let in, in this leadership, if it has signed with the secret behind one of these keys; there are none where
     /// there is no such location.
-    Judge(LinkId, Vec<[u8; 32]>, Life),
+    Judge(LinkId, Vec<[u8; 32]>, Instance),
     /// This location has these keys now: who was let in by another one leaves.
     Keys(RecordId, Vec<[u8; 32]>),
     /// This node does not lead.
     Turn(LinkId),
-    Say(LinkId, Word),
+    Say(LinkId, HandoffMessage),
     /// All that the group knows of its location.
     Tell(LinkId, Vec<Record>),
     /// It is to do this, wanted in that leadership.
     Task(LinkId, u64, Box<Request<Task>>),
     /// What came of a call of a module there, or of what a client wants.
-    Answer(LinkId, Response<Told>),
+    Answer(LinkId, Response<TaskReport>),
     /// A client is to ask elsewhere.
     Point(LinkId, Pointer),
     /// A piece of the log that it wants.
@@ -184,21 +185,21 @@ enum State {
     /// It is the edge of a location; when it was told last how far its copy of the log is.
     Edge(Nanos),
     /// It is this client, and was heard last then.
-    Client(Nanos, Box<Hail>),
+    Client(Nanos, Box<ClientHello>),
 }
 
 /// Who somebody says to be.
 #[derive(Clone, Debug)]
 enum PeerHello {
-    Edge(Knock),
-    Client(Box<Hail>),
+    Edge(EdgeHello),
+    Client(Box<ClientHello>),
 }
 
 impl PeerHello {
     const fn location(&self) -> RecordId {
         match self {
-            Self::Edge(knock) => knock.location,
-            Self::Client(hail) => hail.location,
+            Self::Edge(edge_hello) => edge_hello.location,
+            Self::Client(hello) => hello.location,
         }
     }
 
@@ -206,19 +207,21 @@ impl PeerHello {
     fn client(&self) -> Option<RecordId> {
         match self {
             Self::Edge(_) => None,
-            Self::Client(hail) => Some(hail.name),
+            Self::Client(hello) => Some(hello.name),
         }
     }
 
     /// Whether it has proven that, to who knows the key of the location.
     fn is_proven(&self, key: &[u8; 32], challenge: &[u8; 32]) -> bool {
         match self {
-            Self::Edge(knock) => SignaturePurpose::Edge.is_by(key, challenge, &knock.proof),
-            Self::Client(hail) => {
+            Self::Edge(edge_hello) => {
+                SignaturePurpose::Edge.is_by(key, challenge, &edge_hello.proof)
+            }
+            Self::Client(hello) => {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                hail.until_s > now.as_secs()
-                    && SignaturePurpose::Voucher.is_by(key, &hail.vouched(), &hail.voucher)
-                    && SignaturePurpose::Client.is_by(&hail.key, challenge, &hail.proof)
+                hello.until_s > now.as_secs()
+                    && SignaturePurpose::Voucher.is_by(key, &hello.vouched(), &hello.voucher)
+                    && SignaturePurpose::Client.is_by(&hello.key, challenge, &hello.proof)
             }
         }
     }
@@ -261,32 +264,32 @@ impl Peer {
                 }
                 return Ok(None);
             }
-            (EdgeFrame::Word(Word::Beat(_)), State::Client(heard, _)) => {
+            (EdgeFrame::Word(HandoffMessage::Beat(_)), State::Client(heard, _)) => {
                 *heard = now;
                 return Ok(None);
             }
-            (EdgeFrame::Ask(ask), State::Client(heard, hail)) => {
+            (EdgeFrame::Ask(ask), State::Client(heard, hello)) => {
                 *heard = now;
-                let Hail { location, name, .. } = **hail;
+                let ClientHello { location, name, .. } = **hello;
                 ListenerEvent::Ask(link, Box::new(ClientRequest { location, name, ask: *ask }))
             }
-            (EdgeFrame::Change(change), State::Client(heard, hail)) => {
+            (EdgeFrame::Change(change), State::Client(heard, hello)) => {
                 *heard = now;
-                if !hail.changes {
-                    let told = Told::untaken("this client may not change modules");
-                    let answer = Response { id: change.order, result: Some(told) };
+                if !hello.changes {
+                    let reported = TaskReport::untaken("this client may not change modules");
+                    let answer = Response { id: change.order, result: Some(reported) };
                     // If it does not hear that its connection is broken.
                     let _ = self.line.say(&EdgeFrame::Answer(answer));
                     return Ok(None);
                 }
-                let change = Change { by: hail.name, ..*change };
-                ListenerEvent::Change(link, Some(hail.location), Box::new(change))
+                let change = Change { by: hello.name, ..*change };
+                ListenerEvent::Change(link, Some(hello.location), Box::new(change))
             }
             (frame, State::Unidentified(since)) => {
                 let since = *since;
                 let (visitor, life) = match frame {
-                    EdgeFrame::Knock(knock) => (PeerHello::Edge(knock), knock.life),
-                    EdgeFrame::Hail(hail) => (PeerHello::Client(hail.clone()), hail.until_s),
+                    EdgeFrame::Knock(edge_hello) => (PeerHello::Edge(edge_hello), edge_hello.life),
+                    EdgeFrame::Hail(hello) => (PeerHello::Client(hello.clone()), hello.until_s),
                     _ => return Err(EdgeFrameError("kind")),
                 };
                 let (location, client) = (visitor.location(), visitor.client());
@@ -333,11 +336,11 @@ impl EdgeListener {
         let poll = Poll::new()?;
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         let waker = Waker::new(poll.registry(), WAKER)?;
-        let (to_door, orders) = bounded(QUEUE);
-        let (news, from_door) = bounded(QUEUE);
+        let (to_listener, orders) = bounded(QUEUE);
+        let (news, from_listener) = bounded(QUEUE);
         let (callers, next) = (BTreeMap::new(), FIRST_LINK);
         let (log, refusals) = (None, Arc::default());
-        let door = Self {
+        let edge_listener = Self {
             poll,
             listener,
             server: with_protocols(server),
@@ -350,9 +353,9 @@ impl EdgeListener {
             refusals,
             log,
         };
-        let refusals = Arc::clone(&door.refusals);
-        let orders = ListenerSender { orders: to_door, waker: Arc::new(waker) };
-        Ok((door, ListenerHandle { news: from_door, orders, refusals }))
+        let refusals = Arc::clone(&edge_listener.refusals);
+        let orders = ListenerSender { orders: to_listener, waker: Arc::new(waker) };
+        Ok((edge_listener, ListenerHandle { news: from_listener, orders, refusals }))
     }
 
     /// Runs until the node ends.
@@ -361,7 +364,7 @@ impl EdgeListener {
         while !self.ended.load(Ordering::Acquire) {
             // What the poll could not do it is asked again after a while.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(SLEEP_NS)));
-            let now = HostClock.now();
+            let now = SystemClock.now();
             while let Ok(order) = self.orders.try_recv() {
                 self.obey(now, order);
             }
@@ -424,7 +427,7 @@ impl EdgeListener {
             let heard = caller.line.flush().and_then(|()| caller.line.hear());
             let log = self.log.as_ref();
             match heard.map(|frame| frame.map(|frame| caller.hear(now, link, frame, log))) {
-                Ok(Some(Ok(told))) => news.extend(told),
+                Ok(Some(Ok(reported))) => news.extend(reported),
                 Ok(None) => break false,
                 Err(error) if error.kind() != io::ErrorKind::InvalidData => break true,
                 Ok(Some(Err(_))) | Err(_) => {
@@ -457,7 +460,7 @@ impl EdgeListener {
             ListenerCommand::Judge(link, keys, life) => return self.judge(now, link, &keys, life),
             ListenerCommand::Keys(location, keys) => return self.keep_only(location, &keys),
             ListenerCommand::Turn(link) => {
-                (link, vec![EdgeFrame::Turned(Turned::Elsewhere)], false)
+                (link, vec![EdgeFrame::Turned(Rejected::Elsewhere)], false)
             }
             ListenerCommand::Say(link, word) => (link, vec![EdgeFrame::Word(word)], true),
             ListenerCommand::Tell(link, records) => {
@@ -494,11 +497,11 @@ impl EdgeListener {
 
     /// Says how far the copy of the log is that an edge has, now and then.
     fn tell_copied(&mut self, now: Nanos, link: LinkId, piece: &LogPiece) {
-        let Some(Peer { state: State::Edge(told), .. }) = self.callers.get_mut(&link) else {
+        let Some(Peer { state: State::Edge(reported), .. }) = self.callers.get_mut(&link) else {
             return;
         };
-        if !piece.begins && now.since(*told) >= COPIED_NS {
-            *told = now;
+        if !piece.begins && now.since(*reported) >= COPIED_NS {
+            *reported = now;
             self.tell(ListenerEvent::Copied(link, [piece.from, piece.end]));
         }
     }
@@ -513,7 +516,7 @@ impl EdgeListener {
     }
 
     /// Lets in who knocked, or not.
-    fn judge(&mut self, now: Nanos, link: LinkId, keys: &[[u8; 32]], leadership: Life) {
+    fn judge(&mut self, now: Nanos, link: LinkId, keys: &[[u8; 32]], leadership: Instance) {
         let clients =
             self.callers.values().filter(|caller| matches!(caller.state, State::Client(..)));
         let is_full = clients.count() >= CLIENTS_MAX;
@@ -524,17 +527,17 @@ impl EdgeListener {
         caller.proven = key.map(|key| (location, *key));
         let proven = key.is_some();
         let (state, news) = match visitor {
-            PeerHello::Edge(knock) if proven => {
+            PeerHello::Edge(edge_hello) if proven => {
                 let settings = caller.line.feature_level();
-                let connected = ListenerEvent::Connected(link, location, knock.life, settings);
+                let connected = ListenerEvent::Connected(link, location, edge_hello.life, settings);
                 (State::Edge(Nanos(0)), Some(connected))
             }
-            PeerHello::Client(hail) if proven && !is_full => {
-                (State::Client(now, hail.clone()), None)
+            PeerHello::Client(hello) if proven && !is_full => {
+                (State::Client(now, hello.clone()), None)
             }
             PeerHello::Client(_) if proven => {
                 // It comes again, or asks the other side.
-                let _ = caller.line.say(&EdgeFrame::Turned(Turned::Elsewhere));
+                let _ = caller.line.say(&EdgeFrame::Turned(Rejected::Elsewhere));
                 return self.drop_caller(link);
             }
             PeerHello::Edge(_) | PeerHello::Client(_) => {
@@ -542,7 +545,7 @@ impl EdgeListener {
                 let as_what = if is_edge { "the edge" } else { "a client" };
                 count(&self.refusals.unproven);
                 // It may not hear why, and is refused all the same.
-                let _ = caller.line.say(&EdgeFrame::Turned(Turned::Refused));
+                let _ = caller.line.say(&EdgeFrame::Turned(Rejected::Refused));
                 self.tell(ListenerEvent::Refused(from, location, as_what));
                 return self.drop_caller(link);
             }
@@ -572,7 +575,7 @@ fn with_protocols(mut server: Arc<ServerConfig>) -> Arc<ServerConfig> {
 
 /// To a client that was let in before it was revoked: nothing was done, and its connection ends.
 pub(crate) fn reject_revoked(link: LinkId, id: CallId) -> [ListenerCommand; 2] {
-    let result = Some(Told::untaken("this client was revoked"));
+    let result = Some(TaskReport::untaken("this client was revoked"));
     [ListenerCommand::Answer(link, Response { id, result }), ListenerCommand::Close(link)]
 }
 
@@ -585,21 +588,25 @@ mod tests {
     fn a_client_is_let_in_whom_the_location_vouches_for_until_its_time_is_over() {
         let [location, other, own] = [1, 2, 3].map(|seed| LocationSecret::new([seed; 32]).unwrap());
         let id = |text| RecordId::new(text).unwrap();
-        let hail = |until_s, by: &LocationSecret, challenge: &[u8; 32]| {
+        let hello = |until_s, by: &LocationSecret, challenge: &[u8; 32]| {
             let (location, name, changes) = (id("london"), id("panel"), false);
             let (key, voucher, proof) =
                 (own.public(), [0; 64], own.sign(SignaturePurpose::Client, challenge));
-            let hail = Hail { location, name, until_s, changes, key, voucher, proof };
-            Hail { voucher: by.sign(SignaturePurpose::Voucher, &hail.vouched()), ..hail }
+            let hello = ClientHello { location, name, until_s, changes, key, voucher, proof };
+            ClientHello { voucher: by.sign(SignaturePurpose::Voucher, &hello.vouched()), ..hello }
         };
         let key = location.public();
-        let is_let_in = |hail: Hail| PeerHello::Client(Box::new(hail)).is_proven(&key, &[7; 32]);
-        let good = hail(u64::MAX, &location, &[7; 32]);
+        let is_let_in =
+            |hello: ClientHello| PeerHello::Client(Box::new(hello)).is_proven(&key, &[7; 32]);
+        let good = hello(u64::MAX, &location, &[7; 32]);
         assert!(is_let_in(good));
-        assert!(!is_let_in(hail(1_700_000_000, &location, &[7; 32])), "its time is over");
-        assert!(!is_let_in(hail(u64::MAX, &other, &[7; 32])), "somebody else vouches for it");
-        assert!(!is_let_in(hail(u64::MAX, &location, &[8; 32])), "of another connection");
-        assert!(!is_let_in(Hail { changes: true, ..good }), "it may not change anything");
-        assert!(!is_let_in(Hail { key: other.public(), ..good }), "it is another one's voucher");
+        assert!(!is_let_in(hello(1_700_000_000, &location, &[7; 32])), "its time is over");
+        assert!(!is_let_in(hello(u64::MAX, &other, &[7; 32])), "somebody else vouches for it");
+        assert!(!is_let_in(hello(u64::MAX, &location, &[8; 32])), "of another connection");
+        assert!(!is_let_in(ClientHello { changes: true, ..good }), "it may not change anything");
+        assert!(
+            !is_let_in(ClientHello { key: other.public(), ..good }),
+            "it is another one's voucher"
+        );
     }
 }

@@ -12,7 +12,7 @@ use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
 use super::requests::UPDATE_NS;
 use super::schedule::Schedule;
-use crate::edge::CrewOutput;
+use crate::edge::SupervisorOutput;
 use crate::frame::locations::RecordId;
 use crate::io::process::end_group;
 use crate::types::Nanos;
@@ -112,7 +112,7 @@ impl LocationState {
     /// Stops all modules at once, because the owner ends and another may soon start its own.
     pub(super) fn stop(&mut self, now: Nanos) {
         self.schedule.stop(now);
-        self.schedule.crew.hurry(now);
+        self.schedule.supervisor.hurry(now);
         self.on_new_plan();
     }
 
@@ -160,7 +160,7 @@ impl LocationState {
                 let group = running.pid;
                 for word in running.hear(&mut module.said, &mut common.answers) {
                     match word {
-                        ProtocolLine::Ready => self.schedule.crew.ready(now, id),
+                        ProtocolLine::Ready => self.schedule.supervisor.ready(now, id),
                         ProtocolLine::Status(text) => (module.says, module.is_news) = (text, true),
                         ProtocolLine::Ended(..) => {} // `hear` has added it to the answers
                         ProtocolLine::Call(number, call) => {
@@ -183,7 +183,7 @@ impl LocationState {
         }
         self.schedule.tick(now, &common.guards);
         self.look_at_reloads(now, common);
-        while let Some(output) = self.schedule.crew.poll() {
+        while let Some(output) = self.schedule.supervisor.poll() {
             self.obey(now, output, common);
         }
         if self.owes && self.checks.is_empty() {
@@ -194,17 +194,17 @@ impl LocationState {
         }
     }
 
-    fn obey(&mut self, now: Nanos, output: CrewOutput, common: &mut SharedState) {
+    fn obey(&mut self, now: Nanos, output: SupervisorOutput, common: &mut SharedState) {
         match output {
-            CrewOutput::Token(token) => {
+            SupervisorOutput::Token(token) => {
                 if let Err(error) = common.write_token(&self.schedule.want.location, token) {
                     let text = format!("{}: {error}", common.options.folder.display());
                     common.tell(&SupervisorEvent::Told { text });
                 }
                 self.schedule.show_token(now, &common.guards);
             }
-            CrewOutput::Start(id) => match self.start(now, &id, common) {
-                Ok(driver) => self.schedule.crew.began(now, &id, driver.terms()),
+            SupervisorOutput::Start(id) => match self.start(now, &id, common) {
+                Ok(driver) => self.schedule.supervisor.began(now, &id, driver.terms()),
                 Err(why) => {
                     let text = format!("cannot start module {id:?}: {why}");
                     common.tell(&SupervisorEvent::Told { text });
@@ -212,17 +212,17 @@ impl LocationState {
                         module.answer_reloads(&Answer::Failed(why.to_string()), common);
                         (module.exit, module.since) = (why.to_string(), now);
                     }
-                    self.schedule.crew.ended(now, &id);
+                    self.schedule.supervisor.ended(now, &id);
                 }
             },
-            CrewOutput::Stop(id) => self.end(&id, false),
-            CrewOutput::Kill(id) => self.end(&id, true),
-            CrewOutput::Check(id) => {
+            SupervisorOutput::Stop(id) => self.end(&id, false),
+            SupervisorOutput::Kill(id) => self.end(&id, true),
+            SupervisorOutput::Check(id) => {
                 if self.check(now, &id, common).is_err() {
-                    self.schedule.crew.checked(now, &id, false);
+                    self.schedule.supervisor.checked(now, &id, false);
                 }
             }
-            CrewOutput::Stopped => self.owes = true,
+            SupervisorOutput::Stopped => self.owes = true,
         }
     }
 
@@ -279,7 +279,7 @@ impl LocationState {
         common: &mut SharedState,
     ) {
         if let Some((id, _)) = self.checks.remove(&group) {
-            self.schedule.crew.checked(now, &id, status.success());
+            self.schedule.supervisor.checked(now, &id, status.success());
             return;
         }
         for (id, module) in &mut self.modules {
@@ -323,7 +323,7 @@ impl LocationState {
             }
         }
         for id in gone {
-            self.schedule.crew.ended(now, &id);
+            self.schedule.supervisor.ended(now, &id);
             if self.schedule.spec(&id).is_none() {
                 self.modules.remove(&id);
             }

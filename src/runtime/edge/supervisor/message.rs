@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::output_buffer::cut;
 use crate::edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
-use crate::edge::{CallId, End, Response, Token, Told};
+use crate::edge::{CallId, End, Response, TaskReport, Token};
 use crate::frame::locations::{Body, Record};
 use crate::frame::locations::{ModuleRecord, RecordId};
 use crate::text::escape;
@@ -247,8 +247,8 @@ pub(crate) enum SupervisorEvent {
 }
 
 /// What came of one, for the module that called.
-pub(crate) fn called(number: u64, end: End<Told>) -> SupervisorCommand {
-    let end = match response(0, end).result.map(|told| told.end) {
+pub(crate) fn called(number: u64, end: End<TaskReport>) -> SupervisorCommand {
+    let end = match response(0, end).result.map(|reported| reported.end) {
         Some(TaskEnd::Done(text)) => Answer::Done(text),
         Some(TaskEnd::Failed(text)) => Answer::Failed(text),
         Some(TaskEnd::Untaken(text)) => Answer::Untaken(text),
@@ -258,12 +258,12 @@ pub(crate) fn called(number: u64, end: End<Told>) -> SupervisorCommand {
 }
 
 /// The same for who called over a connection.
-pub(crate) fn response(id: CallId, end: End<Told>) -> Response<Told> {
+pub(crate) fn response(id: CallId, end: End<TaskReport>) -> Response<TaskReport> {
     let result = match end {
-        End::Answered(told) => Some(told),
-        End::NotSent => {
-            Some(Told::untaken("the owner of the location was not reachable before the timeout"))
-        }
+        End::Answered(reported) => Some(reported),
+        End::NotSent => Some(TaskReport::untaken(
+            "the owner of the location was not reachable before the timeout",
+        )),
         End::Unknown => None,
     };
     Response { id, result }

@@ -31,15 +31,15 @@ use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
 #[cfg(feature = "main")]
 pub(crate) use self::drivers::check_drivers;
-pub use self::embedded::{LocationModule, ModuleCharge, OwnModules};
+pub use self::embedded::{LocationModule, ModuleContext, OwnModules};
 pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};
 pub(crate) use self::message::{
     Answer, CANCELLED, CallRequest, DesiredState, SupervisorCommand, SupervisorEvent, called,
     response, want,
 };
-pub use self::process::{CrewOptions, run_crew};
+pub use self::process::{SupervisorOptions, run_crew};
 pub(crate) use self::runner::{SupervisorRunner, open_supervisor};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::{end_group, running};
 use crate::link::Wake;
 use crate::types::Nanos;
@@ -65,7 +65,7 @@ pub(crate) const TASKS_MAX: usize = 8192;
 pub(crate) struct SupervisorProgram {
     /// The program `quorate`.
     pub(crate) program: PathBuf,
-    pub(crate) options: CrewOptions,
+    pub(crate) options: SupervisorOptions,
 }
 
 /// The owner's end.
@@ -119,11 +119,11 @@ impl SupervisorMonitor {
     ) -> io::Result<(Self, SupervisorHandle)> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
-        let (to_keeper, orders) = bounded(QUEUE);
-        let (news, from_keeper) = bounded(QUEUE);
+        let (to_runner, orders) = bounded(QUEUE);
+        let (news, from_runner) = bounded(QUEUE);
         let (wanted, process, start_at) = (BTreeMap::new(), None, Nanos(0));
-        let keeper = Self { program, poll, orders, news, owner, ended, wanted, process, start_at };
-        Ok((keeper, SupervisorHandle { news: from_keeper, orders: to_keeper, waker }))
+        let runner = Self { program, poll, orders, news, owner, ended, wanted, process, start_at };
+        Ok((runner, SupervisorHandle { news: from_runner, orders: to_runner, waker }))
     }
 
     /// Runs until the owner ends and no module runs any more.
@@ -133,7 +133,7 @@ impl SupervisorMonitor {
         loop {
             // After a failed poll, the loop does its work anyway.
             let _ = self.poll.poll(&mut polled, Some(SLEEP));
-            let now = HostClock.now();
+            let now = SystemClock.now();
             if self.ended.load(Ordering::Acquire) && end_by.is_none() {
                 end_by = Some(now.plus(END_NS));
                 self.wanted.clear();
@@ -258,7 +258,7 @@ impl SupervisorMonitor {
                     }
                 }
                 // A message for the operator is dropped if the queue is full.
-                told @ SupervisorEvent::Told { .. } => drop(self.news.try_send(told)),
+                reported @ SupervisorEvent::Told { .. } => drop(self.news.try_send(reported)),
                 other => drop(self.news.send(other)),
             }
             heard = true;
@@ -318,8 +318,8 @@ impl Process {
     fn bury(mut self) {
         // When its input closes, it kills its modules and exits. If it is killed instead, the kernel kills them.
         drop(self.input);
-        let until = HostClock.now().plus(LEAVE_NS);
-        while matches!(self.child.try_wait(), Ok(None)) && HostClock.now() < until {
+        let until = SystemClock.now().plus(LEAVE_NS);
+        while matches!(self.child.try_wait(), Ok(None)) && SystemClock.now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
         // Both calls fail only if the process has already exited.

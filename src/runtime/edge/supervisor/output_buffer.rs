@@ -90,11 +90,11 @@ mod tests {
     fn listen(said: &OutputBuffer, at: &mut String) -> (Vec<String>, u64) {
         let (mut heard, mut missed) = (Vec::new(), 0);
         loop {
-            let told = said.since(at);
-            assert!(is_task_text(&told.to_string()), "{told}");
-            *at = told["at"].as_str().expect("it says where it is").to_owned();
-            missed += told["missed"].as_u64().expect("a number");
-            let lines = told["lines"].as_array().expect("a list");
+            let reported = said.since(at);
+            assert!(is_task_text(&reported.to_string()), "{reported}");
+            *at = reported["at"].as_str().expect("it says where it is").to_owned();
+            missed += reported["missed"].as_u64().expect("a number");
+            let lines = reported["lines"].as_array().expect("a list");
             if lines.is_empty() {
                 return (heard, missed);
             }

@@ -20,7 +20,7 @@ use super::module::Requester;
 use super::repository::Repository;
 use super::requests::ModuleRequest;
 use crate::edge::{Act, Epoch, Token};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::{adopt_orphans, end_group, ended_child, kill, reap, running};
 use crate::runtime::edge::guard::GuardKey;
 use crate::types::Nanos;
@@ -35,7 +35,7 @@ const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
 /// Settings for [`run_crew`].
 #[derive(Clone, Debug)]
-pub struct CrewOptions {
+pub struct SupervisorOptions {
     /// Directory for token files and module logs.
     pub folder: PathBuf,
     /// The drivers file of this host.
@@ -46,7 +46,7 @@ pub struct CrewOptions {
 
 /// The state that all locations share.
 pub(super) struct SharedState {
-    pub(super) options: CrewOptions,
+    pub(super) options: SupervisorOptions,
     pub(super) guards: Guards,
     /// Results of tasks that have yet to be passed on.
     pub(super) answers: Vec<(Requester, Answer)>,
@@ -71,7 +71,7 @@ pub(super) struct Supervisor {
 ///
 /// # Errors
 /// The directory, the guard key or the standard streams are unusable.
-pub fn run_crew(options: CrewOptions) -> Result<(), String> {
+pub fn run_crew(options: SupervisorOptions) -> Result<(), String> {
     let text = |error: io::Error| error.to_string();
     adopt_orphans().map_err(text)?;
     let named = |error: io::Error| format!("{}: {error}", options.folder.display());
@@ -108,7 +108,7 @@ impl Supervisor {
     fn run(&mut self) -> io::Result<()> {
         let mut polled = Events::with_capacity(16);
         loop {
-            let now = HostClock.now();
+            let now = SystemClock.now();
             let due = self.places.values().map(LocationState::deadline).min();
             let ending = self.places.values().any(LocationState::is_clearing);
             let most = if ending { SLEEP_NS.1 } else { SLEEP_NS.0 };
@@ -121,7 +121,7 @@ impl Supervisor {
                 return Ok(());
             }
             self.take_answers();
-            let now = HostClock.now();
+            let now = SystemClock.now();
             self.take_ends(now)?;
             for place in self.places.values_mut() {
                 place.turn(now, &mut self.common);
@@ -156,7 +156,7 @@ impl Supervisor {
     }
 
     fn obey(&mut self, order: SupervisorCommand) {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         match order {
             SupervisorCommand::Want(want) if !self.ends => {
                 let (number, commit) = (want.place, want.commit.clone());

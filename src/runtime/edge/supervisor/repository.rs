@@ -23,7 +23,7 @@ const CODE_STEP_NS: u64 = 10 * Nanos::SECOND;
 /// Where it writes, in the folder of the modules.
 const OUTPUT_NAME: &str = "repository.out";
 /// As much as is told of that, bytes.
-const TOLD_BYTES_MAX: usize = 1024;
+const REPORT_BYTES_MAX: usize = 1024;
 /// What each of them begins with: nothing goes on in the background when it has ended.
 const ALWAYS: [&str; 4] = ["-c", "gc.auto=0", "-c", "maintenance.auto=false"];
 
@@ -169,7 +169,7 @@ impl Repository {
         self.step = None;
         let output = fs::read(common.options.folder.join(OUTPUT_NAME)).unwrap_or_default();
         let output = String::from_utf8_lossy(&output).trim().replace('\n', "; ");
-        let output = cut(&output, TOLD_BYTES_MAX);
+        let output = cut(&output, REPORT_BYTES_MAX);
         if !status.success() {
             self.end(Answer::Failed(format!("git: {output} ({status})")), common);
         } else if self.jobs.front().is_some_and(|job| job.steps.is_empty()) {

@@ -149,7 +149,7 @@ impl LocationState {
                 continue;
             }
             let revision = self.schedule.revision(id);
-            let is_up = self.schedule.crew.state(now, id) == Some(ModuleState::Up);
+            let is_up = self.schedule.supervisor.state(now, id) == Some(ModuleState::Up);
             let answer = match &module.process {
                 _ if self.schedule.token.is_none() || revision.is_none() => {
                     Answer::Failed("the module was stopped before the reload finished".into())

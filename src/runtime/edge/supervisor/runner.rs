@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::embedded::EmbeddedSupervisor;
-use super::{CrewOptions, OwnModules, SupervisorHandle, SupervisorMonitor, SupervisorProgram};
+use super::{
+    OwnModules, SupervisorHandle, SupervisorMonitor, SupervisorOptions, SupervisorProgram,
+};
 use crate::link::Wake;
 
 /// To be run on a thread of its own, until the owner ends.
@@ -15,7 +17,7 @@ pub(crate) type SupervisorRunner = Box<dyn FnOnce() + Send>;
 /// `program` is `quorate`, and `modules` are within this one. None: the host has no modules, and can ask no guards.
 pub(crate) fn open_supervisor(
     (program, modules): (Option<PathBuf>, Option<OwnModules>),
-    options: CrewOptions,
+    options: SupervisorOptions,
     owner: &Arc<dyn Wake>,
     ended: &Arc<AtomicBool>,
 ) -> io::Result<Option<(SupervisorRunner, SupervisorHandle)>> {
@@ -25,14 +27,14 @@ pub(crate) fn open_supervisor(
             Err(io::Error::other("embedded modules and a drivers file cannot be combined"))
         }
         (Some(modules), _) => {
-            let (crew, link) =
+            let (supervisor, link) =
                 EmbeddedSupervisor::open(modules, options.guard_key.as_deref(), owner, ended)?;
-            Ok(Some((Box::new(|| crew.run()), link)))
+            Ok(Some((Box::new(|| supervisor.run()), link)))
         }
         (None, Some(program)) if options.drivers.is_some() || options.guard_key.is_some() => {
-            let (keeper, link) =
+            let (runner, link) =
                 SupervisorMonitor::open(SupervisorProgram { program, options }, owner, ended)?;
-            Ok(Some((Box::new(|| keeper.run()), link)))
+            Ok(Some((Box::new(|| runner.run()), link)))
         }
         (None, _) => Ok(None),
     }

@@ -1,5 +1,5 @@
 //! What should run at one location, and whether it may start. The supervisors of processes and of
-//! embedded modules both drive a location's [`Crew`] through a [`Schedule`], and differ only in how
+//! embedded modules both drive a location's [`Supervisor`] through a [`Schedule`], and differ only in how
 //! they carry out its actions.
 //!
 //! # Invariants
@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use super::guards::{GuardReply, Guards};
 use super::message::{DesiredState, ModuleSpec};
-use crate::edge::{Act, Crew, GuardAnswer, GuardQuestion, Job, ModuleCall, ModuleState, Token};
+use crate::edge::{
+    Act, GuardAnswer, GuardQuestion, Job, ModuleCall, ModuleState, Supervisor, Token,
+};
 use crate::frame::locations::{RecordId, is_id};
 use crate::types::Nanos;
 
@@ -32,7 +34,7 @@ struct Round {
 pub(super) struct Schedule {
     pub(super) want: DesiredState,
     pub(super) token: Option<Token>,
-    pub(super) crew: Crew,
+    pub(super) supervisor: Supervisor,
     /// The modules that should run, each with its revision. A new revision restarts the module.
     modules: BTreeMap<RecordId, (ModuleSpec, u64)>,
     last_revision: u64,
@@ -67,7 +69,7 @@ impl Schedule {
         self.want = want;
         self.apply(now);
         if self.want.hurry {
-            self.crew.hurry(now);
+            self.supervisor.hurry(now);
         }
     }
 
@@ -85,12 +87,12 @@ impl Schedule {
     /// Stops all modules.
     pub(super) fn stop(&mut self, now: Nanos) {
         self.token = None;
-        self.crew.want(now, None, &[]);
+        self.supervisor.want(now, None, &[]);
     }
 
     /// Clears a module's restart delay, and returns a new revision for it.
     fn revise(&mut self, now: Nanos, id: &RecordId) -> u64 {
-        self.crew.anew(now, id);
+        self.supervisor.anew(now, id);
         self.last_revision += 1;
         self.last_revision
     }
@@ -101,7 +103,7 @@ impl Schedule {
             stage: spec.stage,
             revision: *revision,
         };
-        self.crew.want(now, self.token, &self.modules.iter().map(job).collect::<Vec<_>>());
+        self.supervisor.want(now, self.token, &self.modules.iter().map(job).collect::<Vec<_>>());
     }
 
     /// The record of a module that should run.
@@ -119,7 +121,7 @@ impl Schedule {
 
     /// A module's state as its status names it.
     pub(super) fn state(&self, now: Nanos, id: &RecordId) -> Option<&'static str> {
-        Some(match self.crew.state(now, id).filter(|_| self.token.is_some())? {
+        Some(match self.supervisor.state(now, id).filter(|_| self.token.is_some())? {
             ModuleState::Up => "up",
             ModuleState::Starts => "starting",
             ModuleState::Ends => "ending",
@@ -134,7 +136,7 @@ impl Schedule {
         self.token.and_then(|_| Some((self.want.find(call)?, act)))
     }
 
-    /// Runs the timers. Then carry out each action that [`Crew::poll`] returns.
+    /// Runs the timers. Then carry out each action that [`Supervisor::poll`] returns.
     pub(super) fn tick(&mut self, now: Nanos, guards: &Guards) {
         if now >= self.show_at {
             self.show_token(now, guards);
@@ -142,16 +144,16 @@ impl Schedule {
         if now >= self.opens_at()
             && let Some(token) = self.passed.take()
         {
-            self.crew.admitted(now, token);
+            self.supervisor.admitted(now, token);
         }
-        self.crew.tick(now);
+        self.supervisor.tick(now);
     }
 
     /// When [`Schedule::tick`] has work, unless a guard replies first.
     pub(super) fn deadline(&self) -> Nanos {
         let open = self.passed.map(|_| self.opens_at());
         let show = self.token.filter(|_| !self.is_asking()).map(|_| self.show_at);
-        open.into_iter().chain(show).fold(self.crew.deadline(), Nanos::min)
+        open.into_iter().chain(show).fold(self.supervisor.deadline(), Nanos::min)
     }
 
     fn opens_at(&self) -> Nanos {
@@ -198,7 +200,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::edge::{CrewOutput, Refusal};
+    use crate::edge::{Refusal, SupervisorOutput};
 
     const TOKEN: &str = "4.granted.1";
 
@@ -212,11 +214,11 @@ mod tests {
     }
 
     /// Ticks without a key, so that no guard is asked, and returns the actions.
-    fn tick(schedule: &mut Schedule, seconds: u64) -> Vec<CrewOutput> {
+    fn tick(schedule: &mut Schedule, seconds: u64) -> Vec<SupervisorOutput> {
         let poll = mio::Poll::new().unwrap();
         let waker = Arc::new(mio::Waker::new(poll.registry(), mio::Token(0)).unwrap());
         schedule.tick(Nanos(seconds * Nanos::SECOND), &Guards::new(None, waker));
-        std::iter::from_fn(|| schedule.crew.poll()).collect()
+        std::iter::from_fn(|| schedule.supervisor.poll()).collect()
     }
 
     #[test]
@@ -231,10 +233,10 @@ mod tests {
             let reply = |answer| GuardReply { place: 0, guard: 0, question, answer };
             schedule.on_reply(&reply(Some(GuardAnswer::Passes)));
             // The next round is due, but must wait for the slow guard.
-            assert_eq!(tick(&mut schedule, 3), [CrewOutput::Token(token)]);
+            assert_eq!(tick(&mut schedule, 3), [SupervisorOutput::Token(token)]);
             schedule.on_reply(&reply(last));
             schedule.show_at = Nanos(u64::MAX);
-            assert_eq!(tick(&mut schedule, 4).contains(&CrewOutput::Start(lamp)), starts);
+            assert_eq!(tick(&mut schedule, 4).contains(&SupervisorOutput::Start(lamp)), starts);
         }
     }
 
@@ -246,9 +248,9 @@ mod tests {
         {
             let mut schedule = Schedule::default();
             schedule.take(Nanos(0), lamp_at("a"), |_, _, _| false);
-            assert!(tick(&mut schedule, 0).contains(&CrewOutput::Start(lamp)));
+            assert!(tick(&mut schedule, 0).contains(&SupervisorOutput::Start(lamp)));
             schedule.take(Nanos(0), lamp_at(address), |_, _, _| updates);
-            assert_eq!(tick(&mut schedule, 0).contains(&CrewOutput::Stop(lamp)), stops);
+            assert_eq!(tick(&mut schedule, 0).contains(&SupervisorOutput::Stop(lamp)), stops);
         }
     }
 }

@@ -6,15 +6,15 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
 use super::stats::Refused;
-use crate::control::lane::wire::{
-    LANE_BODY_BYTES_MAX, LANE_HEADER_BYTES, LANE_REQUEST_BYTES_MAX, LaneEnd, LaneError,
-    LaneMessage, LaneNodes, decode, encode,
+use crate::control::catch_up::wire::{
+    CatchUpError, CatchUpMessage, CatchUpNodes, LANE_BODY_BYTES_MAX, LANE_HEADER_BYTES,
+    LANE_REQUEST_BYTES_MAX, ReadingEnd, decode, encode,
 };
-use crate::control::lane::{RangeRequest, SnapshotRequest};
+use crate::control::catch_up::{RangeRequest, SnapshotRequest};
 use crate::io::process::background;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use crate::runtime::catch_up_rate::Pace;
-use crate::runtime::environment::lane::LaneStream;
+use crate::runtime::environment::catch_up::CatchUpStream;
 use crate::runtime::environment::tls::{TlsFault, is_tls};
 use crate::types::{Nanos, NodeId};
 
@@ -62,8 +62,8 @@ impl From<io::Error> for Ending {
 }
 
 pub(crate) struct Connection {
-    stream: Box<dyn LaneStream>,
-    end: LaneEnd,
+    stream: Box<dyn CatchUpStream>,
+    end: ReadingEnd,
     node: Option<NodeId>,
     /// Whence it was dialled, if that can be told.
     from: Option<IpAddr>,
@@ -87,20 +87,29 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// One that another node dialled.
-    pub(crate) fn accepted(now: Nanos, stream: Box<dyn LaneStream>, from: Option<IpAddr>) -> Self {
-        Self { from, ..Self::new(now, stream, LaneEnd::Source, None) }
+    pub(crate) fn accepted(
+        now: Nanos,
+        stream: Box<dyn CatchUpStream>,
+        from: Option<IpAddr>,
+    ) -> Self {
+        Self { from, ..Self::new(now, stream, ReadingEnd::Source, None) }
     }
 
     /// One that this node dials.
-    pub(crate) fn dialled(now: Nanos, stream: Box<dyn LaneStream>, to: NodeId) -> Self {
-        Self::new(now, stream, LaneEnd::Asker, Some(to))
+    pub(crate) fn dialled(now: Nanos, stream: Box<dyn CatchUpStream>, to: NodeId) -> Self {
+        Self::new(now, stream, ReadingEnd::Asker, Some(to))
     }
 
-    fn new(now: Nanos, stream: Box<dyn LaneStream>, end: LaneEnd, node: Option<NodeId>) -> Self {
+    fn new(
+        now: Nanos,
+        stream: Box<dyn CatchUpStream>,
+        end: ReadingEnd,
+        node: Option<NodeId>,
+    ) -> Self {
         // Room for the longest frame that may come this way: more is never kept.
         let body = match end {
-            LaneEnd::Source => (LANE_REQUEST_BYTES_MAX * RANGES_MAX).max(LANE_ORDER_BYTES_MAX),
-            LaneEnd::Asker => LANE_BODY_BYTES_MAX,
+            ReadingEnd::Source => (LANE_REQUEST_BYTES_MAX * RANGES_MAX).max(LANE_ORDER_BYTES_MAX),
+            ReadingEnd::Asker => LANE_BODY_BYTES_MAX,
         };
         Self {
             stream,
@@ -124,7 +133,7 @@ impl Connection {
         self.stream.as_fd().as_raw_fd()
     }
     /// Which end of it this node is.
-    pub(crate) fn end(&self) -> LaneEnd {
+    pub(crate) fn end(&self) -> ReadingEnd {
         self.end
     }
     /// The node at the other end, once it has said so.
@@ -171,8 +180,8 @@ impl Connection {
     pub(crate) fn take(
         &mut self,
         now: Nanos,
-        nodes: &LaneNodes,
-    ) -> Result<Vec<(NodeId, LaneMessage)>, Ending> {
+        nodes: &CatchUpNodes,
+    ) -> Result<Vec<(NodeId, CatchUpMessage)>, Ending> {
         if now >= self.ends_at() {
             return Err(Ending::Refused(Refused::TimedOut));
         }
@@ -209,8 +218,8 @@ impl Connection {
     /// Cuts whole frames from what came, and keeps the rest.
     fn cut(
         &mut self,
-        nodes: &LaneNodes,
-        messages: &mut Vec<(NodeId, LaneMessage)>,
+        nodes: &CatchUpNodes,
+        messages: &mut Vec<(NodeId, CatchUpMessage)>,
     ) -> Result<(), Ending> {
         let mut start = 0;
         while let Some(frame) = decode(&self.input[start..self.filled], self.end, nodes)
@@ -225,7 +234,7 @@ impl Connection {
         Ok(())
     }
 
-    fn garbled(&self, error: LaneError) -> Ending {
+    fn garbled(&self, error: CatchUpError) -> Ending {
         if is_tls(&self.input[..self.filled]) {
             return Ending::Unproven(TlsFault::WithTls);
         }
@@ -256,7 +265,13 @@ impl Connection {
     }
 
     /// Asks the other side.
-    pub(crate) fn ask(&mut self, now: Nanos, message: &LaneMessage, to: NodeId, nodes: &LaneNodes) {
+    pub(crate) fn ask(
+        &mut self,
+        now: Nanos,
+        message: &CatchUpMessage,
+        to: NodeId,
+        nodes: &CatchUpNodes,
+    ) {
         self.asked.get_or_insert(now);
         self.answer(now, message, to, nodes);
     }
@@ -265,9 +280,9 @@ impl Connection {
     pub(crate) fn answer(
         &mut self,
         now: Nanos,
-        message: &LaneMessage,
+        message: &CatchUpMessage,
         to: NodeId,
-        nodes: &LaneNodes,
+        nodes: &CatchUpNodes,
     ) {
         if self.output.is_empty() {
             self.moved = now;

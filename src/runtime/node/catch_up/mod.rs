@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use self::transport::{Passed, TlsFault, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
-use crate::control::lane::{Lane, LaneInput, Progress};
+use crate::control::catch_up::{CatchUpInput, CatchUpMachine, Progress};
 use crate::frame::members::MemberList;
 use crate::runtime::admin::forward::Forwarded;
 use crate::runtime::admin::status::{CatchUp, Transfer};
@@ -37,10 +37,14 @@ impl CatchUpHandler {
     }
 
     /// The next input from the transport, after the repairs and forwarded commands have seen it.
-    pub(crate) fn receive(&mut self, now: Nanos, forwarded: &mut Forwarded) -> Option<LaneInput> {
+    pub(crate) fn receive(
+        &mut self,
+        now: Nanos,
+        forwarded: &mut Forwarded,
+    ) -> Option<CatchUpInput> {
         let input = match &self.carrier {
             Some(link) => link.news.try_recv().ok()?,
-            None => LaneInput::Broken(self.unreachable.pop()?),
+            None => CatchUpInput::Broken(self.unreachable.pop()?),
         };
         forwarded.on_catch_up(&input);
         self.repairs.on_lane(now, &input);
@@ -100,7 +104,7 @@ impl CatchUpHandler {
         self.wake();
     }
 
-    /// Ends a sleep of the thread that carries the lane.
+    /// Ends a sleep of the thread that carries the catch-up transport.
     pub(crate) fn wake(&self) {
         if let Some(link) = &self.carrier {
             // The only error is a full eventfd counter: then it is awake already.
@@ -108,7 +112,7 @@ impl CatchUpHandler {
         }
     }
 
-    /// The position up to which the log comes over the lane, for the keeper.
+    /// The position up to which the log comes over the catch-up transport, for the allocator.
     pub(crate) fn coming(&self) -> Arc<AtomicU64> {
         self.carrier.as_ref().map(|link| Arc::clone(&link.coming)).unwrap_or_default()
     }
@@ -123,7 +127,7 @@ impl CatchUpHandler {
         self.carrier.as_ref()?.unproven.try_recv().ok()
     }
 
-    pub(crate) fn status(&self, now: Nanos, machine: &Lane) -> CatchUp {
+    pub(crate) fn status(&self, now: Nanos, machine: &CatchUpMachine) -> CatchUp {
         let transfer = |progress: Progress| Transfer {
             from: progress.from.0,
             purpose: match (progress.leader_sync, progress.snapshot) {

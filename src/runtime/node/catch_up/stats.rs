@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::control::lane::wire::LaneError;
+use crate::control::catch_up::wire::CatchUpError;
 use crate::runtime::admin::status::CatchUp;
 use crate::runtime::environment::tls::TlsFault;
 use crate::types::Position;
@@ -48,16 +48,16 @@ refused! {
     NoRoom = "no_room",
 }
 
-impl From<LaneError> for Refused {
-    fn from(error: LaneError) -> Self {
+impl From<CatchUpError> for Refused {
+    fn from(error: CatchUpError) -> Self {
         match error {
-            LaneError::Garbage => Self::Garbage,
-            LaneError::Oversize => Self::Oversize,
-            LaneError::Checksum => Self::Checksum,
-            LaneError::Version(_) => Self::Version,
-            LaneError::Group(_) => Self::Group,
-            LaneError::Generation(_) => Self::Generation,
-            LaneError::Misdirected(_) => Self::Misdirected,
+            CatchUpError::Garbage => Self::Garbage,
+            CatchUpError::Oversize => Self::Oversize,
+            CatchUpError::Checksum => Self::Checksum,
+            CatchUpError::Version(_) => Self::Version,
+            CatchUpError::Group(_) => Self::Group,
+            CatchUpError::Generation(_) => Self::Generation,
+            CatchUpError::Misdirected(_) => Self::Misdirected,
         }
     }
 }

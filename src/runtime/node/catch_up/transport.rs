@@ -1,6 +1,6 @@
 //! The catch-up transport: a thread that owns the TCP connections between nodes and serves their requests.
 //!
-//! It makes no decisions. Requests come from the control thread, whose state machine ([`crate::control::lane`]) gets the
+//! It makes no decisions. Requests come from the control thread, whose state machine ([`crate::control::catch_up`]) gets the
 //! answers. Other nodes' requests are served from the durable files, under a rate limit. It is a separate thread so that a slow
 //! disk or a full socket cannot delay an election or the core.
 //!
@@ -25,11 +25,11 @@ use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
-use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
-use crate::control::lane::{
-    Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, SnapshotRequest, Source,
+use crate::control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
+use crate::control::catch_up::{
+    CatchUpAnswer, CatchUpInput, CatchUpRequest, Fetched, MatchAnswer, SnapshotRequest, Source,
 };
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::background;
 use crate::journal::Disk;
 use crate::journal::segment::files::LogFiles;
@@ -37,7 +37,7 @@ use crate::journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece}
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{CoreRole, Purpose, Shared, Wake};
 use crate::runtime::catch_up_rate::{Pace, read_range};
-use crate::runtime::environment::lane::LaneNet;
+use crate::runtime::environment::catch_up::CatchUpNet;
 pub(crate) use crate::runtime::environment::tls::TlsFault;
 use crate::runtime::security::certificates::Credentials;
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
@@ -61,7 +61,7 @@ const REDIAL_NS: (u64, u64) = (10 * Nanos::MILLISECOND, Nanos::SECOND);
 #[derive(Clone, Debug)]
 pub(crate) enum TransferCommand {
     /// Ask a node.
-    Ask(NodeId, LaneRequest),
+    Ask(NodeId, CatchUpRequest),
     /// Ask a node for some of a snapshot, which control's machine for repairs gets.
     AskForRepair(NodeId, SnapshotRequest),
     /// Answer a node that asked where the logs part.
@@ -108,7 +108,7 @@ pub(crate) enum Passed {
 #[derive(Debug)]
 pub(crate) struct TransferLink {
     pub(crate) orders: Sender<TransferCommand>,
-    pub(crate) news: Receiver<LaneInput>,
+    pub(crate) news: Receiver<CatchUpInput>,
     pub(crate) waker: Arc<Waker>,
     pub(crate) counts: Arc<TransferCounts>,
     /// The commit position of who has sent some of the log last.
@@ -135,17 +135,17 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     settings: TransferSettings,
     disk: D,
     shared: Shared,
-    clock: HostClock,
+    clock: SystemClock,
     ended: Arc<AtomicBool>,
     control: Arc<dyn Wake>,
     orders: Receiver<TransferCommand>,
-    news: Sender<LaneInput>,
+    news: Sender<CatchUpInput>,
     counts: Arc<TransferCounts>,
     coming: Arc<AtomicU64>,
     unproven: Sender<(String, TlsFault)>,
     passed: Sender<Passed>,
     poll: Poll,
-    net: Box<dyn LaneNet>,
+    net: Box<dyn CatchUpNet>,
     connections: BTreeMap<usize, Connection>,
     next_token: usize,
     /// By node that was dialled in vain, or whose connection broke: how often in a row, and until when it is left alone.
@@ -165,7 +165,7 @@ impl<D: Disk> CatchUpTransport<D> {
     pub(crate) fn new(
         settings: TransferSettings,
         disk: D,
-        net: Box<dyn LaneNet>,
+        net: Box<dyn CatchUpNet>,
         shared: Shared,
         ended: Arc<AtomicBool>,
         control: Arc<dyn Wake>,
@@ -194,7 +194,7 @@ impl<D: Disk> CatchUpTransport<D> {
             settings,
             disk,
             shared,
-            clock: HostClock,
+            clock: SystemClock,
             ended,
             control,
             orders,
@@ -266,10 +266,10 @@ impl<D: Disk> CatchUpTransport<D> {
         next.since(now).min(SLEEP_NS)
     }
 
-    fn nodes(&self) -> LaneNodes {
+    fn nodes(&self) -> CatchUpNodes {
         let generation = self.shared.words().generation.load(Ordering::Acquire);
         let generation = Generation::from_u64(generation);
-        LaneNodes { group: self.settings.group, own: self.settings.own, generation }
+        CatchUpNodes { group: self.settings.group, own: self.settings.own, generation }
     }
 
     /// Also of a question to which no answer is wanted any more.
@@ -290,7 +290,8 @@ impl<D: Disk> CatchUpTransport<D> {
                         self.counts.refuse(Refused::Stranger);
                         continue;
                     }
-                    let accepted = self.connections.values().filter(|c| c.end() == LaneEnd::Source);
+                    let accepted =
+                        self.connections.values().filter(|c| c.end() == ReadingEnd::Source);
                     if accepted.count() >= ACCEPTED_MAX {
                         self.counts.refuse(Refused::TooMany);
                         continue;
@@ -328,19 +329,19 @@ impl<D: Disk> CatchUpTransport<D> {
             TransferCommand::AskForRepair(to, request) => {
                 let first = self.of_repair.map_or(request.number, |(first, _)| first);
                 self.of_repair = Some((first, request.number));
-                self.obey(now, &TransferCommand::Ask(to, LaneRequest::Snapshot(request)));
+                self.obey(now, &TransferCommand::Ask(to, CatchUpRequest::Snapshot(request)));
             }
             TransferCommand::Ask(to, request) => {
                 let Some(token) = self.dialled(now, to) else {
-                    return self.tell(LaneInput::Broken(to));
+                    return self.tell(CatchUpInput::Broken(to));
                 };
-                let message = LaneMessage::Request(request);
+                let message = CatchUpMessage::Request(request);
                 if let Some(connection) = self.connections.get_mut(&token) {
                     connection.ask(now, &message, to, &nodes);
                 }
             }
             TransferCommand::PassOn(to, number, ref text) => {
-                let message = LaneMessage::Order { number, text: text.clone() };
+                let message = CatchUpMessage::Order { number, text: text.clone() };
                 // An operator's command is sent only once, so it must not be dropped during the redial delay.
                 self.redial.remove(&to);
                 let token = self.dialled(now, to);
@@ -350,18 +351,18 @@ impl<D: Disk> CatchUpTransport<D> {
                 }
             }
             TransferCommand::Say(to, number, ref text) => {
-                self.say(now, to, &LaneMessage::Said { number, text: text.clone() }, &nodes);
+                self.say(now, to, &CatchUpMessage::Said { number, text: text.clone() }, &nodes);
             }
             TransferCommand::Answer(to, answer) => {
                 let files = LogFiles::new(&self.disk, self.settings.segment_bytes);
                 let reply = files.filed(self.settings.group, answer.reply);
                 let answer = MatchAnswer { reply, ..answer };
-                self.say(now, to, &LaneMessage::Answer(LaneAnswer::Match(answer)), &nodes);
+                self.say(now, to, &CatchUpMessage::Answer(CatchUpAnswer::Match(answer)), &nodes);
             }
             TransferCommand::Resume(number) => {
                 let taken = self.incoming.resume(&self.disk);
                 let what = taken.map_or(Fetched::Failed, Fetched::from);
-                self.tell(LaneInput::Fetched { number, what });
+                self.tell(CatchUpInput::Fetched { number, what });
             }
             TransferCommand::Addresses(ref addresses) => {
                 self.settings.addresses.clone_from(addresses);
@@ -380,8 +381,8 @@ impl<D: Disk> CatchUpTransport<D> {
     }
 
     /// Answers a node that has dialled this one, if it is still there.
-    fn say(&mut self, now: Nanos, to: NodeId, message: &LaneMessage, nodes: &LaneNodes) {
-        let asked = |c: &&mut Connection| c.end() == LaneEnd::Source && c.node() == Some(to);
+    fn say(&mut self, now: Nanos, to: NodeId, message: &CatchUpMessage, nodes: &CatchUpNodes) {
+        let asked = |c: &&mut Connection| c.end() == ReadingEnd::Source && c.node() == Some(to);
         if let Some(connection) = self.connections.values_mut().find(asked) {
             connection.answer(now, message, to, nodes);
         }
@@ -389,7 +390,7 @@ impl<D: Disk> CatchUpTransport<D> {
 
     /// The connection to a node that this one dialled, perhaps just now.
     fn dialled(&mut self, now: Nanos, to: NodeId) -> Option<usize> {
-        let known = |c: &Connection| c.end() == LaneEnd::Asker && c.node() == Some(to);
+        let known = |c: &Connection| c.end() == ReadingEnd::Asker && c.node() == Some(to);
         if let Some((token, _)) = self.connections.iter().find(|(_, c)| known(c)) {
             return Some(*token);
         }
@@ -432,8 +433,8 @@ impl<D: Disk> CatchUpTransport<D> {
 
     /// What was asked over a connection gets no answer any more. Returns whom this node had dialled.
     fn lost(&mut self, connection: &Connection) -> Option<NodeId> {
-        let node = connection.node().filter(|_| connection.end() == LaneEnd::Asker)?;
-        self.tell(LaneInput::Broken(node));
+        let node = connection.node().filter(|_| connection.end() == ReadingEnd::Asker)?;
+        self.tell(CatchUpInput::Broken(node));
         self.output_unavailable(node);
         Some(node)
     }
@@ -462,49 +463,53 @@ impl<D: Disk> CatchUpTransport<D> {
             return Err(Ending::Unproven(TlsFault::Certificate(why)));
         }
         match connection.end() {
-            LaneEnd::Asker => drop(self.redial.remove(&from)),
-            LaneEnd::Source if connection.node().is_none() => {
+            ReadingEnd::Asker => drop(self.redial.remove(&from)),
+            ReadingEnd::Source if connection.node().is_none() => {
                 connection.is_of(from);
                 // It has dialled anew: what is left of an earlier connection is dead.
                 self.connections.retain(|other, earlier| {
-                    let same = earlier.end() == LaneEnd::Source && earlier.node() == Some(from);
+                    let same = earlier.end() == ReadingEnd::Source && earlier.node() == Some(from);
                     *other == token || !same
                 });
             }
-            LaneEnd::Source => {}
+            ReadingEnd::Source => {}
         }
         Ok(())
     }
 
-    fn taken(&mut self, token: usize, from: NodeId, message: LaneMessage) -> Result<(), Ending> {
+    fn taken(&mut self, token: usize, from: NodeId, message: CatchUpMessage) -> Result<(), Ending> {
         match message {
-            LaneMessage::Order { .. } | LaneMessage::Said { .. }
+            CatchUpMessage::Order { .. } | CatchUpMessage::Said { .. }
                 if !self.connections.get(&token).is_some_and(Connection::is_proven) =>
             {
                 return Err(Ending::Refused(Refused::Stranger));
             }
-            LaneMessage::Order { number, text } => self.pass(Passed::Order { from, number, text }),
-            LaneMessage::Said { number, text } => self.pass(Passed::Said { from, number, text }),
-            LaneMessage::OutputRequest { number, body } => {
+            CatchUpMessage::Order { number, text } => {
+                self.pass(Passed::Order { from, number, text })
+            }
+            CatchUpMessage::Said { number, text } => self.pass(Passed::Said { from, number, text }),
+            CatchUpMessage::OutputRequest { number, body } => {
                 if let Some(connection) = self.connections.get_mut(&token) {
                     connection.queue(Wanted::Output { number, request: body })?;
                 }
             }
-            LaneMessage::OutputAnswer { number, body } => self.output_answered(from, number, &body),
-            LaneMessage::Request(LaneRequest::Match(question)) => {
-                self.tell(LaneInput::Asked { asker: from, question });
+            CatchUpMessage::OutputAnswer { number, body } => {
+                self.output_answered(from, number, &body)
             }
-            LaneMessage::Request(LaneRequest::Range(range)) => {
+            CatchUpMessage::Request(CatchUpRequest::Match(question)) => {
+                self.tell(CatchUpInput::Asked { asker: from, question });
+            }
+            CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
                 if let Some(connection) = self.connections.get_mut(&token) {
                     connection.queue(Wanted::Range(range))?;
                 }
             }
-            LaneMessage::Request(LaneRequest::Snapshot(snapshot)) => {
+            CatchUpMessage::Request(CatchUpRequest::Snapshot(snapshot)) => {
                 if let Some(connection) = self.connections.get_mut(&token) {
                     connection.queue(Wanted::Snapshot(snapshot))?;
                 }
             }
-            LaneMessage::Answer(LaneAnswer::Part { number, piece })
+            CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece })
                 if !self.is_of_repair(number) =>
             {
                 self.counts.took(piece.bytes.len());
@@ -514,25 +519,25 @@ impl<D: Disk> CatchUpTransport<D> {
                     let come = self.incoming.take(&self.disk, &piece);
                     come.map_or(Fetched::Failed, Fetched::from)
                 };
-                self.tell(LaneInput::Fetched { number, what });
+                self.tell(CatchUpInput::Fetched { number, what });
             }
-            LaneMessage::Answer(mut answer) => {
+            CatchUpMessage::Answer(mut answer) => {
                 match &mut answer {
-                    LaneAnswer::Bytes { bytes, committed, .. } => {
+                    CatchUpAnswer::Bytes { bytes, committed, .. } => {
                         self.counts.took(bytes.len());
                         self.coming.store(committed.0.0, Ordering::Relaxed);
                     }
-                    LaneAnswer::Part { piece, .. } => self.counts.took(piece.bytes.len()),
-                    LaneAnswer::Match(answer) => {
+                    CatchUpAnswer::Part { piece, .. } => self.counts.took(piece.bytes.len()),
+                    CatchUpAnswer::Match(answer) => {
                         let words = self.shared.words();
                         let word = |word: &AtomicU64| Position(word.load(Ordering::Acquire));
                         let known = (word(&words.hot_base), word(&words.durable));
                         let files = LogFiles::new(&self.disk, self.settings.segment_bytes);
                         answer.reply = files.own(self.settings.group, known, answer.reply);
                     }
-                    LaneAnswer::Gone { .. } => {}
+                    CatchUpAnswer::Gone { .. } => {}
                 }
-                self.tell(LaneInput::Answered { from, answer });
+                self.tell(CatchUpInput::Answered { from, answer });
             }
         }
         Ok(())
@@ -564,28 +569,33 @@ impl<D: Disk> CatchUpTransport<D> {
                     let body = output.answer(&log, self.shared.words(), request);
                     self.pace.charge(now, body.len() as u64);
                     self.counts.served(body.len());
-                    connection.answer(now, &LaneMessage::OutputAnswer { number, body }, to, &nodes);
+                    connection.answer(
+                        now,
+                        &CatchUpMessage::OutputAnswer { number, body },
+                        to,
+                        &nodes,
+                    );
                     connection.flush(now)?;
                     continue;
                 }
             };
             let bytes = match &answer {
-                LaneAnswer::Bytes { bytes, .. } => bytes.len(),
-                LaneAnswer::Part { piece, .. } => piece.bytes.len(),
-                LaneAnswer::Match(_) | LaneAnswer::Gone { .. } => 0,
+                CatchUpAnswer::Bytes { bytes, .. } => bytes.len(),
+                CatchUpAnswer::Part { piece, .. } => piece.bytes.len(),
+                CatchUpAnswer::Match(_) | CatchUpAnswer::Gone { .. } => 0,
             };
             if limited {
                 self.pace.spend(now, to, bytes as u64);
             }
             self.counts.served(bytes);
-            if let (Wanted::Range(range), LaneAnswer::Bytes { .. }) = (&wanted, &answer) {
+            if let (Wanted::Range(range), CatchUpAnswer::Bytes { .. }) = (&wanted, &answer) {
                 let read_to = range.from.plus(bytes as u64);
                 if read_to < source.serves(range).0 {
                     self.counts.could_not_read(read_to);
                 }
             }
             background::give_way();
-            connection.answer(now, &LaneMessage::Answer(answer), to, &nodes);
+            connection.answer(now, &CatchUpMessage::Answer(answer), to, &nodes);
             connection.flush(now)?;
         }
         Ok(())
@@ -599,7 +609,7 @@ impl<D: Disk> CatchUpTransport<D> {
         self.control.wake();
     }
 
-    fn tell(&self, news: LaneInput) {
+    fn tell(&self, news: CatchUpInput) {
         // A full mailbox: control is slow, and asks again for what it misses.
         if self.news.try_send(news).is_err() {
             self.counts.refuse(Refused::NoRoom);
@@ -609,10 +619,14 @@ impl<D: Disk> CatchUpTransport<D> {
 }
 
 /// What this node has of a snapshot. A disk that cannot be read has none.
-fn part<D: Disk>(disk: &D, settings: &TransferSettings, request: &SnapshotRequest) -> LaneAnswer {
+fn part<D: Disk>(
+    disk: &D,
+    settings: &TransferSettings,
+    request: &SnapshotRequest,
+) -> CatchUpAnswer {
     let SnapshotRequest { number, at_most, from } = *request;
     let piece = read_piece(disk, &settings.incoming(), at_most, from, LANE_PIECE_BYTES);
-    LaneAnswer::Part { number, piece: piece.unwrap_or_default() }
+    CatchUpAnswer::Part { number, piece: piece.unwrap_or_default() }
 }
 
 impl TransferSettings {

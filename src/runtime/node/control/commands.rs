@@ -12,8 +12,8 @@ use super::permissions::Sender;
 use super::security::identities;
 use super::storage::disk_health;
 use super::thread::ControlThread;
-use crate::control::election::Glance;
-use crate::control::lane::{LaneRequest, RangeRequest};
+use crate::control::catch_up::{CatchUpRequest, RangeRequest};
+use crate::control::election::CoreStatus;
 use crate::frame::controls::Who;
 use crate::frame::identities::Change;
 use crate::frame::levels::LEVEL_4;
@@ -291,7 +291,7 @@ impl ControlThread {
 
     fn plan_recovery(&mut self, request: PlanRequest, is_take_over: bool, now: Nanos) -> Answer {
         let (words, addresses) = (self.shared.words(), &self.cluster.members.addresses);
-        let last = Glance::of(words).recency.last;
+        let last = CoreStatus::of(words).recency.last;
         let is_astray = self.storage.disk.store.state().is_some_and(|state| state.is_astray(last));
         let node = Survivor { controller: &mut self.controller, words, addresses, is_astray };
         self.cluster.recovery.plan(now, request, is_take_over, node)
@@ -331,7 +331,7 @@ impl ControlThread {
         let number = self.admin.forwarded.begin(now, node);
         let to = from.plus(FRAME_HEADER_BYTES as u64);
         let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
-        self.catch_up.order(node, TransferCommand::Ask(node, LaneRequest::Range(range)));
+        self.catch_up.order(node, TransferCommand::Ask(node, CatchUpRequest::Range(range)));
         Ok(Response::Relayed(number))
     }
 

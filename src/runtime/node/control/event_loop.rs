@@ -25,11 +25,11 @@ use super::sources::Sources;
 use super::storage::restart;
 use super::thread::ControlThread;
 use crate::control::controller::Input;
-use crate::control::election::Glance;
+use crate::control::election::CoreStatus;
 use crate::control::output::Stop;
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::cpu::Refused;
 use crate::io::wake::Waker;
 use crate::journal::state::node_state::CleanMark;
@@ -49,21 +49,21 @@ const STOP_TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 impl ControlThread {
     /// Runs until the node is stopped or must stop. `refused` brings the scheduling requests that the host denied.
     pub(crate) fn run(mut self, mut sources: Sources, refused: &Receiver<Refused>) -> Ended {
-        let (mut cycles, mut now) = (Cycles::new(ThreadOf::Control), HostClock.now());
+        let (mut cycles, mut now) = (Cycles::new(ThreadOf::Control), SystemClock.now());
         let started = self.monitor.clock.reader().timestamp(now);
         self.shared.words().started.store(started.0, Ordering::Relaxed);
         self.cluster.recovery.uses_ip = sources.network.has_tcp_catch_up();
         self.receive_lists(now);
         self.update_addresses(now);
         let ended = loop {
-            let done = HostClock.now();
+            let done = SystemClock.now();
             cycles.took(true, done.since(now));
             self.publish_liveness(&cycles, done);
             if let Err(error) = sources.wait(self.sleep(done)) {
                 self.events.poll_failed(&error);
                 break Ended::Halted;
             }
-            now = HostClock.now();
+            now = SystemClock.now();
             if let Some(ended) = self.cycle(&mut sources, refused, now) {
                 break ended;
             }
@@ -132,7 +132,7 @@ impl ControlThread {
 
     fn receive_election_input(&mut self, network: &mut AnyControl, now: Nanos) {
         self.cluster.levels.follow_gate(now, &mut self.controller);
-        self.controller.handle(now, Input::Sample(Glance::of(self.shared.words())));
+        self.controller.handle(now, Input::Sample(CoreStatus::of(self.shared.words())));
         self.receive_datagrams(network, now);
     }
 
@@ -303,7 +303,7 @@ impl ControlThread {
         self.core.send(ControlToCore::Stop);
         let deadline = now.plus(STOP_TIMEOUT_NS);
         let mut end: Option<(Predecessor, Commit)> = None;
-        while HostClock.now() < deadline {
+        while SystemClock.now() < deadline {
             self.core.channels.pass_over_lists();
             if let Ok(CoreToControl::Stopped { tail, commit }) =
                 self.core.channels.from_core.recv_timeout(Duration::from_millis(1))

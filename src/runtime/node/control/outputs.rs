@@ -9,7 +9,7 @@ use super::thread::ControlThread;
 use crate::control::controller::Input;
 use crate::control::event::Event;
 use crate::control::output::{Output, Record, Report, Stop};
-use crate::io::clock::{HostClock, wall_time};
+use crate::io::clock::{SystemClock, wall_time};
 use crate::runtime::environment::ControlNetwork;
 use crate::runtime::erased::AnyControl;
 use crate::runtime::node::catch_up::transport::TransferCommand;
@@ -49,7 +49,7 @@ impl ControlThread {
                     let durable =
                         Arc::clone(&self.monitor.probes.vitals).on_disk(|| self.store(record));
                     // A fresh time, so that the write does not shorten a timeout that starts now.
-                    self.controller.handle(HostClock.now(), Input::Stored { record, durable });
+                    self.controller.handle(SystemClock.now(), Input::Stored { record, durable });
                 }
                 Output::Report(report) => self.report(report),
                 Output::Stop(Stop::Cluster(position, entry)) => {

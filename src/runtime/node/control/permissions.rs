@@ -5,12 +5,13 @@ use core::cell::RefCell;
 use super::cluster::settings::requested_durability;
 use super::thread::ControlThread;
 use crate::io::net::peer::Peer;
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::runtime::admin::authorization::{Condition, Permission, Role, is_on};
 use crate::runtime::admin::protocol::Request;
 
 /// A change to this policy lowers no other.
-const STRICTEST: Durability = Durability { leader: Rung::Disk, follower: Rung::Disk };
+const STRICTEST: Durability =
+    Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk };
 
 /// Who sends a command.
 #[derive(Clone, Copy)]

@@ -12,7 +12,8 @@ use crate::frame::members::ListedMember;
 use crate::io::process::resident_bytes;
 use crate::link::{CoreRole, Layout, SharedWords};
 use crate::runtime::admin::status::{
-    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Standing, Status,
+    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
+    VoterStatus,
 };
 use crate::runtime::line_writer::LineWriter;
 use crate::runtime::telemetry::counters;
@@ -130,14 +131,14 @@ impl ControlThread {
         }
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> VoterStatus {
         match self.controller.election().standing() {
-            _ if self.controller.is_removed() => Standing::Removed,
-            _ if self.divergence().is_some() => Standing::Diverged,
-            _ if !self.controller.election().is_voter() => Standing::Observer,
-            message::Standing::Clean => Standing::Voter,
-            message::Standing::Provisional => Standing::Provisional,
-            message::Standing::Stateless => Standing::Stateless,
+            _ if self.controller.is_removed() => VoterStatus::Removed,
+            _ if self.divergence().is_some() => VoterStatus::Diverged,
+            _ if !self.controller.election().is_voter() => VoterStatus::Observer,
+            message::VoterStatus::Clean => VoterStatus::Voter,
+            message::VoterStatus::Provisional => VoterStatus::Provisional,
+            message::VoterStatus::Stateless => VoterStatus::Stateless,
         }
     }
 }

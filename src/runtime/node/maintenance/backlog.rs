@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::control::monitor::backlog::{BacklogPolicy, ReplayProgress};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::process::background;
 use crate::link::Shared;
 use crate::runtime::telemetry::event_sink::EventSink;
@@ -63,7 +63,7 @@ pub(super) fn backlog(
 ) -> (BacklogMeter, BacklogHandler) {
     let progress = Arc::new(Mutex::new(ReplayProgress { replayed, ..ReplayProgress::default() }));
     let gauge = Gauge { policy, shared, progress };
-    let sample = (HostClock.now(), gauge.end());
+    let sample = (SystemClock.now(), gauge.end());
     let meter = BacklogMeter { gauge: gauge.clone(), sample, log_is_fast: false };
     (meter, BacklogHandler { gauge, warned: false })
 }
@@ -71,11 +71,11 @@ pub(super) fn backlog(
 impl BacklogMeter {
     /// A step of the snapshotter, which started at `began`, has moved its position `from` one place `to` another.
     pub(super) fn stepped(&self, began: Nanos, from: Position, to: Position) {
-        self.gauge.progress().stepped(began, HostClock.now(), from, to);
+        self.gauge.progress().stepped(began, SystemClock.now(), from, to);
     }
 
     pub(super) fn purged(&self, began: Nanos, bytes: u64) {
-        self.gauge.progress().speed.purged(bytes, began, HostClock.now());
+        self.gauge.progress().speed.purged(bytes, began, SystemClock.now());
     }
 
     pub(super) fn set_failing(&self, failing: bool) {
@@ -84,7 +84,7 @@ impl BacklogMeter {
 
     /// Returns whether the calling thread is to ignore its rate limit. If the log also grows fast, it stops yielding the CPU.
     pub(super) fn hurry(&mut self) -> bool {
-        let (now, (sampled_at, sampled_end)) = (HostClock.now(), self.sample);
+        let (now, (sampled_at, sampled_end)) = (SystemClock.now(), self.sample);
         let passed_ns = now.since(sampled_at);
         if passed_ns >= SAMPLE_NS {
             let end = self.gauge.end();

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::holdings::Holdings;
 use crate::control::message::Envelope;
+use crate::control::monitor::peer_progress::PeerProgress;
 use crate::io::disk::archive::{ArchiveFolder, Archiver};
 use crate::journal::Disk;
 use crate::journal::segment::retention::Pin;
@@ -25,7 +25,7 @@ const EVENTS_MAX: usize = 16;
 /// What both threads see.
 #[derive(Debug)]
 struct Seen {
-    holdings: Holdings,
+    peer_progress: PeerProgress,
     view: RetentionView,
     released: Option<Released>,
     /// The member that the last event about released log named.
@@ -59,8 +59,8 @@ pub(crate) fn retention<D: Disk>(
     own: NodeId,
     nodes: impl IntoIterator<Item = NodeId>,
 ) -> (RetentionWork<D>, RetentionHandler) {
-    let (holdings, view) = (Holdings::new(own, nodes), RetentionView::default());
-    let both = Arc::new(Mutex::new(Seen { holdings, view, released: None, reported: None }));
+    let (peer_progress, view) = (PeerProgress::new(own, nodes), RetentionView::default());
+    let both = Arc::new(Mutex::new(Seen { peer_progress, view, released: None, reported: None }));
     let (send, events) = bounded(EVENTS_MAX);
     let desk = RetentionHandler { both: Arc::clone(&both), events };
     (RetentionWork { machine, time, both, events: send }, desk)
@@ -93,7 +93,7 @@ impl<D: Disk> RetentionWork<D> {
         now: Nanos,
         pace: &mut dyn FnMut(usize) -> io::Result<()>,
     ) -> (u64, bool) {
-        let members: Vec<_> = lock(&self.both).holdings.iter().collect();
+        let members: Vec<_> = lock(&self.both).peer_progress.iter().collect();
         let done = self.machine.step(now, self.time.get(), &members, pace);
         let mut seen = lock(&self.both);
         seen.view.clone_from(self.machine.view());
@@ -112,12 +112,12 @@ impl<D: Disk> RetentionWork<D> {
 impl RetentionHandler {
     /// The group has these nodes from now on.
     pub(crate) fn set_nodes(&self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
-        lock(&self.both).holdings.set_nodes(own, nodes);
+        lock(&self.both).peer_progress.set_nodes(own, nodes);
     }
 
     /// What came from another node.
     pub(crate) fn hear(&self, envelope: &Envelope) {
-        lock(&self.both).holdings.hear(envelope);
+        lock(&self.both).peer_progress.hear(envelope);
     }
 
     /// Publishes the worker's reports.
@@ -156,7 +156,7 @@ impl RetentionHandler {
             Some(Pin::Member(node)) => (Some(PinnedBy::Member), Some(node.0)),
         };
         let members = seen
-            .holdings
+            .peer_progress
             .iter()
             .map(|(node, held)| MemberProgress { node: node.0, durable: held.map(|held| held.0) });
         Retention {

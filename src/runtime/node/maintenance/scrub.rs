@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::truncation_report::{TruncationCounter, TruncationReporter, losses};
-use crate::control::lane::{LaneInput, LaneRequest};
+use crate::control::catch_up::{CatchUpInput, CatchUpRequest};
 use crate::control::repair::{RepairOutput, Repairs};
 use crate::journal::Disk;
 use crate::journal::recovery::RecoveryReport;
 use crate::journal::repair::scrub::{Flaw, Round, ScrubEvent, Wrong};
-use crate::journal::repair::worker::Mender;
-use crate::link::{RepairOrder, RepairReport, Shared, Wake};
+use crate::journal::repair::worker::RepairWorker;
+use crate::link::{RepairCommand, RepairReport, Shared, Wake};
 use crate::runtime::admin::status::{Scrub, ScrubRound};
 use crate::runtime::config::Settings;
 use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::runtime::node::start::settings::{mender, repairs_machine};
+use crate::runtime::node::start::settings::{repair_worker, repairs_machine};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Position};
 
@@ -43,9 +43,9 @@ struct Progress {
 }
 
 pub(crate) struct ScrubWorker<D: Disk> {
-    mender: Mender<D>,
+    repair_worker: RepairWorker<D>,
     bytes_per_second: u64,
-    orders: Receiver<RepairOrder>,
+    orders: Receiver<RepairCommand>,
     news: Sender<News>,
     waiting: VecDeque<News>,
     progress: Arc<Mutex<Progress>>,
@@ -60,7 +60,7 @@ pub(crate) struct ScrubWorker<D: Disk> {
 /// Control's side: the machine that decides, and what it is told.
 pub(crate) struct RepairHandler {
     machine: Repairs,
-    orders: Sender<RepairOrder>,
+    orders: Sender<RepairCommand>,
     news: Receiver<News>,
     progress: Arc<Mutex<Progress>>,
     rounds: u64,
@@ -78,10 +78,11 @@ pub(crate) fn scrubbing<D: Disk + Clone>(
 ) -> (ScrubWorker<D>, RepairHandler) {
     let (loss_worker, losses) = losses(disk.clone());
     losses.begin(start);
-    let (mut mender, control) = (mender(settings, disk, Arc::clone(shared)), Arc::clone(control));
+    let (mut repair_worker, control) =
+        (repair_worker(settings, disk, Arc::clone(shared)), Arc::clone(control));
     // Or a node that is started each morning would never look at its old files.
     if start.unread_bytes > 0 && settings.scrub.interval_ns > 0 {
-        mender.scrub().hurry();
+        repair_worker.scrub().hurry();
     }
     let (to_worker, orders) = bounded(MAILBOX_DEPTH);
     let (news, to_control) = bounded(MAILBOX_DEPTH);
@@ -97,7 +98,7 @@ pub(crate) fn scrubbing<D: Disk + Clone>(
     };
     let (waiting, bad_snapshots) = (VecDeque::new(), Vec::new());
     let worker = ScrubWorker {
-        mender,
+        repair_worker,
         bytes_per_second: settings.scrub.bytes_per_second,
         orders,
         news,
@@ -116,17 +117,17 @@ impl<D: Disk + Clone> ScrubWorker<D> {
     pub(crate) fn turn(&mut self, now: Nanos) -> u64 {
         self.losses.turn(now);
         while let Ok(order) = self.orders.try_recv() {
-            self.mender.obey(order);
+            self.repair_worker.obey(order);
         }
-        self.brought |= self.mender.take_brought();
-        let done = self.mender.step(now);
-        while let Some(report) = self.mender.poll_report() {
+        self.brought |= self.repair_worker.take_brought();
+        let done = self.repair_worker.step(now);
+        while let Some(report) = self.repair_worker.poll_report() {
             self.waiting.push_back(News::Report(report));
         }
-        while let Some(event) = self.mender.poll_event() {
+        while let Some(event) = self.repair_worker.poll_event() {
             if let ScrubEvent::Flaw(Flaw { base, what: Wrong::Snapshot(_), file, .. }) = &event {
                 self.bad_snapshots.push(*base);
-                self.mender.scrub().forget(file); // it is kept aside next
+                self.repair_worker.scrub().forget(file); // it is kept aside next
             }
             self.waiting.push_back(News::Event(event));
         }
@@ -152,7 +153,7 @@ impl<D: Disk + Clone> ScrubWorker<D> {
     }
 
     fn share(&mut self) {
-        let scrub = self.mender.scrub();
+        let scrub = self.repair_worker.scrub();
         let (round, last) = scrub.rounds();
         let position = scrub.position();
         let flaws = scrub.flaws().take(FLAWS_SHOWN).map(ToString::to_string).collect();
@@ -163,7 +164,7 @@ impl<D: Disk + Clone> ScrubWorker<D> {
 
     /// The log could not be read at this position, by somebody who had to.
     pub(crate) fn suspect(&mut self, position: Position) {
-        self.mender.scrub().suspect(position);
+        self.repair_worker.scrub().suspect(position);
     }
 
     /// A snapshot that cannot be used, if one was found.
@@ -183,7 +184,7 @@ impl<D: Disk + Clone> ScrubWorker<D> {
 
     /// Whether a peer's answer is waited for: then the next turn comes soon.
     pub(crate) fn is_repairing(&self) -> bool {
-        self.mender.is_repairing()
+        self.repair_worker.is_repairing()
     }
 }
 
@@ -194,13 +195,13 @@ impl RepairHandler {
     }
 
     /// What came from other nodes may be for the machine.
-    pub(crate) fn on_lane(&mut self, now: Nanos, news: &LaneInput) {
+    pub(crate) fn on_lane(&mut self, now: Nanos, news: &CatchUpInput) {
         self.machine.lane(now, news);
     }
 
     /// The log could not be read there, for another node.
     pub(crate) fn suspect(&self, position: Position) {
-        drop(self.orders.try_send(RepairOrder::Suspect(position)));
+        drop(self.orders.try_send(RepairCommand::Suspect(position)));
     }
 
     /// Takes what the worker says, tells the operator of it, and does what the machine wants; returns what others are
@@ -222,7 +223,7 @@ impl RepairHandler {
             match output {
                 // There is one question at a time: a full mailbox means that the worker is gone.
                 RepairOutput::Order(order) => drop(self.orders.try_send(order)),
-                RepairOutput::Ask(to, LaneRequest::Snapshot(request)) => {
+                RepairOutput::Ask(to, CatchUpRequest::Snapshot(request)) => {
                     asked.push((to, TransferCommand::AskForRepair(to, request)));
                 }
                 RepairOutput::Ask(to, request) => {

@@ -13,7 +13,7 @@ use super::retention::RetentionWork;
 use super::run_search::RunSearch;
 use super::scrub::ScrubWorker;
 use crate::control::monitor::backlog::BacklogPolicy;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::memory::heap::release_free_memory;
 use crate::io::process::background;
 use crate::io::wake::{Parker, Waker};
@@ -114,7 +114,7 @@ impl SnapshotThread {
 
     /// Runs until the node ends.
     pub(crate) fn run(mut self) {
-        let (ended, clock) = (Arc::clone(&self.ended), HostClock);
+        let (ended, clock) = (Arc::clone(&self.ended), SystemClock);
         let mut pace = Pace::new(self.bytes_per_second, &ended);
         let mut slow = Pace::new(self.scrub.bytes_per_second(), &ended);
         let mut cycles = Cycles::new(ThreadOf::Snapshot);
@@ -147,7 +147,7 @@ impl SnapshotThread {
 
     /// One step towards the next snapshot. Returns the bytes that it handled; 0 if none is due.
     fn snapshot(&mut self, pace: &mut Pace<'_>) -> u64 {
-        let (began, from) = (HostClock.now(), self.machine.replayed());
+        let (began, from) = (SystemClock.now(), self.machine.replayed());
         let done = self.machine.step(began, &mut |bytes| {
             self.recording.poll(); // a large snapshot takes minutes
             pace.take(bytes as u64, || self.backlog.hurry())
@@ -173,7 +173,7 @@ impl SnapshotThread {
 
     /// One step of retention. Returns 0 if there is nothing to do.
     fn purge(&mut self, pace: &mut Pace<'_>) -> u64 {
-        let (began, first) = (HostClock.now(), self.retention.first());
+        let (began, first) = (SystemClock.now(), self.retention.first());
         let (done, moved) = self
             .retention
             .step(began, &mut |bytes| pace.take(bytes as u64, || self.backlog.hurry()));
@@ -188,7 +188,12 @@ impl SnapshotThread {
     }
 
     /// There is nothing else to do: the durable files are read again, or repaired.
-    fn scrub_some(&mut self, clock: HostClock, pace: &mut Pace<'_>, asked: u64) -> io::Result<()> {
+    fn scrub_some(
+        &mut self,
+        clock: SystemClock,
+        pace: &mut Pace<'_>,
+        asked: u64,
+    ) -> io::Result<()> {
         let done = self.scrub.turn(clock.now());
         while let Some(position) = self.scrub.bad_snapshot() {
             self.machine.lose(position);
@@ -228,9 +233,9 @@ impl<'a> Pace<'a> {
     }
 
     fn napping<T>(&mut self, nap: impl FnOnce() -> T) {
-        let began = HostClock.now();
+        let began = SystemClock.now();
         nap();
-        self.napped_ns += HostClock.now().since(began);
+        self.napped_ns += SystemClock.now().since(began);
     }
 
     /// How long it slept since this was last asked, ns.

@@ -103,8 +103,8 @@ impl TruncationReporter {
     }
 
     /// Hears of cuts.
-    pub(crate) fn on_core(&self, fact: &CoreToControl) {
-        if let CoreToControl::Event(CoreEvent::Cut { from, to, promised_bytes, .. }) = *fact {
+    pub(crate) fn on_core(&self, notice: &CoreToControl) {
+        if let CoreToControl::Event(CoreEvent::Cut { from, to, promised_bytes, .. }) = *notice {
             self.cut(from, to, from.plus(promised_bytes));
         }
     }

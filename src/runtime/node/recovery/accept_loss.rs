@@ -1,8 +1,8 @@
 //! Lets an operator accept that a stopped sole voter has lost synced entries, so that it starts again.
 
-use super::force_new_cluster::SurvivorError;
+use super::force_new_cluster::ForcedRecoveryError;
 use crate::control::forced_recovery::precedence::may_be_forced_on;
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
 use crate::journal::state::node_state::{NodeState, NodeStateStore};
 use crate::runtime::config::Settings;
@@ -25,8 +25,8 @@ pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> Vot
 
 /// Returns what [`accept`] would give up. Changes no file.
 #[cfg(feature = "main")]
-pub(crate) fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, SurvivorError> {
-    let folder = HostDisk::open_unchanged(&settings.node.data_dir).map_err(NodeError::Disk)?;
+pub(crate) fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
+    let folder = FileDisk::open_unchanged(&settings.node.data_dir).map_err(NodeError::Disk)?;
     accept_on(&super::dry_run::DryRun, &folder, settings)
 }
 
@@ -35,9 +35,9 @@ pub(crate) fn accept(
     storage: &impl Storage,
     settings: &Settings,
     by: &str,
-) -> Result<Option<AcceptedLoss>, SurvivorError> {
+) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
     let node = &settings.node;
-    let folder = HostDisk::open(&node.data_dir).map_err(NodeError::Disk)?;
+    let folder = FileDisk::open(&node.data_dir).map_err(NodeError::Disk)?;
     let events = EventSink::open(&node.data_dir, node.id, true);
     let mut events = events.map_err(host("opening events.jsonl"))?;
     let Some(loss) = accept_on(storage, &folder, settings)? else { return Ok(None) };
@@ -62,14 +62,14 @@ pub(crate) fn accept(
 
 fn accept_on(
     storage: &impl Storage,
-    folder: &HostDisk,
+    folder: &FileDisk,
     settings: &Settings,
-) -> Result<Option<AcceptedLoss>, SurvivorError> {
+) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
     let disk = storage.disk(folder)?;
     let (mut hot, _) = storage.hot_tier(folder, settings)?;
     let store = NodeStateStore::open(&disk, settings.group.id, settings.node.id)
         .map_err(NodeError::NodeState)?;
     let start = (boot()?, voter_hints(settings, store.state().as_ref()));
     accept_loss(&disk, &mut hot, &recovery(settings), &store, start)
-        .map_err(|error| SurvivorError::Log(Box::new(error)))
+        .map_err(|error| ForcedRecoveryError::Log(Box::new(error)))
 }

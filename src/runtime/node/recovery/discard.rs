@@ -3,17 +3,19 @@
 //! The node keeps its term and vote. It becomes provisional, because it may discard entries that
 //! it acknowledged.
 
-use super::force_new_cluster::{StoppedNode, SurvivorError};
+use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
 use crate::control::event::Event;
 use crate::control::rejoin::{OverrideRefusal, may_give_up};
 use crate::frame::Predecessor;
 use crate::frame::loss::Loss;
 use crate::journal::Disk;
-use crate::journal::recovery::{CutError, RecoverySettings, Taken, cut_and_report, give_up_all};
-use crate::journal::segment::files::{LogFiles, Standing};
+use crate::journal::recovery::{
+    RecoverySettings, Taken, TruncationError, cut_and_report, give_up_all,
+};
+use crate::journal::segment::files::{LogFiles, Presence};
 use crate::journal::segment::reader::FrameWalker;
-use crate::journal::state::divergence::Parting;
+use crate::journal::state::divergence::DivergencePoint;
 use crate::journal::state::node_state::NodeState;
 use crate::journal::sync::loss::Uncounted;
 use crate::runtime::config::Settings;
@@ -25,9 +27,12 @@ use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::types::{Generation, NodeId, Position};
 
+#[doc(hidden)]
+pub use self::DiscardPlan as Surplus;
+
 /// The facts that an operator confirms before a discard.
 #[derive(Clone, Debug)]
-pub struct Surplus {
+pub struct DiscardPlan {
     /// The last entry that stays.
     pub at: Predecessor,
     /// Whether the whole log is discarded.
@@ -44,7 +49,7 @@ pub struct Surplus {
     abandons: bool,
 }
 
-impl Surplus {
+impl DiscardPlan {
     /// What `loss` leaves out of a whole log whose start retention has deleted.
     pub(crate) fn uncounted(&self) -> Option<Uncounted> {
         let purged = self.at.sequence.0;
@@ -56,12 +61,12 @@ impl Surplus {
 /// be in its initial state. No file is changed.
 ///
 /// # Errors
-/// [`SurvivorError::Refused`] if no member has a leader, or no divergence is recorded.
+/// [`ForcedRecoveryError::Refused`] if no member has a leader, or no divergence is recorded.
 pub fn look<S: Service>(
     settings: &Settings,
     service: S,
     all: bool,
-) -> Result<Surplus, SurvivorError> {
+) -> Result<DiscardPlan, ForcedRecoveryError> {
     let name = service.name().to_owned();
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
@@ -71,12 +76,12 @@ pub fn look<S: Service>(
         // Only an answer allows a discard, so it does not matter why a member gives none.
         let all: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
         let said = ask_peers(&Host, settings, &name, &stopped.list, promised, &all)?;
-        let led = said.iter().filter(|(_, opinion)| opinion.hears);
-        let mut generations = led.map(|(_, opinion)| opinion.recency.last.generation);
+        let led = said.iter().filter(|(_, pre_vote)| pre_vote.hears);
+        let mut generations = led.map(|(_, pre_vote)| pre_vote.recency.last.generation);
         abandons = own.is_first() && generations.all(|theirs| theirs.is_first() && theirs != own);
         Ok(may_give_up(&said)?)
     })?;
-    Ok(Surplus { abandons: abandons && all, ..surplus })
+    Ok(DiscardPlan { abandons: abandons && all, ..surplus })
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
@@ -84,15 +89,15 @@ pub(super) fn measure(
     settings: &Settings,
     stopped: &StoppedNode,
     all: bool,
-    witness: impl FnOnce() -> Result<NodeId, SurvivorError>,
-) -> Result<Surplus, SurvivorError> {
+    witness: impl FnOnce() -> Result<NodeId, ForcedRecoveryError>,
+) -> Result<DiscardPlan, ForcedRecoveryError> {
     let recovered = &stopped.opened.recovered;
     let (tail, commit) = (recovered.tail, recovered.known_commit);
-    let parting = Parting::noted(&stopped.opened.disk)
+    let divergence = DivergencePoint::noted(&stopped.opened.disk)
         .map_err(host("cannot read the recorded divergence point"))?;
-    let (from, bound) = match parting {
-        _ if all => (None, parting.map_or(commit.0, |parting| parting.bound)),
-        Some(Parting { position, bound, .. }) => (Some(position), bound),
+    let (from, bound) = match divergence {
+        _ if all => (None, divergence.map_or(commit.0, |divergence| divergence.bound)),
+        Some(DivergencePoint { position, bound, .. }) => (Some(position), bound),
         None => return Err(OverrideRefusal::NoParting.into()),
     };
     let by = witness()?;
@@ -104,7 +109,7 @@ pub(super) fn measure(
         bound,
     )?;
     let promised_bytes = bound.min(tail.position).0.saturating_sub(at.position.0);
-    Ok(Surplus { at, all, loss, by, promised_bytes, tail, abandons: false })
+    Ok(DiscardPlan { at, all, loss, by, promised_bytes, tail, abandons: false })
 }
 
 /// Counts the entries between `from` and `tail`. Those below `bound` were acknowledged.
@@ -114,15 +119,18 @@ fn count<D: Disk>(
     from: Position,
     tail: Position,
     bound: Position,
-) -> Result<(Predecessor, Loss), SurvivorError> {
+) -> Result<(Predecessor, Loss), ForcedRecoveryError> {
     let group = &settings.group;
     let log = LogFiles::new(disk, group.segment_bytes);
-    let found = log.look_at(group.id, from).map_err(|error| SurvivorError::Log(error.into()))?;
-    let Standing::Entry(at) = found else {
+    let found =
+        log.look_at(group.id, from).map_err(|error| ForcedRecoveryError::Log(error.into()))?;
+    let Presence::Entry(at) = found else {
         return Err(OverrideRefusal::NoParting.into()); // the log is another one by now
     };
     let (mut walker, mut loss) = (FrameWalker::new(log, group.segment_bytes, at), Loss::default());
-    while let Some(found) = walker.next_frame(tail).map_err(|why| SurvivorError::Log(why.into()))? {
+    while let Some(found) =
+        walker.next_frame(tail).map_err(|why| ForcedRecoveryError::Log(why.into()))?
+    {
         loss.count(found.position, &found.header, found.payload, bound);
     }
     Ok((at, loss))
@@ -133,28 +141,28 @@ fn count<D: Disk>(
 #[error(
     "{0}; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the group"
 )]
-pub(super) struct NeedsAll(CutError);
+pub(super) struct NeedsAll(TruncationError);
 
-fn cut_failed(error: CutError) -> SurvivorError {
-    let needs_all = matches!(error, CutError::NoSnapshot { .. });
-    SurvivorError::Log(if needs_all { NeedsAll(error).into() } else { error.into() })
+fn cut_failed(error: TruncationError) -> ForcedRecoveryError {
+    let needs_all = matches!(error, TruncationError::NoSnapshot { .. });
+    ForcedRecoveryError::Log(if needs_all { NeedsAll(error).into() } else { error.into() })
 }
 
 /// Discards the entries that [`look`] found. `by` names the operator.
 ///
 /// # Errors
-/// [`SurvivorError`].
+/// [`ForcedRecoveryError`].
 pub fn give_up<S: Service>(
     settings: &Settings,
     service: S,
-    surplus: &Surplus,
+    surplus: &DiscardPlan,
     by: &str,
-) -> Result<(), SurvivorError> {
+) -> Result<(), ForcedRecoveryError> {
     let stopped = StoppedNode::open(&Host, settings, service, &Handles::new(), false)?;
     let found = stopped.opened.recovered.tail;
     if found != surplus.tail {
         stopped.close()?;
-        return Err(SurvivorError::Changed { tail: found.position });
+        return Err(ForcedRecoveryError::Changed { tail: found.position });
     }
     let events = EventSink::open(&settings.node.data_dir, settings.node.id, true);
     let mut events = events.map_err(host("cannot open events.jsonl"))?;
@@ -165,10 +173,10 @@ pub fn give_up<S: Service>(
 pub(super) fn discard(
     settings: &Settings,
     stopped: StoppedNode,
-    surplus: &Surplus,
+    surplus: &DiscardPlan,
     by: &str,
     events: &mut EventSink,
-) -> Result<(), SurvivorError> {
+) -> Result<(), ForcedRecoveryError> {
     // The cut may be anywhere.
     let recovery = RecoverySettings { read_back_bytes: u64::MAX, ..recovery(settings) };
     let boot = boot()?;
@@ -182,20 +190,20 @@ pub(super) fn discard(
     if surplus.all {
         report(surplus, by, None, events);
         let given = give_up_all(disk, hot, &recovery, store, boot);
-        given.map_err(|error| SurvivorError::Log(error.into()))?;
+        given.map_err(|error| ForcedRecoveryError::Log(error.into()))?;
         divergence::clear(&settings.node.data_dir, disk)
             .map_err(host("removing the marker of a diverged state"))?;
     } else {
         let saved = |taken: &Taken| report(surplus, by, taken.kept_at.as_deref(), events);
         cut_and_report(disk, hot, &recovery, store, boot, surplus.at, saved).map_err(cut_failed)?;
     }
-    Parting::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
+    DivergencePoint::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
     Ok(())
 }
 
 /// Writes the events of a discard. This precedes the discard, so a crash can repeat the report but
 /// cannot lose it.
-fn report(surplus: &Surplus, by: &str, kept_at: Option<&str>, events: &mut EventSink) {
+fn report(surplus: &DiscardPlan, by: &str, kept_at: Option<&str>, events: &mut EventSink) {
     events.log_discarded(by, surplus.all, surplus.at.sequence);
     if surplus.loss.entries > 0 {
         let (from, to) = (surplus.at.position, surplus.tail.position);

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::io::disk::read_only::BesideDisk;
 use crate::io::memory::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
 use crate::io::random::random_u64;
@@ -24,13 +24,13 @@ impl Storage for DryRun {
     type Disk = Overlay<BesideDisk>;
     type HotTier = HeapHotTier;
 
-    fn disk(&self, folder: &HostDisk) -> Result<Self::Disk, NodeError> {
+    fn disk(&self, folder: &FileDisk) -> Result<Self::Disk, NodeError> {
         Ok(Overlay::new(BesideDisk::new(folder.directory())))
     }
 
     fn hot_tier(
         &self,
-        folder: &HostDisk,
+        folder: &FileDisk,
         settings: &Settings,
     ) -> Result<(HeapHotTier, Vec<String>), NodeError> {
         let segment_bytes = settings.group.segment_bytes;

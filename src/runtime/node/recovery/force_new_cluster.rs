@@ -7,14 +7,14 @@ use super::dry_run::DryRun;
 use super::poll::ask_peers;
 use crate::control::disk::DiskState;
 use crate::control::forced_recovery::{former_voters, precedence};
-use crate::control::message::Opinion;
+use crate::control::message::PreVoteReply;
 use crate::control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
 };
 use crate::frame::Predecessor;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::members::{ListedMember, MemberList};
-use crate::io::clock::{Anchor, HostClock, wall_time};
+use crate::io::clock::{Anchor, SystemClock, wall_time};
 use crate::io::random::random_u64;
 use crate::journal::hot::HotLog;
 use crate::journal::recovery::new_generation::Opening;
@@ -37,6 +37,9 @@ use crate::service::Service;
 use crate::session::State;
 use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
 
+#[doc(hidden)]
+pub use self::ForcedRecoveryError as SurvivorError;
+
 /// The facts that an operator confirms before a forced recovery.
 #[derive(Clone, Debug)]
 pub struct Survey {
@@ -51,13 +54,13 @@ pub struct Survey {
     /// The commit position that this node knows.
     pub commit: Commit,
     /// Each member, with its answer if it gave one.
-    pub members: Vec<(ListedMember, Option<Opinion>)>,
+    pub members: Vec<(ListedMember, Option<PreVoteReply>)>,
 }
 
 /// Why a forced recovery or a discard failed. It is safe to try again.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum SurvivorError {
+pub enum ForcedRecoveryError {
     /// The operation is unnecessary or unsafe on this node.
     #[error("{0}")]
     Refused(#[source] OverrideRefusal),
@@ -101,13 +104,13 @@ pub enum SurvivorError {
     Log(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-impl From<NodeError> for SurvivorError {
+impl From<NodeError> for ForcedRecoveryError {
     fn from(error: NodeError) -> Self {
         Self::Node(Box::new(error))
     }
 }
 
-impl From<OverrideRefusal> for SurvivorError {
+impl From<OverrideRefusal> for ForcedRecoveryError {
     fn from(refusal: OverrideRefusal) -> Self {
         Self::Refused(refusal)
     }
@@ -118,12 +121,12 @@ impl From<OverrideRefusal> for SurvivorError {
 /// file is changed.
 ///
 /// # Errors
-/// [`SurvivorError::Refused`] if, for example, the group still has a quorum.
+/// [`ForcedRecoveryError::Refused`] if, for example, the group still has a quorum.
 pub fn survey<S: Service>(
     settings: &Settings,
     service: S,
     overwrite: bool,
-) -> Result<Survey, SurvivorError> {
+) -> Result<Survey, ForcedRecoveryError> {
     survey_assuming(settings, service, overwrite, &[])
 }
 
@@ -133,14 +136,14 @@ pub(crate) fn survey_assuming<S: Service>(
     service: S,
     overwrite: bool,
     down: &[u16],
-) -> Result<Survey, SurvivorError> {
+) -> Result<Survey, ForcedRecoveryError> {
     let name = service.name().to_owned();
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let (own, promised) = (settings.node.id, recovered.state.leadership);
     let astray = recovered.state.is_astray(recovered.last);
-    let opinion = stopped.opinion();
-    let Opinion { standing, recency, .. } = opinion;
+    let pre_vote = stopped.pre_vote();
+    let PreVoteReply { standing, recency, .. } = pre_vote;
     let said = ask_peers(&Host, settings, &name, &stopped.list, promised, down)?;
     let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
     let (commit, list) = (recovered.known_commit, stopped.list);
@@ -148,7 +151,7 @@ pub(crate) fn survey_assuming<S: Service>(
     if overwrite {
         may_overwrite(&list, (own, standing), &said)?;
     } else {
-        is_needed(&list, (own, opinion), &said, astray)?;
+        is_needed(&list, (own, pre_vote), &said, astray)?;
     }
     let of = |node| said.iter().find(|(from, _)| *from == node).map(|(_, said)| *said);
     let members = list.members().map(|member| (*member, of(member.node()))).collect();
@@ -158,13 +161,13 @@ pub(crate) fn survey_assuming<S: Service>(
 /// Starts a generation with this node as the only voter, and returns it. `by` names the operator.
 ///
 /// # Errors
-/// [`SurvivorError`].
+/// [`ForcedRecoveryError`].
 pub fn go_on_alone<S: Service>(
     settings: &Settings,
     service: S,
     survey: &Survey,
     by: &str,
-) -> Result<Generation, SurvivorError> {
+) -> Result<Generation, ForcedRecoveryError> {
     force_stopped(settings, service, survey, by, false)
 }
 
@@ -176,13 +179,13 @@ pub(crate) fn force_stopped<S: Service>(
     survey: &Survey,
     by: &str,
     overwrite: bool,
-) -> Result<Generation, SurvivorError> {
+) -> Result<Generation, ForcedRecoveryError> {
     let stopped = StoppedNode::open(&Host, settings, service, &Handles::new(), false)?;
     let recovered = &stopped.opened.recovered;
     if recovered.tail != survey.tail {
         let tail = recovered.tail.position;
         stopped.close()?;
-        return Err(SurvivorError::Changed { tail });
+        return Err(ForcedRecoveryError::Changed { tail });
     }
     let list = alone(&stopped.list, settings.node.id)?;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
@@ -201,8 +204,11 @@ pub(crate) fn force_stopped<S: Service>(
 /// primary of two. Returns whether it did.
 ///
 /// # Errors
-/// [`SurvivorError`].
-pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bool, SurvivorError> {
+/// [`ForcedRecoveryError`].
+pub fn go_on_as_agreed<S: Service>(
+    settings: &Settings,
+    service: S,
+) -> Result<bool, ForcedRecoveryError> {
     take_over(&Host, settings, service, &Handles::new())
 }
 
@@ -212,7 +218,7 @@ pub(crate) fn take_over<S: Service>(
     settings: &Settings,
     service: S,
     handles: &Handles,
-) -> Result<bool, SurvivorError> {
+) -> Result<bool, ForcedRecoveryError> {
     let stopped = StoppedNode::open(environment, settings, service, handles, false)?;
     let recovered = &stopped.opened.recovered;
     let able = recovered.state.founded && !recovered.state.provisional;
@@ -252,7 +258,7 @@ impl StoppedNode {
     pub(crate) fn inspect<S: Service>(
         settings: &Settings,
         service: S,
-    ) -> Result<Self, SurvivorError> {
+    ) -> Result<Self, ForcedRecoveryError> {
         Self::open(&(Host, DryRun), settings, service, &Handles::new(), true)
     }
 
@@ -262,7 +268,7 @@ impl StoppedNode {
         service: S,
         handles: &Handles,
         dry_run: bool,
-    ) -> Result<Self, SurvivorError> {
+    ) -> Result<Self, ForcedRecoveryError> {
         let own = settings.node.id;
         // Looking must not create a node. Counters show that one has just run, on any storage.
         if handles.shared.is_none() && !settings.node.data_dir.join(NODE_STATE_NAME).exists() {
@@ -305,13 +311,13 @@ impl StoppedNode {
     }
 
     /// What this node would answer to a pre-vote.
-    pub(super) fn opinion(&self) -> Opinion {
+    pub(super) fn pre_vote(&self) -> PreVoteReply {
         let recovered = &self.opened.recovered;
         let status = voter_status(&recovered.state, recovered.stateless);
         let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
         let standing = as_survivor(status, recovered.tail.position);
         let (hears, seen_leader, disk) = (false, false, DiskState::Good);
-        Opinion { round: 0, hears, seen_leader, standing, recency, disk }
+        PreVoteReply { round: 0, hears, seen_leader, standing, recency, disk }
     }
 
     fn highest_generation(&self) -> Generation {
@@ -366,7 +372,7 @@ impl StoppedNode {
         let known_commit = self.agreed.is_none().then_some(self.opened.recovered.known_commit);
         let Self { opened, log, written, service_version, .. } = self;
         let Opened { disk, mut hot, store, lock: _lock, .. } = opened;
-        let time = Anchor::measure(HostClock).wall.max(written);
+        let time = Anchor::measure(SystemClock).wall.max(written);
         let leader = settings.node.id;
         let opening = Opening { leadership, leader, service_version, list, time };
         let log = (log, known_commit);

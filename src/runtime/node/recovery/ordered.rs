@@ -1,7 +1,7 @@
 //! Carries out an [`Order`] between two starts of a node, with the steps of `quorate recover`.
 
 use super::discard::{NeedsAll, discard, measure};
-use super::force_new_cluster::{StoppedNode, SurvivorError};
+use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
 use crate::control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Survivor, overwrite_list, recovery_list,
@@ -23,7 +23,7 @@ enum OrderError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
-    Failed(#[from] SurvivorError),
+    Failed(#[from] ForcedRecoveryError),
     #[error(transparent)]
     Node(#[from] NodeError),
 }
@@ -75,7 +75,7 @@ impl Stopped<'_> {
         outputs.open(self.settings).map_err(host("cannot open events.jsonl"))
     }
 
-    fn open(&self) -> Result<StoppedNode, SurvivorError> {
+    fn open(&self) -> Result<StoppedNode, ForcedRecoveryError> {
         let service = self.service.clone();
         StoppedNode::open(self.environment, self.settings, service, self.handles, false)
     }
@@ -109,7 +109,7 @@ impl Stopped<'_> {
         let recovered = &node.opened.recovered;
         let tail = recovered.tail.position;
         if tail != planned_tail {
-            return Err(SurvivorError::Changed { tail }.into());
+            return Err(ForcedRecoveryError::Changed { tail }.into());
         }
         // The members learn the new counter. If this node dies, a recovery there gets a higher one.
         let (name, opens) = (self.service.name(), node.next_leadership(above, 0));
@@ -117,7 +117,7 @@ impl Stopped<'_> {
         let said = ask_peers(self.environment, self.settings, name, &node.list, opens, &down)?;
         let survivor = Survivor {
             node: self.settings.node.id,
-            opinion: node.opinion(),
+            pre_vote: node.pre_vote(),
             astray: recovered.state.is_astray(recovered.last),
             // The plan has checked these two, and they cannot change.
             always_follower: false,
@@ -137,13 +137,13 @@ impl Stopped<'_> {
         if by.is_none() {
             events.log_overwritten(leader);
         }
-        let mut attempt = |all| -> Result<(), SurvivorError> {
+        let mut attempt = |all| -> Result<(), ForcedRecoveryError> {
             let node = self.open()?;
             let surplus = measure(self.settings, &node, all, || Ok(leader))?;
             discard(self.settings, node, &surplus, by.unwrap_or("an overwrite"), &mut events)
         };
         match attempt(conflict == Conflict::UnknownPoint) {
-            Err(SurvivorError::Log(error)) if error.is::<NeedsAll>() => Ok(attempt(true)?),
+            Err(ForcedRecoveryError::Log(error)) if error.is::<NeedsAll>() => Ok(attempt(true)?),
             result => Ok(result?),
         }
     }

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use zerocopy::IntoBytes;
 
-use super::force_new_cluster::SurvivorError;
+use super::force_new_cluster::ForcedRecoveryError;
 use crate::control::disk::DiskState;
-use crate::control::message::{Envelope, Message, Opinion, Standing};
+use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use crate::control::rejoin::OverrideRefusal;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::io::net::interface::unplugged;
@@ -43,7 +43,7 @@ const PROBING: &str = "probing the other members";
 
 #[derive(Default)]
 struct Responses {
-    opinions: Vec<(NodeId, Opinion)>,
+    opinions: Vec<(NodeId, PreVoteReply)>,
     /// The members from whose address any datagram came.
     alive: Vec<NodeId>,
 }
@@ -63,7 +63,7 @@ pub(super) fn ask_peers(
     list: &MemberList,
     promised: Leadership,
     down: &[u16],
-) -> Result<Vec<(NodeId, Opinion)>, SurvivorError> {
+) -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError> {
     let settings = &own_address::resolve(settings, &NodeOptions::default())?;
     let (list, names) = reachable(settings, list);
     let bell = Bell::new().map_err(NodeError::Control)?;
@@ -71,7 +71,7 @@ pub(super) fn ask_peers(
     let mut others: Vec<_> = list.members().filter(|it| it.node() != settings.node.id).collect();
     let responses = canvass(&mut network, settings, service, &others, promised)?;
     // A leader forbids a recovery and allows a discard, whatever the other members do.
-    if responses.opinions.iter().any(|(_, opinion)| opinion.hears) {
+    if responses.opinions.iter().any(|(_, pre_vote)| pre_vote.hears) {
         return Ok(responses.opinions);
     }
     if let Some(node) = responses.alive.iter().find(|node| !responses.has_answered(**node)) {
@@ -93,10 +93,14 @@ pub(crate) fn check_silent(
     own: NodeId,
     silent: &[&ListedMember],
     uses_ip: bool,
-) -> Result<PortProbe, SurvivorError> {
+) -> Result<PortProbe, ForcedRecoveryError> {
     for node in silent.iter().map(|member| member.node()) {
         if let Some((host, why)) = names.unresolved(node) {
-            return Err(SurvivorError::Unresolved { node, host: host.into(), why: why.into() });
+            return Err(ForcedRecoveryError::Unresolved {
+                node,
+                host: host.into(),
+                why: why.into(),
+            });
         }
         if uses_ip {
             check_route(list, own, node)?;
@@ -107,7 +111,7 @@ pub(crate) fn check_silent(
 
 /// Fails if a datagram for `node` cannot leave this host: it has no route or no carrier, or its
 /// firewall drops it. Does not block, so a router's report that the member is gone does not count.
-fn check_route(list: &MemberList, own: NodeId, node: NodeId) -> Result<(), SurvivorError> {
+fn check_route(list: &MemberList, own: NodeId, node: NodeId) -> Result<(), ForcedRecoveryError> {
     let address = |node| list.find(node).map(|member| SocketAddr::from(member.control));
     let Some(to) = address(node) else { return Ok(()) };
     let any: IpAddr =
@@ -126,7 +130,7 @@ fn check_route(list: &MemberList, own: NodeId, node: NodeId) -> Result<(), Survi
             _ => error,
         })
     });
-    sent.map_err(|why| SurvivorError::NoRoute { node, why })
+    sent.map_err(|why| ForcedRecoveryError::NoRoute { node, why })
 }
 
 fn canvass(
@@ -163,23 +167,23 @@ fn canvass(
             let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
                 continue;
             };
-            let opinion = match said.message {
+            let pre_vote = match said.message {
                 _ if responses.has_answered(said.from) => continue,
-                Message::Opinion(opinion) if is_listed(said.from) && opinion.round == round => {
-                    opinion
+                Message::Opinion(pre_vote) if is_listed(said.from) && pre_vote.round == round => {
+                    pre_vote
                 }
                 // A leader that was added or moved after this node's last member list.
-                Message::Lead { .. } if !is_listed(said.from) => Opinion {
+                Message::Lead { .. } if !is_listed(said.from) => PreVoteReply {
                     round,
                     hears: true,
                     seen_leader: true,
-                    standing: Standing::Clean,
+                    standing: VoterStatus::Clean,
                     recency: Recency::default(),
                     disk: DiskState::Good,
                 },
                 _ => continue,
             };
-            responses.opinions.push((said.from, opinion));
+            responses.opinions.push((said.from, pre_vote));
         }
         thread::sleep(POLL);
     }
@@ -194,7 +198,7 @@ pub(crate) struct PortProbe {
 }
 
 impl PortProbe {
-    fn start(list: &MemberList, silent: &[&ListedMember]) -> Result<Self, SurvivorError> {
+    fn start(list: &MemberList, silent: &[&ListedMember]) -> Result<Self, ForcedRecoveryError> {
         let (sender, results) = bounded(silent.len());
         for member in silent {
             let (node, address, sender) = (member.node(), member.catch_up.into(), sender.clone());
@@ -210,7 +214,7 @@ impl PortProbe {
     }
 
     /// Whether all ports have proved closed. Fails if one is open or cannot be checked.
-    pub(crate) fn has_passed(&self) -> Result<bool, SurvivorError> {
+    pub(crate) fn has_passed(&self) -> Result<bool, ForcedRecoveryError> {
         let error = loop {
             match self.results.try_recv() {
                 Ok((_, Ok(false))) => {}

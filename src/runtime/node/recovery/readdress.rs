@@ -1,7 +1,7 @@
 //! Moves a stopped node to the member addresses in its configuration file.
 
 use crate::frame::members::ListedMember;
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::journal::recovery::readable_members;
 use crate::runtime::config::Settings;
 use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, write_marker};
@@ -23,7 +23,7 @@ pub fn readdress(
 ) -> Result<(), NodeError> {
     let directory = &settings.node.data_dir;
     directory.read_dir().map_err(host("opening node.data_dir"))?;
-    let disk = HostDisk::open(directory).map_err(NodeError::Disk)?;
+    let disk = FileDisk::open(directory).map_err(NodeError::Disk)?;
     let logged = readable_members(&disk, &recovery(settings), Position(u64::MAX))
         .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
     let configured = |node| settings.members.iter().any(|member| member.id == node);

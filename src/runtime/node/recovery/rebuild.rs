@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::journal::output::{OutputSettings, OutputStore, QueueWakers};
 use crate::journal::segment::files::gone_below;
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
@@ -24,7 +24,7 @@ impl Base {
     /// The newest base at or before `agreed` from which the log continues, or else the oldest.
     pub(crate) fn choose(
         settings: &Settings,
-        disk: &HostDisk,
+        disk: &FileDisk,
         agreed: Sequence,
     ) -> io::Result<Self> {
         let first = gone_below(disk, Position(0))?;
@@ -44,7 +44,7 @@ impl Base {
 
     /// Removes the snapshots and output messages after this base. The marker goes last, so that an
     /// interrupted call can be repeated.
-    pub(crate) fn reset(self, settings: &Settings, disk: &HostDisk, by: &str) -> io::Result<()> {
+    pub(crate) fn reset(self, settings: &Settings, disk: &FileDisk, by: &str) -> io::Result<()> {
         let (node, group, entry) = (&settings.node, &settings.group, self.entry);
         let mut events = EventSink::open(&node.data_dir, node.id, true)?;
         if divergence::recorded(&node.data_dir)?.is_none() {

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::frame::entry_id::EntryId;
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::io::disk::ownership::Owner;
 use crate::replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
 use crate::runtime::environment::error::NodeError;
@@ -82,7 +82,7 @@ pub enum PauseError {
 pub fn pause_before(data_dir: &Path, entry: EntryId) -> Result<(), PauseError> {
     fs::metadata(data_dir).map_err(PauseError::File)?;
     let _lock =
-        HostDisk::open(data_dir).map_err(|error| PauseError::Node(NodeError::Disk(error)))?;
+        FileDisk::open(data_dir).map_err(|error| PauseError::Node(NodeError::Disk(error)))?;
     let paused = skip_files(data_dir).pause_before(entry).map_err(PauseError::File)?;
     paused.map_err(PauseError::Confirmed)
 }

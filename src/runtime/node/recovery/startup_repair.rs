@@ -11,15 +11,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::control::lane::LaneRequest;
+use crate::control::catch_up::CatchUpRequest;
 use crate::control::repair::RepairOutput;
 use crate::control::repair::startup::{Progress, StartupRepair, peers};
 use crate::frame::Predecessor;
 use crate::frame::members::MemberList;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::journal::Disk;
 use crate::journal::recovery::{DamagedRange, readable_members};
-use crate::journal::repair::worker::Mender;
+use crate::journal::repair::worker::RepairWorker;
 use crate::link::{NoWake, Shared, SharedWords};
 use crate::runtime::config::Settings;
 use crate::runtime::erased::{AnyDisk, AnyEnvironment};
@@ -28,7 +28,7 @@ use crate::runtime::node::catch_up::transport::{
 };
 use crate::runtime::node::control::cluster::address_book::reachable;
 use crate::runtime::node::start::open::recovery;
-use crate::runtime::node::start::settings::{carrier_settings, mender, repairs_machine};
+use crate::runtime::node::start::settings::{carrier_settings, repair_worker, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::runtime::telemetry::event_sink::{EventSink, Outputs};
 use crate::types::{Generation, NodeId};
@@ -77,8 +77,8 @@ pub(crate) fn mend(
     let mut repairs = repairs_machine(settings);
     repairs.set_nodes(settings.node.id, addresses.iter().map(|(node, _)| *node));
     let machine =
-        StartupRepair::new(HostClock.now(), repairs, to_fetch.into_iter(), certain.position);
-    let mut worker = mender(settings, disk.clone(), Arc::new(SharedWords::default()));
+        StartupRepair::new(SystemClock.now(), repairs, to_fetch.into_iter(), certain.position);
+    let mut worker = repair_worker(settings, disk.clone(), Arc::new(SharedWords::default()));
     worker.not_running(certain);
 
     // The transport reads what it may serve from the shared counters.
@@ -123,7 +123,7 @@ fn peer_addresses(settings: &Settings, logged: &MemberList) -> Vec<(NodeId, Sock
 /// Runs the repair until it ends or the node is told to stop. Returns whether it succeeded.
 fn drive<D: Disk + Clone>(
     mut machine: StartupRepair,
-    mut worker: Mender<D>,
+    mut worker: RepairWorker<D>,
     link: &TransferLink,
     events: &mut EventSink,
     stop: &AtomicBool,
@@ -131,7 +131,7 @@ fn drive<D: Disk + Clone>(
     // Peers are asked again and again. Each kind of certificate problem is reported once per peer.
     let mut reported = HashSet::new();
     while !stop.load(Ordering::Acquire) {
-        let now = HostClock.now();
+        let now = SystemClock.now();
         let mut busy = worker.step(now) > 0;
         while let Some(report) = worker.poll_report() {
             machine.handle(now, report);
@@ -163,9 +163,9 @@ fn drive<D: Disk + Clone>(
     false
 }
 
-fn ask(link: &TransferLink, to: NodeId, request: LaneRequest) {
+fn ask(link: &TransferLink, to: NodeId, request: CatchUpRequest) {
     let order = match request {
-        LaneRequest::Snapshot(request) => TransferCommand::AskForRepair(to, request),
+        CatchUpRequest::Snapshot(request) => TransferCommand::AskForRepair(to, request),
         request => TransferCommand::Ask(to, request),
     };
     // A request that is lost here times out and is repeated.

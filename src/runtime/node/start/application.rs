@@ -1,7 +1,7 @@
 //! The only part of a node that is compiled in each program: the core, for the program's service,
 //! network and segment memory, and the segment allocator that supplies that memory.
 
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::journal::SegmentMemory;
 use crate::journal::recovery::Recovered;
 use crate::journal::sync::Syncer;
@@ -65,7 +65,7 @@ fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
         Parts::new(node, with_memory::<M>(log), replayed, downcast::<N>(network), connections);
     core.set_pack_runs(settings.node.pack_runs);
     core.set_query_runner(query_shield::run);
-    core.keep_stages(settings.node.stages_every, || HostClock.now());
+    core.keep_stages(settings.node.stages_every, || SystemClock.now());
     Assembled {
         core: Box::new(move |thread: &mut CoreThread| thread.run(&mut core)),
         syncer,

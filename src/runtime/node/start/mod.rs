@@ -18,7 +18,7 @@ use self::wiring::{Ready, Wakers, wire};
 use super::{Node, NodeError, NodeOptions, has_diverged, host};
 use crate::journal::output::QueueWakers;
 use crate::journal::snapshot::SnapshotError;
-use crate::journal::state::divergence::Parting;
+use crate::journal::state::divergence::DivergencePoint;
 use crate::journal::state::service_name;
 use crate::node::parts::ReplayedState;
 use crate::node::replay::{OutputSetup, Progress, Replay, replay};
@@ -63,7 +63,8 @@ impl Node {
         let opened = Opened::open(environment, settings, by)?;
         #[cfg(feature = "http")]
         monitoring.open_http(settings, name)?;
-        Parting::forget(&opened.disk).map_err(host("removing the recorded divergence point"))?;
+        DivergencePoint::forget(&opened.disk)
+            .map_err(host("removing the recorded divergence point"))?;
         let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         if let Some(refused) = &placement.refused {
@@ -178,15 +179,15 @@ fn replay_and_report<S: Service>(
     let replay = replay.map_err(|failure| match failure {
         ReplayFailure::File(error) => host("updating the files about skipped entries")(error),
         ReplayFailure::Output(error) => host("opening the output files")(error),
-        ReplayFailure::Log(trouble) => {
-            if let Some(why) = stop_in(&trouble) {
+        ReplayFailure::Log(problem) => {
+            if let Some(why) = stop_in(&problem) {
                 report_stop(why, events);
             }
             let (_, mut refused) = log.restore(opened.recovered.tail.position, state);
             refused.retain(|(_, error)| !matches!(error, SnapshotError::ServiceVersion(_)));
             let refused = refused.iter().map(|(position, error)| unusable(*position, error));
             let directory = settings.node.data_dir.clone();
-            NodeError::Replay { directory, trouble, refused: refused.collect() }
+            NodeError::Replay { directory, trouble: problem, refused: refused.collect() }
         }
     })?;
     for ((position, error), kept) in replay.replayed.refused.iter().zip(&replay.set_aside) {

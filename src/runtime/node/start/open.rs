@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::Receiver;
 
-use crate::io::disk::files::{HostDisk, LOCK_NAME, boot_id};
+use crate::io::disk::files::{FileDisk, LOCK_NAME, boot_id};
 use crate::io::disk::read_only::BesideDisk;
 use crate::io::memory::hot_tier::HOT_PATH_FILE;
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, Rollback};
@@ -19,7 +19,7 @@ use crate::journal::{Disk, HotTier, parse_segment_name};
 use crate::link::{Shared, Wake};
 use crate::node::replay::{Recovery, RecoveryStart, recover};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::LaneNet;
+use crate::runtime::environment::CatchUpNet;
 use crate::runtime::erased::{
     AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView,
 };
@@ -114,7 +114,7 @@ pub(crate) fn check_service<D: Disk>(
 /// What a node owns, and the log in it.
 pub(crate) struct Opened {
     /// Of the data directory, wherever the log is.
-    pub(crate) lock: HostDisk,
+    pub(crate) lock: FileDisk,
     pub(crate) disk: AnyDisk,
     pub(crate) hot: AnyHotTier,
     pub(crate) store: Arc<NodeStateStore<AnyFile>>,
@@ -146,7 +146,7 @@ impl Opened {
         let directory = &settings.node.data_dir;
         // Before the lock file is written, and again on the storage itself, which may be elsewhere.
         check_service(&BesideDisk::new(directory), settings, service)?;
-        let lock = if dry_run { HostDisk::open_unchanged } else { HostDisk::open };
+        let lock = if dry_run { FileDisk::open_unchanged } else { FileDisk::open };
         let folder = lock(directory).map_err(NodeError::Disk)?;
         let disk = storage.disk(&folder)?;
         check_service(&disk, settings, service)?;
@@ -267,7 +267,7 @@ pub(crate) struct Front {
     pub(crate) control_waker: Arc<dyn Wake>,
     pub(crate) network: Box<dyn AnyNetwork>,
     /// Over which nodes take each other's files.
-    pub(crate) catch_up: Option<Box<dyn LaneNet>>,
+    pub(crate) catch_up: Option<Box<dyn CatchUpNet>>,
     pub(crate) keys: KeyHandler,
     pub(crate) events: EventSink,
 }

@@ -4,14 +4,14 @@ use crate::control::constants::Constant;
 use crate::control::election::Mutants;
 use crate::control::repair::Repairs;
 use crate::frame::controls::GroupControl;
-use crate::io::clock::{HostClock, wall_time};
 use crate::frame::levels::NEWEST_LEVEL;
+use crate::io::clock::{SystemClock, wall_time};
 use crate::io::random::random_u64;
 use crate::journal::Disk;
 use crate::journal::output::OutputSettings;
 use crate::journal::repair::scrub::ScrubSettings;
-use crate::journal::repair::worker::Mender;
-use crate::journal::segment::allocator::KeeperSettings;
+use crate::journal::repair::worker::RepairWorker;
+use crate::journal::segment::allocator::AllocatorSettings;
 use crate::journal::state::description::Description;
 use crate::limits::TERM_STARTS_MAX;
 use crate::link::Shared;
@@ -95,7 +95,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         multicast: false,
         client_pool_bytes: settings.transport.client_pool_bytes,
         sync_batch_bytes_max: settings.sync.batch_bytes_max,
-        segments_ahead: KeeperSettings::new(group.segment_bytes).segments_ahead,
+        segments_ahead: AllocatorSettings::new(group.segment_bytes).segments_ahead,
         terms_max: TERM_STARTS_MAX,
         disk: settings.disk,
         seeds: Seeds { core, election, instance, generation },
@@ -104,7 +104,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
     }
 }
 
-/// Of the thread that carries the catch-up lane.
+/// Of the thread that carries the catch-up transport.
 pub(crate) fn carrier_settings(settings: &Settings) -> TransferSettings {
     TransferSettings {
         group: settings.group.id,
@@ -123,13 +123,17 @@ pub(crate) fn repairs_machine(settings: &Settings) -> Repairs {
 }
 
 /// Who reads the durable files again.
-pub(crate) fn mender<D: Disk + Clone>(settings: &Settings, disk: D, shared: Shared) -> Mender<D> {
+pub(crate) fn repair_worker<D: Disk + Clone>(
+    settings: &Settings,
+    disk: D,
+    shared: Shared,
+) -> RepairWorker<D> {
     let scrub = ScrubSettings {
         group: settings.group.id,
         segment_bytes: settings.group.segment_bytes,
         interval_ns: settings.scrub.interval_ns,
     };
-    Mender::new(disk, shared, scrub, HostClock.now())
+    RepairWorker::new(disk, shared, scrub, SystemClock.now())
 }
 
 pub(crate) fn output_settings(settings: &Settings) -> OutputSettings {

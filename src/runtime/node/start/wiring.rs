@@ -8,7 +8,7 @@ use crossbeam_channel::bounded;
 use super::application::{Assemble, Assembled, Inputs};
 use super::open::{Front, MODULES_FOLDER, Opened};
 use super::settings::{carrier_settings, identity, node_settings, retainer_settings};
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::disk::archive::ArchiveFolder;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::output::OutputFloor;
@@ -25,9 +25,9 @@ use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::edge::leader::log_server::LogServer;
 use crate::runtime::edge::net::listener::EdgeListener;
 use crate::runtime::edge::supervisor::{
-    CrewOptions, SupervisorHandle, SupervisorRunner, open_supervisor,
+    SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
 };
-use crate::runtime::environment::LaneNet;
+use crate::runtime::environment::CatchUpNet;
 use crate::runtime::erased::{AnyDisk, AnyService};
 use crate::runtime::idle::Idler;
 use crate::runtime::node::catch_up::CatchUpHandler;
@@ -127,7 +127,8 @@ pub(crate) fn wire(
         recording(disk.clone(), records, &settings.node.data_dir);
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
-    let (carrier, lane) = lane(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
+    let (carrier, transfers) =
+        catch_up_transport(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
     let carrier = carrier.map(|carrier| carrier.with_output(output.store.history()));
     let (edges, locations) = locations(settings, state, options, (&disk, &shared, &waker, &ended))?;
     #[cfg(feature = "http")]
@@ -163,16 +164,16 @@ pub(crate) fn wire(
     let (logged, changes) = (&control.logged, &mut control.settings.members);
     let members = Membership::new(settings, logged, changes, waker, &mut events);
     let overwrite = OverwriteHandler::new(settings, logged, forced.clone(), &mut events);
-    let (controller, control_link) = control.start(HostClock.now(), overwrite.modes());
+    let (controller, control_link) = control.start(SystemClock.now(), overwrite.modes());
 
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
     let core_thread = CoreThread::new(core_sleep, wall.reader(), &common, &settings.threads);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
-    let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
+    let sync_thread = SyncThread::new(syncer, sync_sleep, bells.allocator.1, settings, &common);
     let (keeper_thread, from_keeper) =
-        SegmentAllocatorThread::new(bells.keeper.0, lane.coming(), &common);
+        SegmentAllocatorThread::new(bells.allocator.0, transfers.coming(), &common);
     let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work, runs));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
@@ -225,7 +226,7 @@ pub(crate) fn wire(
             sync_failures: bounded(1),
         },
         core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
-        catch_up: lane,
+        catch_up: transfers,
         locations,
         subscribers,
         shared,
@@ -277,13 +278,13 @@ fn retention_parts(
     retention(machine, time, settings.node.id, settings.members.iter().map(|member| member.id))
 }
 
-/// A node's catch-up lane.
+/// A node's catch-up transport.
 type CatchUp = (Option<CatchUpTransport<AnyDisk>>, CatchUpHandler);
 
-/// The thread that carries the catch-up lane over `net`, if there is one, and control's side of it.
-fn lane(
+/// The thread that carries the catch-up transport over `net`, if there is one, and control's side of it.
+fn catch_up_transport(
     settings: &Settings,
-    net: Option<Box<dyn LaneNet>>,
+    net: Option<Box<dyn CatchUpNet>>,
     disk: &AnyDisk,
     repairs: RepairHandler,
     (shared, ended, control): (&Shared, &Arc<AtomicBool>, &Arc<dyn Wake>),
@@ -306,9 +307,9 @@ fn lane(
 /// What a node has for the locations of its group.
 pub(crate) struct Edges {
     /// Where their edges connect.
-    pub(crate) door: Option<EdgeListener>,
+    pub(crate) listener: Option<EdgeListener>,
     /// What keeps their modules going.
-    pub(crate) crew: Option<SupervisorRunner>,
+    pub(crate) supervisor: Option<SupervisorRunner>,
     /// What reads the group's log for them.
     pub(crate) log: Option<LogServer<AnyDisk>>,
 }
@@ -323,12 +324,12 @@ impl Edges {
         ended: &Arc<AtomicBool>,
         locations: &LocationHandler,
     ) {
-        if let (Some(door), Some(link)) = (&mut self.door, &locations.door) {
+        if let (Some(listener), Some(link)) = (&mut self.listener, &locations.listener) {
             let rate = settings.catch_up.bytes_per_second;
             let log = (settings.group.id, settings.group.segment_bytes, rate);
             let (disk, shared, ended) = (disk.clone(), Arc::clone(shared), Arc::clone(ended));
             let (log, wants) = LogServer::new(disk, log, shared, link.orders.clone(), ended);
-            (self.log, door.log) = (Some(log), Some(wants));
+            (self.log, listener.log) = (Some(log), Some(wants));
         }
     }
 }
@@ -341,23 +342,23 @@ fn locations(
     (disk, shared, control, ended): (&AnyDisk, &Shared, &Arc<dyn Wake>, &Arc<AtomicBool>),
 ) -> Result<(Edges, LocationHandler), NodeError> {
     let mut locations = LocationHandler::new(state);
-    let (crew, link) = crew_keeper(settings, options, control, ended)?.unzip();
-    locations.crew = link;
+    let (supervisor, link) = supervisor_runner(settings, options, control, ended)?.unzip();
+    locations.supervisor = link;
     let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
     let (Some(listen), Some(credentials)) = (settings.edge.listen, credentials) else {
-        return Ok((Edges { door: None, crew, log: None }, locations));
+        return Ok((Edges { listener: None, supervisor, log: None }, locations));
     };
-    let door =
+    let listener =
         EdgeListener::open(listen, credentials.edges, Arc::clone(control), Arc::clone(ended));
-    let (door, link) = door.map_err(host("listening on edge.listen"))?;
-    locations.door = Some(link);
-    let mut edges = Edges { door: Some(door), crew, log: None };
+    let (listener, link) = listener.map_err(host("listening on edge.listen"))?;
+    locations.listener = Some(link);
+    let mut edges = Edges { listener: Some(listener), supervisor, log: None };
     edges.read_log(settings, disk, shared, ended, &locations);
     Ok((edges, locations))
 }
 
 /// What runs the modules of locations that the group is in charge of, if this node has any, or can ask guards.
-fn crew_keeper(
+fn supervisor_runner(
     settings: &Settings,
     options: &NodeOptions,
     control: &Arc<dyn Wake>,
@@ -366,7 +367,7 @@ fn crew_keeper(
     let EdgeSettings { drivers, guard_key, .. } = settings.edge.clone();
     let folder = settings.node.data_dir.join(MODULES_FOLDER);
     let which = (options.crew.clone(), options.modules.clone());
-    open_supervisor(which, CrewOptions { folder, drivers, guard_key }, control, ended)
+    open_supervisor(which, SupervisorOptions { folder, drivers, guard_key }, control, ended)
         .map_err(host("starting the module supervisor"))
 }
 
@@ -375,7 +376,7 @@ pub(crate) struct Wakers {
     core: (Parker, Waker),
     sync: (Parker, Waker),
     gathering: (Parker, Waker),
-    keeper: (Parker, Waker),
+    allocator: (Parker, Waker),
     snapshot: (Parker, Waker),
     pub(crate) output: OutputBells,
 }
@@ -387,15 +388,15 @@ impl Wakers {
             core: bell()?,
             sync: bell()?,
             gathering: bell()?,
-            keeper: bell()?,
+            allocator: bell()?,
             snapshot: bell()?,
             output: OutputBells::new().map_err(host("creating an eventfd"))?,
         })
     }
 
-    /// What ends every sleep but that of the catch-up lane.
+    /// What ends every sleep but that of the catch-up transport.
     fn wakers(&self) -> Vec<Waker> {
-        [&self.core, &self.sync, &self.keeper, &self.snapshot]
+        [&self.core, &self.sync, &self.allocator, &self.snapshot]
             .map(|(_, waker)| waker.clone())
             .into_iter()
             .chain(self.output.wakers())

@@ -99,7 +99,7 @@ fn hashes(interval: &str) -> usize {
     }
     let of = |node: &crate::replica::tests::Node| {
         let hashes =
-            node.facts.iter().filter(|fact| matches!(fact, CoreToControl::StateHash { .. }));
+            node.facts.iter().filter(|notice| matches!(notice, CoreToControl::StateHash { .. }));
         hashes.count()
     };
     let counts: Vec<_> = world.nodes.iter().map(of).collect();

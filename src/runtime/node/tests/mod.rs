@@ -16,14 +16,14 @@ use crate::journal::rig::Rig;
 use crate::journal::state::node_state::NodeState;
 use crate::link::{CoreRole, SharedWords};
 use crate::replica::tests::{GROUP, leadership};
-use crate::runtime::config::{KEYS, Layers, Settings};
+use crate::runtime::config::{ConfigBuilder, KEYS, Settings};
 use crate::types::{Nanos, NodeId, Position};
 
 /// A setting as it is typed.
 type Pair<'a> = (&'a str, &'a str);
 
 /// The configuration of a node of a group with these data addresses; small, and with some keys set.
-fn layers(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> Layers {
+fn layers(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> ConfigBuilder {
     let member = |(place, data): (usize, &SocketAddr)| {
         // Below the ephemeral ports, from which the data addresses come.
         let control = 5001 + place;
@@ -42,7 +42,7 @@ fn layers(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> Layers {
         ("group.reply_bytes_total", "1 MiB"),
         ("transport.client_pool_bytes", "4 MiB"),
     ];
-    let layers = Layers::new().text(Path::new("/node.toml"), &text);
+    let layers = ConfigBuilder::new().text(Path::new("/node.toml"), &text);
     small.iter().chain(set).fold(layers, |layers, (key, value)| layers.set(key, value))
 }
 
@@ -145,10 +145,10 @@ fn setting_sync_batch_bytes_max() {
 }
 
 /// How long sync gathers, as leader and as follower.
-fn delays(rung: &str, delay_us: &str) -> [u64; 2] {
+fn delays(level: &str, delay_us: &str) -> [u64; 2] {
     let set = [
-        ("group.durability.leader", rung),
-        ("group.durability.follower", rung),
+        ("group.durability.leader", level),
+        ("group.durability.follower", level),
         ("sync.group_delay_us", delay_us),
     ];
     let settings = settings(0, &addresses(3), &set);

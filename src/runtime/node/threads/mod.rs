@@ -19,13 +19,13 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use self::cycle_timer::{CpuWaits, Cycles};
 use self::disk_activity::DiskActivity;
-use crate::io::clock::{HostClock, WallOffset};
+use crate::io::clock::{SystemClock, WallOffset};
 use crate::io::process::background;
 use crate::io::wake::{Parker, Waker, Woke};
-use crate::journal::segment::allocator::{Keeper, KeeperEvent};
+use crate::journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
 use crate::journal::sync::Syncer;
 use crate::journal::{HotTier, SegmentMemory};
-use crate::link::{Durability, Rung, Shared, SharedWords, ThreadOf};
+use crate::link::{Durability, DurabilityLevel, Shared, SharedWords, ThreadOf};
 use crate::replica::{Core, Now};
 use crate::runtime::config::{Settings, ThreadSettings};
 use crate::runtime::environment::LiveNetwork;
@@ -43,13 +43,13 @@ const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
 /// More bytes than this it writes there as background work.
 const BULK_BYTES: u64 = 32 * 1024;
-/// But with more than this it does not keep up: neither it nor the keeper gives way.
+/// But with more than this it does not keep up: neither it nor the allocator gives way.
 const BACKLOG_BYTES: u64 = 8 * 1024 * 1024;
-/// How often the keeper looks by itself what the core gave back, ns.
-const KEEPER_SLEEP_NS: u64 = 2 * Nanos::MILLISECOND;
+/// How often the allocator looks by itself what the core gave back, ns.
+const ALLOCATOR_SLEEP_NS: u64 = 2 * Nanos::MILLISECOND;
 /// After so many looks in vain it sleeps until the log or the disk reaches another segment, or for so long, ns.
-const KEEPER_LOOKS: u32 = 50;
-const KEEPER_QUIET_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
+const ALLOCATOR_POLLS: u32 = 50;
+const ALLOCATOR_QUIET_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 
 /// What the threads of a node have in common.
 pub(crate) struct Common {
@@ -70,24 +70,24 @@ pub(crate) struct Gathering(pub(crate) Parker);
 #[derive(Debug)]
 pub(crate) struct Hurry {
     waker: Waker,
-    rung: Option<Rung>,
+    level: Option<DurabilityLevel>,
 }
 
 impl Gathering {
     /// For so long, or until the node is on another rung than that.
-    fn sleep(&self, words: &SharedWords, on: Option<Rung>, ns: u64) -> Woke {
-        self.0.park(core::iter::empty(), Some(ns), || rung(words) != on)
+    fn sleep(&self, words: &SharedWords, on: Option<DurabilityLevel>, ns: u64) -> Woke {
+        self.0.park(core::iter::empty(), Some(ns), || durability_level(words) != on)
     }
 }
 
 impl Hurry {
     pub(crate) const fn new(waker: Waker) -> Self {
-        Self { waker, rung: None }
+        Self { waker, level: None }
     }
 
     fn look(&mut self, words: &SharedWords) {
-        let now = rung(words);
-        if core::mem::replace(&mut self.rung, now) != now {
+        let now = durability_level(words);
+        if core::mem::replace(&mut self.level, now) != now {
             self.waker.wake();
         }
     }
@@ -97,7 +97,7 @@ impl Hurry {
 pub(crate) struct CoreThread {
     idler: Idler,
     hurry: Hurry,
-    clock: HostClock,
+    clock: SystemClock,
     wall: WallOffset,
     own_cycles: bool,
     ended: Arc<AtomicBool>,
@@ -114,7 +114,7 @@ impl CoreThread {
     ) -> Self {
         let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
         let own_cycles = settings.own_cycles;
-        Self { idler, hurry, clock: HostClock, wall, own_cycles, ended, shared }
+        Self { idler, hurry, clock: SystemClock, wall, own_cycles, ended, shared }
     }
 
     /// Runs until the node ends.
@@ -186,11 +186,11 @@ pub(crate) struct SyncThread {
     parker: Parker,
     gathering: Gathering,
     shared: Shared,
-    clock: HostClock,
+    clock: SystemClock,
     ended: Arc<AtomicBool>,
     core_waker: Waker,
-    keeper_waker: Waker,
-    /// Where the log and the disk were when the keeper was last told: the segments that are being filled, and synced.
+    allocator_waker: Waker,
+    /// Where the log and the disk were when the allocator was last told: the segments that are being filled, and synced.
     reached: [Position; 2],
     segment_bytes: u64,
     /// How long it gathers where somebody waits for the disk, ns.
@@ -207,7 +207,7 @@ impl SyncThread {
     pub(crate) fn new(
         syncer: Syncer<AnyDisk, AnyView>,
         (parker, gathering): (Parker, Gathering),
-        keeper_waker: Waker,
+        allocator_waker: Waker,
         settings: &Settings,
         common: &Common,
     ) -> Self {
@@ -218,10 +218,10 @@ impl SyncThread {
             parker,
             gathering,
             shared,
-            clock: HostClock,
+            clock: SystemClock,
             ended,
             core_waker,
-            keeper_waker,
+            allocator_waker,
             reached: [Position(0); 2],
             segment_bytes: settings.group.segment_bytes,
             group_delay_ns: settings.sync.group_delay_ns,
@@ -231,15 +231,15 @@ impl SyncThread {
         }
     }
 
-    /// The keeper makes a segment when the log enters one, and takes one back when the disk has it.
-    fn ring_keeper(&mut self) {
+    /// The allocator makes a segment when the log enters one, and takes one back when the disk has it.
+    fn wake_allocator(&mut self) {
         let words = self.shared.words();
         let at = [&words.verified, &words.durable]
             .map(|word| Position(word.load(Ordering::Acquire)))
             .map(|position| position.segment_base(self.segment_bytes));
         if self.reached != at {
             self.reached = at;
-            self.keeper_waker.wake();
+            self.allocator_waker.wake();
         }
     }
 
@@ -263,10 +263,10 @@ impl SyncThread {
         }
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
-            let on = rung(self.shared.words());
+            let on = durability_level(self.shared.words());
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
-            self.syncer.joint_writes().wanted = on == Some(Rung::Disk);
+            self.syncer.joint_writes().wanted = on == Some(DurabilityLevel::Disk);
             self.share_write_mode();
             background::enter_if(sync_gives_way(self.shared.words()));
             let syncs = self.shared.words().syncs.load(Ordering::Relaxed);
@@ -275,7 +275,7 @@ impl SyncThread {
                 self.syncer.probe_disk();
             }
             let work = self.syncer.step(now);
-            self.ring_keeper();
+            self.wake_allocator();
             let took_ns = self.clock.now().since(now);
             cycles.took(work > 0, took_ns);
             if self.shared.words().syncs.load(Ordering::Relaxed) != syncs {
@@ -308,7 +308,7 @@ impl SyncThread {
 }
 
 /// What this node's acknowledgement says in its present role.
-fn rung(words: &SharedWords) -> Option<Rung> {
+fn durability_level(words: &SharedWords) -> Option<DurabilityLevel> {
     let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
     durability.map(|of| if words.leads() { of.leader } else { of.follower })
 }
@@ -317,39 +317,41 @@ fn unsynced_bytes(words: &SharedWords) -> u64 {
     words.verified.load(Ordering::Acquire).saturating_sub(words.durable.load(Ordering::Acquire))
 }
 
-/// Whether the disk keeps up with the log. If not no segment is given back, and the keeper makes each of fresh memory.
+/// Whether the disk keeps up with the log. If not no segment is given back, and the allocator makes each of fresh memory.
 fn keeps_up(words: &SharedWords) -> bool {
     unsynced_bytes(words) <= BACKLOG_BYTES
 }
 
 /// A few bytes are written sooner than the CPU is handed over.
 fn sync_gives_way(words: &SharedWords) -> bool {
-    rung(words) == Some(Rung::Memory) && unsynced_bytes(words) > BULK_BYTES && keeps_up(words)
+    durability_level(words) == Some(DurabilityLevel::Memory)
+        && unsynced_bytes(words) > BULK_BYTES
+        && keeps_up(words)
 }
 
 /// How long sync gathers now: where nobody waits for the disk, it need not be in a hurry.
 pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
-    match rung(words) {
-        Some(Rung::Memory) => group_delay_ns.max(MEMORY_GROUP_DELAY_NS),
+    match durability_level(words) {
+        Some(DurabilityLevel::Memory) => group_delay_ns.max(MEMORY_GROUP_DELAY_NS),
         _ => group_delay_ns,
     }
 }
 
-/// The keeper thread.
+/// The allocator thread.
 pub(crate) struct SegmentAllocatorThread {
-    clock: HostClock,
+    clock: SystemClock,
     ended: Arc<AtomicBool>,
     parker: Parker,
     core_waker: Waker,
-    events: Sender<KeeperEvent>,
+    events: Sender<AllocatorEvent>,
     shared: Shared,
-    /// The position up to which the log comes over the catch-up lane.
+    /// The position up to which the log comes over the catch-up transport.
     coming: Arc<AtomicU64>,
     activity: Arc<DiskActivity>,
 }
 
-/// Reports of the keeper that wait for control, at most: it says each thing once.
-const KEEPER_EVENTS_MAX: usize = 64;
+/// Reports of the allocator that wait for control, at most: it says each thing once.
+const ALLOCATOR_EVENTS_MAX: usize = 64;
 
 impl SegmentAllocatorThread {
     /// The thread, not started yet, and where its reports come out.
@@ -357,37 +359,37 @@ impl SegmentAllocatorThread {
         parker: Parker,
         coming: Arc<AtomicU64>,
         common: &Common,
-    ) -> (Self, Receiver<KeeperEvent>) {
-        let (events, reports) = bounded(KEEPER_EVENTS_MAX);
+    ) -> (Self, Receiver<AllocatorEvent>) {
+        let (events, reports) = bounded(ALLOCATOR_EVENTS_MAX);
         let (ended, core_waker) = (Arc::clone(&common.ended), common.core_waker.clone());
-        let (shared, clock) = (Arc::clone(&common.shared), HostClock);
+        let (shared, clock) = (Arc::clone(&common.shared), SystemClock);
         let activity = Arc::clone(&common.disk);
         (Self { clock, ended, parker, core_waker, events, shared, coming, activity }, reports)
     }
 
     /// Must precede the sending of an event, whose text is made from the allocator's error.
-    fn share_activity(&self, keeper: &mut Keeper<AnyDisk, impl HotTier>) {
-        self.activity.recycled_segments.store(keeper.recycled, Ordering::Relaxed);
+    fn share_activity(&self, allocator: &mut SegmentAllocator<AnyDisk, impl HotTier>) {
+        self.activity.recycled_segments.store(allocator.recycled, Ordering::Relaxed);
         let mut allocation = self.activity.allocation();
-        allocation.free_inodes = keeper.files_left;
-        if let Some(error) = keeper.error.take() {
+        allocation.free_inodes = allocator.files_left;
+        if let Some(error) = allocator.error.take() {
             allocation.error = Some(error);
         }
     }
 
     /// Runs until the node ends.
-    pub(crate) fn run(self, mut keeper: Keeper<AnyDisk, impl HotTier>) {
+    pub(crate) fn run(self, mut allocator: SegmentAllocator<AnyDisk, impl HotTier>) {
         let mut quiet: u32 = 0;
         let mut cycles = Cycles::new(ThreadOf::Keeper);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
-            background::enter_if(keeps_up(self.shared.words()) && !keeper.is_behind());
-            keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
-            let work = keeper.step(now);
-            self.share_activity(&mut keeper);
+            background::enter_if(keeps_up(self.shared.words()) && !allocator.is_behind());
+            allocator.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
+            let work = allocator.step(now);
+            self.share_activity(&mut allocator);
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());
-            while let Some(event) = keeper.poll_event() {
+            while let Some(event) = allocator.poll_event() {
                 // A full channel has enough to tell already.
                 let _ = self.events.try_send(event);
             }
@@ -398,10 +400,10 @@ impl SegmentAllocatorThread {
             }
             quiet = quiet.saturating_add(1);
             let longest =
-                if quiet > KEEPER_LOOKS { KEEPER_QUIET_SLEEP_NS } else { KEEPER_SLEEP_NS };
-            let retry = keeper.deadline().map_or(longest, |at| at.since(now));
-            let sleep_ns = retry.clamp(KEEPER_SLEEP_NS, longest);
-            let mail = || keeper.has_mail() || self.ended.load(Ordering::Acquire);
+                if quiet > ALLOCATOR_POLLS { ALLOCATOR_QUIET_SLEEP_NS } else { ALLOCATOR_SLEEP_NS };
+            let retry = allocator.deadline().map_or(longest, |at| at.since(now));
+            let sleep_ns = retry.clamp(ALLOCATOR_SLEEP_NS, longest);
+            let mail = || allocator.has_mail() || self.ended.load(Ordering::Acquire);
             if self.parker.park(core::iter::empty(), Some(sleep_ns), mail) == Woke::Bell {
                 quiet = 0;
             }
@@ -425,10 +427,10 @@ pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::files::HostDisk;
+    use crate::io::disk::files::FileDisk;
     use crate::io::disk::test_directory::TestDirectory;
     use crate::io::wake::parking;
-    use crate::journal::segment::allocator::KeeperSettings;
+    use crate::journal::segment::allocator::AllocatorSettings;
     use crate::journal::{Disk, DurableFile, HeapHotTier};
     use crate::limits::SEGMENT_BYTES_MIN;
     use crate::link::{CoreRole, link};
@@ -436,46 +438,50 @@ mod tests {
     #[test]
     fn segments_are_reserved_during_a_catch_up_and_while_no_commit_waits_for_the_disk() {
         let settings =
-            KeeperSettings { piece_bytes: 4096, ..KeeperSettings::new(SEGMENT_BYTES_MIN) };
+            AllocatorSettings { piece_bytes: 4096, ..AllocatorSettings::new(SEGMENT_BYTES_MIN) };
         // The steps that each of three segments takes; `None` if the file system cannot reserve.
         let steps = |leader| {
             let directory = TestDirectory::new("keeper-bulk");
-            let disk = HostDisk::open(directory.path()).expect("a folder");
+            let disk = FileDisk::open(directory.path()).expect("a folder");
             disk.create("trial").expect("a file").reserve(1).then_some(())?;
             let (core, _, _sync, link) = link();
             let (hot, words) = (HeapHotTier::new(SEGMENT_BYTES_MIN, 1), SharedWords::default());
-            let durability = Durability { leader, follower: Rung::Memory };
+            let durability = Durability { leader, follower: DurabilityLevel::Memory };
             words.durability.store(durability.value(), Ordering::Relaxed);
             let start = Position(0);
-            let mut keeper = Keeper::new(disk, hot, link, Arc::new(words), settings, start, start);
-            keeper.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
+            let mut allocator =
+                SegmentAllocator::new(disk, hot, link, Arc::new(words), settings, start, start);
+            allocator.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
             Some([0; 3].map(|_| {
                 let made =
-                    |_: &u64| keeper.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
+                    |_: &u64| allocator.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
                 (0..1_000).find(made).expect("a segment")
             }))
         };
-        let Some(on_disk) = steps(Rung::Disk) else {
+        let Some(on_disk) = steps(DurabilityLevel::Disk) else {
             return eprintln!("SKIPPED: this file system reserves nothing");
         };
         let (written, spared) = (on_disk[2], SEGMENT_BYTES_MIN / settings.piece_bytes);
         assert_eq!(on_disk, [written - spared, written, written]);
-        assert_eq!(steps(Rung::Memory), Some([written - spared; 3]));
+        assert_eq!(steps(DurabilityLevel::Memory), Some([written - spared; 3]));
     }
 
     #[test]
     fn sync_gives_way_with_many_bytes_that_nobody_waits_for_as_long_as_it_keeps_up() {
         let gives_way = |follower, unsynced: u64| {
             let words = SharedWords::default();
-            let ladder = Durability { leader: Rung::Disk, follower };
+            let ladder = Durability { leader: DurabilityLevel::Disk, follower };
             words.durability.store(ladder.value(), Ordering::Relaxed);
             words.durable.store(1 << 40, Ordering::Relaxed);
             words.verified.store((1 << 40) + unsynced, Ordering::Relaxed);
             sync_gives_way(&words)
         };
         let unsynced = [BULK_BYTES, BULK_BYTES + 1, BACKLOG_BYTES, BACKLOG_BYTES + 1];
-        assert_eq!(unsynced.map(|n| gives_way(Rung::Memory, n)), [false, true, true, false]);
-        assert_eq!(unsynced.map(|n| gives_way(Rung::Disk, n)), [false; 4]);
+        assert_eq!(
+            unsynced.map(|n| gives_way(DurabilityLevel::Memory, n)),
+            [false, true, true, false]
+        );
+        assert_eq!(unsynced.map(|n| gives_way(DurabilityLevel::Disk, n)), [false; 4]);
     }
 
     #[test]
@@ -483,7 +489,8 @@ mod tests {
         let (parker, waker) = parking().expect("a descriptor");
         let (gathering, mut hurry) = (Gathering(parker), Hurry::new(waker));
         let words = SharedWords::default();
-        let ladder = Durability { leader: Rung::Disk, follower: Rung::Memory };
+        let ladder =
+            Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };
         words.durability.store(ladder.value(), Ordering::Relaxed);
         hurry.look(&words);
         let mut after = |role| {
@@ -496,6 +503,10 @@ mod tests {
             [after(CoreRole::Follower), after(CoreRole::Leader)],
             [Woke::Timeout, Woke::Bell]
         );
-        assert_eq!(gathering.sleep(&words, Some(Rung::Memory), 0), Woke::Mail, "it rang before");
+        assert_eq!(
+            gathering.sleep(&words, Some(DurabilityLevel::Memory), 0),
+            Woke::Mail,
+            "it rang before"
+        );
     }
 }

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::Receiver;
 
 use super::checked_time::CheckedTime;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::Disk;
 use crate::journal::output::{
-    History, OutputEvent, OutputKeeper, OutputStore, OutputWriter, StallWatch,
+    History, OutputEvent, OutputMaintainer, OutputStore, OutputWriter, StallWatch,
 };
 use crate::link::Wake;
 use crate::replica::maintenance::output_start::OutputReport;
@@ -22,12 +22,12 @@ use crate::types::Nanos;
 /// How the store's threads sleep.
 pub(crate) struct OutputBells {
     writer: (Parker, Waker),
-    keeper: (Parker, Waker),
+    maintainer: (Parker, Waker),
 }
 
 impl OutputBells {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self { writer: parking()?, keeper: parking()? })
+        Ok(Self { writer: parking()?, maintainer: parking()? })
     }
 
     pub(crate) fn writer(&self) -> Arc<dyn Wake> {
@@ -35,7 +35,7 @@ impl OutputBells {
     }
 
     pub(crate) fn wakers(&self) -> [Waker; 2] {
-        [self.writer.1.clone(), self.keeper.1.clone()]
+        [self.writer.1.clone(), self.maintainer.1.clone()]
     }
 }
 
@@ -55,14 +55,14 @@ pub(crate) fn report_start(report: &OutputReport, events: &mut EventSink) {
 pub(crate) struct WriterThread<D: Disk> {
     writer: OutputWriter<D>,
     parker: Parker,
-    keeper: Waker,
+    maintainer: Waker,
     time: CheckedTime,
     ended: Arc<AtomicBool>,
 }
 
 /// The `outsync` thread.
-pub(crate) struct KeeperThread<D> {
-    keeper: OutputKeeper<D>,
+pub(crate) struct OutputSyncThread<D> {
+    maintainer: OutputMaintainer<D>,
     parker: Parker,
     time: CheckedTime,
     ended: Arc<AtomicBool>,
@@ -81,14 +81,20 @@ pub(crate) fn output_threads<D: Disk>(
     bells: OutputBells,
     time: CheckedTime,
     ended: &Arc<AtomicBool>,
-) -> ((WriterThread<D>, KeeperThread<D>), OutputHandler) {
+) -> ((WriterThread<D>, OutputSyncThread<D>), OutputHandler) {
     let (stall, history) = (store.stall_watch(), store.history());
-    let OutputStore { writer, keeper, events, .. } = store;
+    let OutputStore { writer, keeper: maintainer, events, .. } = store;
     let (parker, ended) = (bells.writer.0, || Arc::clone(ended));
-    let writer =
-        WriterThread { writer, parker, keeper: bells.keeper.1, time: time.clone(), ended: ended() };
-    let keeper = KeeperThread { keeper, parker: bells.keeper.0, time, ended: ended() };
-    ((writer, keeper), OutputHandler { events, stall, history })
+    let writer = WriterThread {
+        writer,
+        parker,
+        maintainer: bells.maintainer.1,
+        time: time.clone(),
+        ended: ended(),
+    };
+    let maintainer =
+        OutputSyncThread { maintainer, parker: bells.maintainer.0, time, ended: ended() };
+    ((writer, maintainer), OutputHandler { events, stall, history })
 }
 
 impl<D: Disk> WriterThread<D> {
@@ -96,30 +102,30 @@ impl<D: Disk> WriterThread<D> {
     pub(crate) fn run(mut self) {
         let ended = || self.ended.load(Ordering::Acquire);
         while !ended() {
-            let now = HostClock.now();
+            let now = SystemClock.now();
             if self.writer.step(now, self.time.get()) {
-                self.keeper.wake();
+                self.maintainer.wake();
                 continue;
             }
             let timeout = self.writer.deadline(now).map(|at| time_until(at, now));
             self.parker.park(core::iter::empty(), timeout, || ended() || self.writer.has_mail());
         }
-        self.writer.flush(HostClock.now());
+        self.writer.flush(SystemClock.now());
     }
 }
 
-impl<D: Disk> KeeperThread<D> {
+impl<D: Disk> OutputSyncThread<D> {
     /// Runs until the node ends.
     pub(crate) fn run(mut self) {
         while !self.ended.load(Ordering::Acquire) {
-            self.keeper.step(HostClock.now(), self.time.get());
+            self.maintainer.step(SystemClock.now(), self.time.get());
             // The deadline is read after the flag is raised, so that no write goes unnoticed.
             self.parker.prepare();
             if self.ended.load(Ordering::Acquire) {
                 return;
             }
-            let now = HostClock.now();
-            let timeout = self.keeper.deadline(now).map(|at| time_until(at, now));
+            let now = SystemClock.now();
+            let timeout = self.maintainer.deadline(now).map(|at| time_until(at, now));
             self.parker.sleep(core::iter::empty(), timeout);
         }
     }

@@ -6,12 +6,12 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Sender, bounded};
 
-use super::output::{KeeperThread, WriterThread};
+use super::output::{OutputSyncThread, WriterThread};
 use super::panic_guard::Activity;
 use super::placement::CorePlacement;
 use super::query_shield;
 use super::{CoreThread, SegmentAllocatorThread, SyncThread};
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::io::process::background;
 use crate::io::process::cpu::{self, Refused};
 use crate::io::process::panic_shield::Shield;
@@ -37,7 +37,7 @@ pub(crate) struct Threads {
     pub(crate) sync_thread: SyncThread,
     pub(crate) keeper_thread: SegmentAllocatorThread,
     pub(crate) snapshot_thread: SnapshotThread,
-    pub(crate) output: (WriterThread<AnyDisk>, KeeperThread<AnyDisk>),
+    pub(crate) output: (WriterThread<AnyDisk>, OutputSyncThread<AnyDisk>),
     pub(crate) carrier: Option<CatchUpTransport<AnyDisk>>,
     pub(crate) server: Option<Server>,
     pub(crate) edges: Edges,
@@ -45,7 +45,7 @@ pub(crate) struct Threads {
     pub(crate) sources: Sources,
     pub(crate) core_number: Arc<AtomicU32>,
     /// Locked until those are gone who write the log.
-    pub(crate) lock: HostDisk,
+    pub(crate) lock: FileDisk,
 }
 
 /// The control thread, whose end is the node's, and the others.
@@ -143,14 +143,14 @@ impl Threads {
         if let Some(server) = server {
             others.push(named("serve").spawn(move || server.run())?);
         }
-        if let Some(door) = edges.door {
-            others.push(named("edges").spawn(move || door.run())?);
+        if let Some(listener) = edges.listener {
+            others.push(named("edges").spawn(move || listener.run())?);
         }
         if let Some(log) = edges.log {
             others.push(named("edge-log").spawn(move || log.run())?);
         }
-        if let Some(crew) = edges.crew {
-            others.push(named("modules").spawn(crew)?);
+        if let Some(supervisor) = edges.supervisor {
+            others.push(named("modules").spawn(supervisor)?);
         }
         control_thread.monitor.probes.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
         let (control_cpu, told) = (placement.control_cpu, refusals);

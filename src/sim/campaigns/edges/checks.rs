@@ -16,7 +16,7 @@
 use super::links::{Direction, Item};
 use super::sites::Gate;
 use super::world::EdgeWorld;
-use crate::edge::{Claim, MasterRecord, Side, Token};
+use crate::edge::{Claim, ClusterRecord, Side, Token};
 use crate::frame::locations::Body;
 use crate::sim::Violation;
 use crate::types::Nanos;
@@ -34,7 +34,7 @@ impl EdgeWorld {
         let (Some(token), Some(site)) = (token, self.sites.get(place)) else { return };
         let kept = self.log.iter().rev().filter(|(record, _)| record.head().id == site.id);
         let said = kept.filter_map(|(record, _)| match record.body() {
-            Some(Body::Assignment(said)) => Some(MasterRecord::from(said)),
+            Some(Body::Assignment(said)) => Some(ClusterRecord::from(said)),
             _ => None,
         });
         let newest = said.into_iter().next();
@@ -151,11 +151,11 @@ impl EdgeWorld {
         }
         let (leader, site) = (self.leader, &self.sites[place]);
         let node = &self.nodes[leader];
-        let sight = node.masters.sight(node.clock.local(self.now), &site.id);
+        let live = node.masters.sight(node.clock.local(self.now), &site.id);
         let link = site.edge.as_ref().and_then(|edge| edge.link);
         let link = link.and_then(|id| self.links.get(&id));
         let both = link.is_some_and(|link| link.node == leader && link.open == [true; 2]);
-        let Some(owner) = sight.and_then(|sight| sight.settled).filter(|_| both) else { return };
+        let Some(owner) = live.and_then(|live| live.settled).filter(|_| both) else { return };
         let own = group.iter().find(|(node, _)| *node == leader);
         let other = match owner {
             Side::Edge => own.map(|(_, token)| *token),
@@ -190,7 +190,7 @@ impl EdgeWorld {
             let node = &self.nodes[self.leader];
             let site = &self.sites[place];
             let local = node.clock.local(self.now);
-            let settled = node.masters.sight(local, &site.id).and_then(|sight| sight.settled);
+            let settled = node.masters.sight(local, &site.id).and_then(|live| live.settled);
             let group = node.modules.get(&place).and_then(|modules| modules.token);
             let acts = match settled {
                 Some(Side::Edge) => site.acts().filter(|_| group.is_none()),

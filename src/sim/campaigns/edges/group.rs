@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::links::{Direction, Item};
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
-use crate::edge::{Claim, Epoch, LinkId, Masters, MastersOutput, Token};
+use crate::edge::{Claim, ClusterLocations, Epoch, LinkId, LocationsOutput, Token};
 use crate::frame::locations::{
     AssignmentRecord, Body, Kept, Ordered, Record, RecordId, RecordKind,
 };
@@ -37,7 +37,7 @@ pub(super) struct Node {
     pub(super) clock: Clock,
     pub(super) table: Locations,
     applied: usize,
-    pub(super) masters: Masters,
+    pub(super) masters: ClusterLocations,
     pub(super) modules: BTreeMap<usize, Modules>,
     pub(super) tick_at: Nanos,
     /// The node is the first leader after a cold start of the whole cluster.
@@ -50,7 +50,7 @@ impl Node {
             clock,
             table: Locations::default(),
             applied: 0,
-            masters: Masters::default(),
+            masters: ClusterLocations::default(),
             modules: BTreeMap::new(),
             tick_at: Nanos(u64::MAX),
             boots: false,
@@ -256,13 +256,13 @@ impl EdgeWorld {
         while let Some(output) = self.nodes[number].masters.poll() {
             self.trace.line(self.now, || format!("node {number}: {}", describe_output(&output)));
             match output {
-                MastersOutput::Log(record) => self.order(number, &record),
-                MastersOutput::Say(link, word) => {
+                LocationsOutput::Log(record) => self.order(number, &record),
+                LocationsOutput::Say(link, word) => {
                     self.send(link, Direction::ToEdge, Item::Word(word));
                 }
-                MastersOutput::Close(link) => self.close(link, Direction::ToGroup, true),
-                MastersOutput::Decided(..) => {}
-                MastersOutput::Drive(place, token) => {
+                LocationsOutput::Close(link) => self.close(link, Direction::ToGroup, true),
+                LocationsOutput::Decided(..) => {}
+                LocationsOutput::Drive(place, token) => {
                     self.on_record(number, place, token);
                     let alone = token.is_some_and(|token| token.claim == Claim::Failover);
                     self.coverage.hit("group-alone", alone.into());
@@ -272,7 +272,7 @@ impl EdgeWorld {
                     let order = modules.order;
                     self.schedule(at, Event::NodeDrives(number, place, order, token));
                 }
-                MastersOutput::AskGuards(place, epoch, silence_ns) => {
+                LocationsOutput::AskGuards(place, epoch, silence_ns) => {
                     for guard in 0..self.sites[place].guards.len() {
                         let at = self.now.plus(self.random.below(100 * Nanos::MILLISECOND));
                         self.schedule(at, Event::Ask(number, place, guard, epoch, silence_ns));
@@ -299,9 +299,11 @@ fn untold(record: &Record) -> Record {
 }
 
 /// Formats an output for the trace.
-fn describe_output(output: &MastersOutput) -> String {
+fn describe_output(output: &LocationsOutput) -> String {
     match output {
-        MastersOutput::Log(record) => format!("orders {:?} {:?}", record.head().id, record.body()),
+        LocationsOutput::Log(record) => {
+            format!("orders {:?} {:?}", record.head().id, record.body())
+        }
         other => format!("{other:?}"),
     }
 }

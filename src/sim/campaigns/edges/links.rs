@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::world::{EdgeWorld, Event};
-use crate::edge::{LinkId, Word};
+use crate::edge::{HandoffMessage, LinkId};
 use crate::types::Nanos;
 
 /// The retransmission delay of a lost packet, ns.
@@ -21,7 +21,7 @@ pub(super) enum Direction {
 pub(super) enum Item {
     /// The node accepts the connection attempt with this number.
     Welcome(u64),
-    Word(Word),
+    Word(HandoffMessage),
     /// The other end is closed.
     End,
 }

@@ -2,8 +2,8 @@
 //!
 //! The cluster is simplified. Its committed log is one shared list, and leaders are replaced at random;
 //! the main simulator tests the real consensus code. Ownership is decided by production code: the
-//! leader's [`Masters`](crate::edge::Masters) over its own copy of the location table, the edge agents
-//! ([`Outpost`](crate::edge::Outpost)), and the fencing guards ([`Guard`](crate::edge::Guard)).
+//! leader's [`ClusterLocations`](crate::edge::ClusterLocations) over its own copy of the location table, the edge agents
+//! ([`Agent`](crate::edge::Agent)), and the fencing guards ([`Guard`](crate::edge::Guard)).
 //!
 //! # Invariants
 //!

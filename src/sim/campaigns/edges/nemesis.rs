@@ -2,7 +2,7 @@
 
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
-use crate::edge::{Guard, Side, Wish};
+use crate::edge::{Guard, LocationRequest, Side};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Body, LocationRecord, Ordered, Record};
 use crate::types::Nanos;
@@ -63,7 +63,7 @@ pub(super) enum Fault {
     Pin(usize, bool),
     /// Sets the location's profile (by number) and timeout (ms).
     Profile(usize, u8, u32),
-    Want(usize, Wish),
+    Want(usize, LocationRequest),
 }
 
 impl EdgeWorld {
@@ -107,8 +107,12 @@ impl EdgeWorld {
                 (Fault::Profile(site, (bits % 3) as u8, timeout_ms), None)
             }
             _ => {
-                let wishes =
-                    [Wish::Give(Side::Edge), Wish::Give(Side::Master), Wish::Seen, Wish::Void];
+                let wishes = [
+                    LocationRequest::Give(Side::Edge),
+                    LocationRequest::Give(Side::Master),
+                    LocationRequest::Seen,
+                    LocationRequest::Void,
+                ];
                 (Fault::Want(site, wishes[bits as usize % wishes.len()]), None)
             }
         };
@@ -162,12 +166,12 @@ impl EdgeWorld {
             Fault::Profile(site, profile, timeout_ms) => self.edit(site, |location| {
                 (location.profile, location.timeout) = (profile, timeout_ms.into());
             }),
-            Fault::Want(site, wish) => {
+            Fault::Want(site, request) => {
                 let node = &mut self.nodes[self.leader];
                 let local = node.clock.local(self.now);
                 let id = self.sites[site].id;
-                let taken = node.masters.want(local, &id, wish, Who::new(b"ann"));
-                if taken.is_ok() && wish == Wish::Void {
+                let taken = node.masters.want(local, &id, request, Who::new(b"ann"));
+                if taken.is_ok() && request == LocationRequest::Void {
                     self.sites[site].excused = true;
                 }
                 self.follow_node(self.leader);

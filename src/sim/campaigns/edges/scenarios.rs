@@ -5,8 +5,8 @@ use super::plan::{EdgeFlaw, EdgePlan};
 use super::run_edges;
 use super::world::EdgeWorld;
 use crate::edge::{
-    Assignment, Claim, Epoch, Facts, Profile, Side, Site, SiteInput, SiteOutput, Situation, Token,
-    Wish, next_life,
+    Assignment, Claim, Epoch, LeaderReport, LocationRequest, Profile, Side, Site, SiteInput,
+    SiteOutput, Situation, Token, next_life,
 };
 use crate::types::Nanos;
 
@@ -210,7 +210,7 @@ fn a_sticky_edge_is_in_charge_by_itself_only_if_it_had_the_location() {
     stage.until(ALONE, 10_000);
     stage.strike(Fault::Path(0, UP, false));
     stage.until(EDGE, 6_000);
-    stage.strike(Fault::Want(0, Wish::Give(Side::Master)));
+    stage.strike(Fault::Want(0, LocationRequest::Give(Side::Master)));
     stage.until(GROUP, 1_000);
     stage.strike(Fault::Path(0, DOWN, false));
     stage.wait(60_000);
@@ -223,7 +223,7 @@ fn cluster_gets_an_unowned_location_if_configured() {
     let plan = EdgePlan { literal: true, ..EdgePlan::calm() };
     let mut stage = Stage(EdgeWorld::new(&plan, true));
     stage.until(GROUP, 5_000);
-    stage.strike(Fault::Want(0, Wish::Give(Side::Edge)));
+    stage.strike(Fault::Want(0, LocationRequest::Give(Side::Edge)));
     stage.until(EDGE, 1_000);
     stage.strike(Fault::EdgeDies { site: 0, power: false });
     stage.strike(Fault::EdgeStarts(0));
@@ -286,7 +286,7 @@ fn without_failover_takeover_needs_an_operator() {
     stage.strike(Fault::EdgeDies { site: 0, power: true });
     stage.wait(3_600_000);
     assert_eq!(stage.acts(), (None, None));
-    stage.strike(Fault::Want(0, Wish::Give(Side::Master)));
+    stage.strike(Fault::Want(0, LocationRequest::Give(Side::Master)));
     stage.until(TAKEN, 1_000);
 }
 
@@ -321,7 +321,7 @@ fn without_a_restore_window_failback_needs_an_operator() {
     stage.strike(Fault::EdgeStarts(0));
     stage.wait(24 * 3_600_000);
     assert_eq!(stage.acts(), GROUP);
-    stage.strike(Fault::Want(0, Wish::Give(Side::Edge)));
+    stage.strike(Fault::Want(0, LocationRequest::Give(Side::Edge)));
     stage.until(EDGE, 1_000);
 }
 
@@ -341,7 +341,7 @@ fn a_long_partition_ends_with_the_edge_in_charge_and_an_incident() {
         stage.strike(Fault::Path(0, UP, false));
         stage.until(EDGE, 6_000);
         assert_eq!(stage.raised(), 1, "{}", stage.text());
-        stage.strike(Fault::Want(0, Wish::Seen));
+        stage.strike(Fault::Want(0, LocationRequest::Seen));
         stage.wait(1_000);
         assert_eq!(stage.0.sites[0].incidents, 0, "a person has looked into it");
     }
@@ -411,7 +411,7 @@ fn a_group_that_starts_waits_for_its_edges_and_gives_way_to_one_that_comes() {
 fn a_log_from_an_old_backup_learns_from_the_edge_or_from_its_guards() {
     let mut stage = Stage::new();
     for side in [Side::Master, Side::Edge] {
-        stage.strike(Fault::Want(0, Wish::Give(side)));
+        stage.strike(Fault::Want(0, LocationRequest::Give(side)));
         stage.wait(2_000);
     }
     let before = stage.edge().expect("it acts").epoch;
@@ -445,7 +445,7 @@ fn what_a_silent_edge_does_can_be_declared_void() {
     let mut stage = Stage::new();
     stage.strike(Fault::Path(0, DOWN, false));
     stage.until(ALONE, 10_000);
-    stage.strike(Fault::Want(0, Wish::Void));
+    stage.strike(Fault::Want(0, LocationRequest::Void));
     stage.wait(2_000);
     assert_eq!(stage.acts(), TAKEN, "its guard has refused the edge");
     stage.strike(Fault::Path(0, UP, false));
@@ -505,7 +505,7 @@ fn handoff_survives_a_fault_at_each_step() {
             let mut stage = Stage::taken();
             stage.strike(Fault::EdgeStarts(0));
             stage.until(GROUP, 5_000);
-            stage.strike(Fault::Want(0, Wish::Give(Side::Edge)));
+            stage.strike(Fault::Want(0, LocationRequest::Give(Side::Edge)));
             stage.wait(after_ms);
             stage.strike(fault);
             stage.wait(3_000);
@@ -563,7 +563,7 @@ fn late_acceptance_of_an_offer_is_an_incident_unless_it_had_a_lease() {
             SiteOutput::Greet(hello) => Some(hello),
             _ => None,
         });
-        let group = Facts {
+        let group = LeaderReport {
             epoch: Epoch(3),
             master_holds: true,
             master_loads: false,

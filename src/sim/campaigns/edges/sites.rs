@@ -4,9 +4,7 @@ use super::group::Modules;
 use super::links::{Direction, Item};
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
-use crate::edge::{
-    Claim, Epoch, Guard, LinkId, Outpost, OutpostOutput, SILENCE_NS, SiteRecord, Token,
-};
+use crate::edge::{Agent, AgentOutput, Claim, Epoch, Guard, LinkId, SILENCE_NS, SiteRecord, Token};
 use crate::frame::locations::RecordId;
 use crate::sim::host::clock::Clock;
 use crate::types::Nanos;
@@ -60,7 +58,7 @@ pub(super) struct Gate {
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) life: u64,
-    pub(super) agent: Outpost,
+    pub(super) agent: Agent,
     pub(super) link: Option<LinkId>,
     attempt: u64,
     pub(super) modules: Modules,
@@ -116,7 +114,7 @@ impl EdgeWorld {
         }
         place.starts += 1;
         let life = place.starts << 32 | drawn;
-        let agent = Outpost::new(place.clock.local(self.now), life, place.disk);
+        let agent = Agent::new(place.clock.local(self.now), life, place.disk);
         place.edge = Some(Edge {
             life,
             agent,
@@ -277,29 +275,29 @@ impl EdgeWorld {
         {
             self.trace.line(now, || format!("edge {site}: {output:?}"));
             match output {
-                OutpostOutput::Dial => {
+                AgentOutput::Dial => {
                     let attempt = edge.attempt;
                     let at = now.plus(self.random.below(50 * Nanos::MILLISECOND));
                     self.schedule(at, Event::Knock(site, life, attempt));
                     self.schedule(now.plus(SILENCE_NS), Event::Fails(site, life, attempt));
                 }
-                OutpostOutput::Say(word) => {
+                AgentOutput::Say(word) => {
                     if let Some(link) = edge.link {
                         self.send(link, Direction::ToGroup, Item::Word(word));
                     }
                 }
-                OutpostOutput::Close => {
+                AgentOutput::Close => {
                     if let Some(link) = edge.link.take() {
                         self.close(link, Direction::ToEdge, true);
                     }
                 }
-                OutpostOutput::Write(record) => {
+                AgentOutput::Write(record) => {
                     edge.writing = Some(record);
                     let slow = if self.random.below(20) == 0 { 500 } else { 20 };
                     let at = now.plus(self.random.below(slow * Nanos::MILLISECOND));
                     self.schedule(at, Event::Written(site, life));
                 }
-                OutpostOutput::Drive(token) => {
+                AgentOutput::Drive(token) => {
                     let claim = token.map(|token| token.claim);
                     self.coverage.hit("edge-alone", (claim == Some(Claim::Autonomous)).into());
                     self.coverage.hit("given-back", (claim == Some(Claim::Granted)).into());
@@ -308,14 +306,14 @@ impl EdgeWorld {
                     let at = now.plus(self.random.below(300 * Nanos::MILLISECOND));
                     self.schedule(at, Event::EdgeDrives(site, life, order, token));
                 }
-                OutpostOutput::Decided(_) => {}
-                OutpostOutput::Differs => {
+                AgentOutput::Decided(_) => {}
+                AgentOutput::Differs => {
                     self.broken(
                         "one_table",
                         format!("both ends of place {site} decide differently"),
                     );
                 }
-                OutpostOutput::End => self.kill_edge(site, false),
+                AgentOutput::End => self.kill_edge(site, false),
             }
         }
         let Some(edge) = &mut self.sites[site].edge else { return };

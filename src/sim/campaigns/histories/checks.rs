@@ -12,7 +12,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use std::collections::BTreeSet;
 
 use super::Checked;
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::Machine;
 use crate::sim::world::World;
@@ -25,7 +25,7 @@ const UNPUBLISHED_READS_MAX: u64 = 3;
 /// The generation in which a node takes commands, if it does.
 pub(super) fn serves(machine: &Machine) -> Option<Generation> {
     let seen = machine.process.as_ref()?.core.observe();
-    matches!(seen.doing, Doing::Leads { open: true, quorum: true, .. })
+    matches!(seen.doing, RoleState::Leads { open: true, quorum: true, .. })
         .then_some(seen.fence.generation)
 }
 

@@ -10,7 +10,7 @@ mod stories;
 use self::checks::Watch;
 use self::stories::Story;
 use crate::control::controller::Surplus;
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
 use crate::sim::faults::interruptions::Interrupt;
@@ -58,7 +58,10 @@ impl Plan {
         let nodes = sizes[random.below(2) as usize];
         let drawn = Self::draw_short(seed, Some(nodes));
         let plan = Self {
-            durability: Durability { leader: Rung::Disk, follower: Rung::Disk },
+            durability: Durability {
+                leader: DurabilityLevel::Disk,
+                follower: DurabilityLevel::Disk,
+            },
             priorities: vec![1; nodes],
             observers: vec![false; nodes],
             clients: 3,

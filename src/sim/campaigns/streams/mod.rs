@@ -19,7 +19,7 @@ use self::operator::Operator;
 use self::server::Server;
 use self::subscriber::Subscriber;
 use crate::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
 use crate::sim::faults::nemesis::{AGREE_NS, Phase};
@@ -66,7 +66,10 @@ impl Plan {
         let drawn = Self::draw_short(seed, Some(nodes));
         Self {
             streams: true,
-            durability: Durability { leader: Rung::Memory, follower: Rung::Memory },
+            durability: Durability {
+                leader: DurabilityLevel::Memory,
+                follower: DurabilityLevel::Memory,
+            },
             priorities: vec![1; nodes],
             observers: vec![false; nodes],
             clients: 1,

@@ -5,12 +5,12 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::checks::has_diverged;
 use super::server::identity;
 use super::{Campaign, Checked};
-use crate::control::message::Standing;
+use crate::control::message::VoterStatus;
 use crate::frame::controls::Who;
 use crate::frame::identities::{Action, Change};
 use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::link::ControlToCore;
-use crate::replica::Doing;
+use crate::replica::RoleState;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::{Machine, Part};
 use crate::types::Nanos;
@@ -50,13 +50,13 @@ impl Campaign {
             machine.process.as_ref().is_some_and(|process| {
                 let (election, words) = (process.controller.election(), process.shared.words());
                 election.is_voter()
-                    && election.standing() == Standing::Clean
+                    && election.standing() == VoterStatus::Clean
                     && words.last_generation.load(Relaxed) == leader.fence.generation.to_u64()
                     && process.restart.is_none()
                     && !has_diverged(machine)
             })
         };
-        matches!(leader.doing, Doing::Leads { open: true, .. }) && machines.iter().all(follows)
+        matches!(leader.doing, RoleState::Leads { open: true, .. }) && machines.iter().all(follows)
     }
 
     pub(super) fn operate(&mut self) -> Checked {

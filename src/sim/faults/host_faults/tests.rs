@@ -1,5 +1,5 @@
 use super::*;
-use crate::link::{Durability, Rung};
+use crate::link::{Durability, DurabilityLevel};
 use crate::sim::world::coverage::Coverage;
 use crate::sim::world::{play_out, run};
 
@@ -10,7 +10,7 @@ fn grown() -> World {
     let mut plan = Plan::draw(1, Some(3));
     (plan.stories, plan.stops, plan.members_change) = (Vec::new(), false, false);
     (plan.priorities, plan.observers, plan.far) = (vec![1; 3], vec![false; 3], (0, 0));
-    plan.durability = Durability { leader: Rung::Disk, follower: Rung::Disk };
+    plan.durability = Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk };
     (plan.clients, plan.commands, plan.think_ns) = (3, 400, 5 * MS);
     (plan.loss, plan.duplicate, plan.corrupt, plan.detour) = (0, 0, 0, (0, 1));
     (plan.command_bytes_max, plan.retention_bytes, plan.sync_ns) = (1_000, 0, MS);

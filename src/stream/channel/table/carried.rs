@@ -7,7 +7,7 @@ use core::net::{Ipv4Addr, SocketAddr};
 
 use zerocopy::{FromZeros, IntoBytes};
 
-use super::{LaneIndex, NodeLanes, OpenError, Opened};
+use super::{ChannelIndex, ChannelTable, OpenError, Opened};
 use crate::limits::{
     LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
 };
@@ -17,7 +17,7 @@ use crate::stream::channel::gateway::{
 };
 use crate::stream::channel::message::{AnswerHeader, RequestKind, message_length, message_span};
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_FENCED};
-use crate::stream::{LaneEnd, LaneRefusal};
+use crate::stream::{ChannelEnd, ChannelRefusal};
 use crate::types::{Nanos, Position, SessionId};
 
 /// A gateway that leaves this many bytes unacknowledged loses its channel. Answers stop far below.
@@ -26,7 +26,7 @@ const HELD_BYTES_MAX: u64 = 2 * LANE_MESSAGE_BYTES_MAX as u64;
 /// A gateway's channel, and the gateway's index of one of its sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Via {
-    lane: LaneIndex,
+    channel: ChannelIndex,
     serial: u64,
     slot: u16,
 }
@@ -64,10 +64,10 @@ pub(crate) enum Unpacked<'a> {
     Nothing,
 }
 
-impl NodeLanes {
+impl ChannelTable {
     /// Marks a channel as a gateway's. Returns false if it is carried itself.
-    pub(crate) fn make_gateway(&mut self, lane: LaneIndex) -> bool {
-        let route = &mut self.lanes[lane.0 as usize].route;
+    pub(crate) fn make_gateway(&mut self, channel: ChannelIndex) -> bool {
+        let route = &mut self.channels[channel.0 as usize].route;
         if matches!(route, Route::Direct) {
             *route = Route::Gateway { envelope: None };
         }
@@ -75,15 +75,15 @@ impl NodeLanes {
     }
 
     #[inline(always)]
-    pub(crate) fn is_gateway(&self, lane: LaneIndex) -> bool {
-        matches!(self.lanes[lane.0 as usize].route, Route::Gateway { .. })
+    pub(crate) fn is_gateway(&self, channel: ChannelIndex) -> bool {
+        matches!(self.channels[channel.0 as usize].route, Route::Gateway { .. })
     }
 
-    pub(crate) fn is_carried(&self, lane: LaneIndex) -> bool {
-        self.lanes[lane.0 as usize].route.is_carried()
+    pub(crate) fn is_carried(&self, channel: ChannelIndex) -> bool {
+        self.channels[channel.0 as usize].route.is_carried()
     }
 
-    /// As [`NodeLanes::open`], for a hello that came through a gateway.
+    /// As [`ChannelTable::open`], for a hello that came through a gateway.
     pub(crate) fn open_carried(
         &mut self,
         now: Nanos,
@@ -99,16 +99,16 @@ impl NodeLanes {
         }
         let opened =
             self.open(now, session, epoch, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))?;
-        if let Opened::New(lane) = opened {
-            self.lanes[lane.0 as usize].route = Route::Carried { via, answered: Position(0) };
+        if let Opened::New(channel) = opened {
+            self.channels[channel.0 as usize].route = Route::Carried { via, answered: Position(0) };
         }
         Ok(opened)
     }
 
     /// Takes the next message from a gateway's channel. `None` if none is complete, or it is a
     /// request of the gateway's own session.
-    pub(crate) fn unpack(&mut self, now: Nanos, gateway: LaneIndex) -> Option<Unpacked<'_>> {
-        let channel = &mut self.lanes[gateway.0 as usize];
+    pub(crate) fn unpack(&mut self, now: Nanos, gateway: ChannelIndex) -> Option<Unpacked<'_>> {
+        let channel = &mut self.channels[gateway.0 as usize];
         let Route::Gateway { envelope } = &mut channel.route else { return None };
         let (mut taken, mut found) = (0, None);
         for message in channel.end.messages(&self.input_pool).take(2) {
@@ -136,7 +136,7 @@ impl NodeLanes {
         let Some((header, envelope)) = found else { return Some(Unpacked::Nothing) };
         let payload = HEADER_BYTES..header.length.get() as usize;
         let Some((session, tag)) = envelope else {
-            let via = Via { lane: gateway, serial: channel.serial, slot: header.reserved.get() };
+            let via = Via { channel: gateway, serial: channel.serial, slot: header.reserved.get() };
             let words = [header.client_sequence.get(), header.received_through.get()];
             return Some(Unpacked::Hello(
                 via,
@@ -145,11 +145,11 @@ impl NodeLanes {
             ));
         };
         let is_carried_here =
-            |lane: &LaneIndex| self.via(*lane).is_some_and(|via| via.lane == gateway);
-        let Some(lane) = self.find(session).filter(is_carried_here) else {
+            |index: &ChannelIndex| self.via(*index).is_some_and(|via| via.channel == gateway);
+        let Some(index) = self.find(session).filter(is_carried_here) else {
             return Some(Unpacked::Nothing);
         };
-        let end = &mut self.lanes[lane.0 as usize].end;
+        let end = &mut self.channels[index.0 as usize].end;
         let bytes = &self.in_transit[..message_span(header.length.get()) as usize];
         let accepted = end
             .mac_mut()
@@ -157,21 +157,21 @@ impl NodeLanes {
             && (header.kind() == Some(RequestKind::KeepAlive)
                 || end.feed(now, &mut self.input_pool, bytes).is_ok());
         if !accepted {
-            self.detach(lane);
+            self.detach(index);
             return Some(Unpacked::Nothing);
         }
-        self.after_consume(now, lane);
+        self.after_consume(now, index);
         Some(Unpacked::Heard(session))
     }
 
     /// Whether an answer of `bytes` must wait for acknowledgements.
     #[inline]
-    pub(crate) fn is_backlogged(&self, lane: LaneIndex, bytes: u64) -> bool {
-        let channel = &self.lanes[lane.0 as usize];
+    pub(crate) fn is_backlogged(&self, index: ChannelIndex, bytes: u64) -> bool {
+        let channel = &self.channels[index.0 as usize];
         match channel.route {
             Route::Carried { via, answered } if self.is_live(via) => {
                 // A session has at most one answer beyond the first window, so all get their turn.
-                let output = &self.lanes[via.lane.0 as usize].output;
+                let output = &self.channels[via.channel.0 as usize].output;
                 output.lacks_room(0)
                     || answered > output.acknowledged().plus(LANE_WINDOW_BYTES_DEFAULT)
             }
@@ -180,27 +180,28 @@ impl NodeLanes {
     }
 
     /// The end that transmits a channel's answers.
-    pub(crate) fn sending_end(&self, lane: LaneIndex) -> &LaneEnd {
-        self.end(self.via(lane).map_or(lane, |via| via.lane))
+    pub(crate) fn sending_end(&self, channel: ChannelIndex) -> &ChannelEnd {
+        self.end(self.via(channel).map_or(channel, |via| via.channel))
     }
 
     #[inline(never)]
     pub(super) fn answer_carried(
         &mut self,
-        lane: LaneIndex,
+        channel: ChannelIndex,
         mut header: AnswerHeader,
         parts: &[&[u8]],
-    ) -> Result<(), LaneRefusal> {
-        let Some(via) = self.via(lane) else { return Ok(()) };
-        if self.is_backlogged(lane, 0) {
-            return Err(LaneRefusal::LaneFull);
+    ) -> Result<(), ChannelRefusal> {
+        let Some(via) = self.via(channel) else { return Ok(()) };
+        if self.is_backlogged(channel, 0) {
+            return Err(ChannelRefusal::LaneFull);
         }
         let payload_bytes = parts.iter().map(|part| part.len()).sum();
-        let length = message_length(payload_bytes).ok_or(LaneRefusal::TooLong { payload_bytes })?;
+        let length =
+            message_length(payload_bytes).ok_or(ChannelRefusal::TooLong { payload_bytes })?;
         header.length.set(length);
-        let output = &mut self.lanes[via.lane.0 as usize].output;
+        let output = &mut self.channels[via.channel.0 as usize].output;
         output.reserve(&mut self.output_pool, HEADER_BYTES as u64 + message_span(length))?;
-        let end = &mut self.lanes[lane.0 as usize].end;
+        let end = &mut self.channels[channel.0 as usize].end;
         let tag = end.mac_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), parts));
         let client_sequence = end.session().0.into();
         self.append(
@@ -209,7 +210,7 @@ impl NodeLanes {
             &[],
         );
         let answered = self.append(via, header, parts);
-        self.lanes[lane.0 as usize].route = Route::Carried { via, answered };
+        self.channels[channel.0 as usize].route = Route::Carried { via, answered };
         Ok(())
     }
 
@@ -223,8 +224,8 @@ impl NodeLanes {
     }
 
     /// Separates a carried channel from its gateway, and tells the gateway.
-    pub(super) fn detach(&mut self, lane: LaneIndex) {
-        let channel = &mut self.lanes[lane.0 as usize];
+    pub(super) fn detach(&mut self, index: ChannelIndex) {
+        let channel = &mut self.channels[index.0 as usize];
         if let Route::Carried { via, .. } = channel.route {
             channel.route = Route::Detached;
             let header = notice(ANSWER_DETACHED, via, channel.end.epoch());
@@ -237,7 +238,7 @@ impl NodeLanes {
         if !self.is_live(via) {
             return;
         }
-        let channel = &mut self.lanes[via.lane.0 as usize];
+        let channel = &mut self.channels[via.channel.0 as usize];
         let span = message_span(header.length.get());
         if channel.output.held() < HELD_BYTES_MAX
             && channel.output.reserve(&mut self.output_pool, span).is_ok()
@@ -245,28 +246,30 @@ impl NodeLanes {
             self.append(via, header, parts);
         } else {
             channel.serial += 1;
-            self.close_after_last_word(via.lane);
+            self.close_after_last_word(via.channel);
         }
     }
 
     #[inline(always)]
     fn append(&mut self, via: Via, header: AnswerHeader, parts: &[&[u8]]) -> Position {
-        let channel = &mut self.lanes[via.lane.0 as usize];
+        let channel = &mut self.channels[via.channel.0 as usize];
         let tail = channel.output.append(&mut self.output_pool, header, parts);
         channel.end.set_tail(tail);
         if !core::mem::replace(&mut channel.dirty, true) {
-            self.dirty.push_back(via.lane.0);
+            self.dirty.push_back(via.channel.0);
         }
         tail
     }
 
     fn is_live(&self, via: Via) -> bool {
-        self.lanes[via.lane.0 as usize].serial == via.serial
+        self.channels[via.channel.0 as usize].serial == via.serial
     }
 
-    /// The open gateway channel that carries `lane`.
-    fn via(&self, lane: LaneIndex) -> Option<Via> {
-        let Route::Carried { via, .. } = self.lanes[lane.0 as usize].route else { return None };
+    /// The open gateway channel that carries `channel`.
+    fn via(&self, channel: ChannelIndex) -> Option<Via> {
+        let Route::Carried { via, .. } = self.channels[channel.0 as usize].route else {
+            return None;
+        };
         self.is_live(via).then_some(via)
     }
 }

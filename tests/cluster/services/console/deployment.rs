@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::client::ClientConfig;
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::service::Sequencer;
 use quorate::subscribe::{Start, Subscriber};
 
@@ -54,7 +54,8 @@ fn console_under_a_path_prefix_shows_streams_and_subscribers() {
     let mut served = Served { group, addresses: vec![address] };
     let secret = served.operator("vera", "view");
     served.group.client("load").load(37, 32);
-    let layers = Layers::new().file(&served.group.nodes[0].file).set("output.listen", &output);
+    let layers =
+        ConfigBuilder::new().file(&served.group.nodes[0].file).set("output.listen", &output);
     let config = ClientConfig::of(&layers.check().unwrap());
     let mut subscriber = Subscriber::new(&config, Sequencer::STREAM, Start::Oldest).unwrap();
     let mut wait_for = |selector: &str, wanted: &str| {

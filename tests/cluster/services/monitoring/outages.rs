@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use quorate::Engine;
 use quorate::client::ClientConfig;
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::typed::prelude::*;
 
 use super::probes::wait_for_health;
@@ -49,7 +49,7 @@ fn replaying_node_is_alive_and_reports_its_progress() {
     let address = group.free_address();
     let folder = group.path().to_str().unwrap();
     group.run(0, "operator", &["issue", "ann", "--role", "view", "--dir", folder]);
-    let layers = Layers::new().file(&group.nodes[0].file).set("http.listen", &address);
+    let layers = ConfigBuilder::new().file(&group.nodes[0].file).set("http.listen", &address);
     let open = move || Engine::node_of(layers.clone()).open(Gated::default()).unwrap();
     let engine = open();
     let client =

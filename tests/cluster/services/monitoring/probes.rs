@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use quorate::Engine;
 use quorate::client::ClientConfig;
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::runtime::{Authority, trusted, write_certificates};
 use quorate::typed::prelude::*;
 use quorate::types::{GroupId, NodeId};
@@ -95,7 +95,7 @@ impl Machine for Hanging {
 fn a_hanging_service_fails_the_liveness_probe() {
     let group = Group::found(1, "echo", &[]);
     let address = group.free_address();
-    let layers = Layers::new().file(&group.nodes[0].file).set("http.listen", &address);
+    let layers = ConfigBuilder::new().file(&group.nodes[0].file).set("http.listen", &address);
     let engine = Engine::node_of(layers).open(Hanging::default()).unwrap();
     let config = ClientConfig::of(engine.settings());
     let client = quorate::Client::<Hanging>::connect_with(config).wait().unwrap();

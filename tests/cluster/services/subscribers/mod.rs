@@ -14,7 +14,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Output;
 
 use quorate::client::ClientConfig;
-use quorate::runtime::config::Layers;
+use quorate::runtime::config::ConfigBuilder;
 use quorate::service::Sequencer;
 use quorate::subscribe::{Start, Subscriber};
 use quorate::subscription::soup::Packet;
@@ -48,7 +48,7 @@ impl Feed {
                 part.insert_str(0, &format!("output = \"{address}\"\n"));
             }
             fs::write(&node.file, parts.join("[[members]]\n")).unwrap();
-            node.settings = Layers::new().file(&node.file).check().unwrap();
+            node.settings = ConfigBuilder::new().file(&node.file).check().unwrap();
         }
         Self { group, addresses }
     }

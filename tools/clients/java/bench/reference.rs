@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use quorate::client::ClientConfig;
-use quorate::{Client, HostClient, Nanos, Outcome};
+use quorate::{Client, Nanos, Outcome, UdpClient};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -23,7 +23,7 @@ fn median(duration: Duration, mut load: impl FnMut() -> Result) -> Result<Durati
     Ok(times[times.len() / 2])
 }
 
-fn polled(host: &mut HostClient, commands: usize) -> Result {
+fn polled(host: &mut UdpClient, commands: usize) -> Result {
     let (mut sent, mut applied, deadline) = (0, 0, host.now().plus(TIMEOUT_NS));
     while applied < commands {
         while sent < commands && host.client.send(COMMAND).is_ok() {

@@ -29,7 +29,7 @@ fn socket() -> UdpSocket {
 
 fn open(settings: &UdpSettings, mode: Encryption) -> UdpNetwork {
     let mut network = UdpNetwork::open(settings).unwrap();
-    network.set_guard(Guard::new(GROUP, Some(keys(mode)), 0, None));
+    network.set_guard(Authenticator::new(GROUP, Some(keys(mode)), 0, None));
     network
 }
 
@@ -120,7 +120,7 @@ fn client_starts_encrypting_after_a_notice_and_never_goes_back() {
     client.send(to, &hello, &[], BODY);
     assert_eq!(receive(&mut node, 2), [BODY]);
 
-    node.set_guard(Guard::new(GROUP, Some(keys(Encryption::Off)), 0, None));
+    node.set_guard(Authenticator::new(GROUP, Some(keys(Encryption::Off)), 0, None));
     let back = Destination::Address(client.local_address().unwrap());
     node.send(back, &header(DatagramKind::Welcome, Some(0)), &[], BODY);
     assert!(receive(&mut client, 2).is_empty() && client.encrypts());

@@ -64,7 +64,7 @@ fn assert_next_is(walker: &mut Walker<SliceBytes<'_>>, number: u64) {
 
 fn error_of(mut walker: Walker<SliceBytes<'_>>) -> FrameError {
     match walker.next_frame(ALL) {
-        Err(Trouble { cause: Cause::Frame(error), .. }) => error,
+        Err(ReadFailure { cause: Cause::Frame(error), .. }) => error,
         other => panic!("{other:?}"),
     }
 }

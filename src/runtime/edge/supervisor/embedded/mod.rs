@@ -16,16 +16,16 @@ use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use mio::{Events, Poll, Waker};
 
 use self::calls::{CallChannel, PendingCall};
-pub use self::module::{LocationModule, ModuleCharge, OwnModules};
+pub use self::module::{LocationModule, ModuleContext, OwnModules};
 use self::running::{ModuleRequest, Parent, Requester, Running};
 use super::guards::Guards;
 use super::message::{Answer, DesiredState, ModuleSpec, SupervisorCommand, SupervisorEvent};
 use super::module::StartError;
 use super::schedule::Schedule;
 use super::{END_NS, QUEUE, SupervisorHandle, WAKER};
-use crate::edge::{Act, CrewOutput, Epoch, Terms};
+use crate::edge::{Act, Epoch, SupervisorOutput, Terms};
 use crate::frame::locations::RecordId;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::link::Wake;
 use crate::runtime::edge::api::views::{ModuleStatus, to_json};
 use crate::runtime::edge::guard::GuardKey;
@@ -78,45 +78,45 @@ impl LocationState {
                 let text = format!("module {id:?} panicked");
                 common.owner.tell(SupervisorEvent::Told { text });
             }
-            self.schedule.crew.ended(now, &id);
+            self.schedule.supervisor.ended(now, &id);
         }
         for (id, running) in &self.running {
             if running.is_up.load(Ordering::Acquire) {
-                self.schedule.crew.ready(now, id);
+                self.schedule.supervisor.ready(now, id);
             }
         }
         self.schedule.tick(now, &common.guards);
-        while let Some(output) = self.schedule.crew.poll() {
+        while let Some(output) = self.schedule.supervisor.poll() {
             self.obey(now, output, common);
         }
     }
 
-    fn obey(&mut self, now: Nanos, output: CrewOutput, common: &SharedState) {
+    fn obey(&mut self, now: Nanos, output: SupervisorOutput, common: &SharedState) {
         match output {
-            CrewOutput::Token(token) => {
+            SupervisorOutput::Token(token) => {
                 self.running.values().for_each(|running| running.charge.change(token));
                 self.schedule.show_token(now, &common.guards);
             }
-            CrewOutput::Start(id) => match self.start(now, id, common) {
-                Ok(()) => self.schedule.crew.began(now, &id, TERMS),
+            SupervisorOutput::Start(id) => match self.start(now, id, common) {
+                Ok(()) => self.schedule.supervisor.began(now, &id, TERMS),
                 Err(why) => {
                     let text = format!("cannot start module {id:?}: {why}");
                     common.owner.tell(SupervisorEvent::Told { text });
-                    self.schedule.crew.ended(now, &id);
+                    self.schedule.supervisor.ended(now, &id);
                 }
             },
-            CrewOutput::Stop(id) => {
+            SupervisorOutput::Stop(id) => {
                 if let Some(running) = self.running.get_mut(&id) {
                     running.end();
                 }
             }
             // A thread cannot be killed, so the other side keeps waiting.
-            CrewOutput::Kill(id) => {
+            SupervisorOutput::Kill(id) => {
                 let text = format!("module {id:?} has not stopped and is blocking the handoff");
                 common.owner.tell(SupervisorEvent::Told { text });
             }
-            CrewOutput::Check(_) => {}
-            CrewOutput::Stopped => {
+            SupervisorOutput::Check(_) => {}
+            SupervisorOutput::Stopped => {
                 let DesiredState { place, number, .. } = self.schedule.want;
                 common.owner.tell(SupervisorEvent::Stopped { place, number });
             }
@@ -133,7 +133,7 @@ impl LocationState {
             (common.calls.clone(), Arc::clone(&common.waker), Arc::default());
         let line =
             CallChannel { place: self.schedule.want.place, calls, waker, ends: Arc::clone(&ends) };
-        let charge = ModuleCharge::new(&self.schedule.want.location, order, token, line);
+        let charge = ModuleContext::new(&self.schedule.want.location, order, token, line);
         let running = Running::start(now, Arc::clone(make), charge, ends, &common.owner);
         self.running.insert(id, running?);
         *self.starts.entry(id).or_default() += 1;
@@ -202,16 +202,16 @@ impl EmbeddedSupervisor {
         let key = guard_key.map(GuardKey::read).transpose().map_err(io::Error::other)?;
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
-        let (to_crew, orders) = bounded(QUEUE);
-        let (news, from_crew) = bounded(QUEUE);
+        let (to_supervisor, orders) = bounded(QUEUE);
+        let (news, from_supervisor) = bounded(QUEUE);
         let (to_calls, calls) = bounded(QUEUE);
         let owner = Parent::new(news, owner);
         let guards = Guards::new(key, Arc::clone(&waker));
         let common =
             SharedState { modules, guards, owner, calls: to_calls, waker: Arc::clone(&waker) };
         let (places, open) = (BTreeMap::new(), HashMap::new());
-        let crew = Self { common, poll, orders, ended, places, calls, open, called: 0 };
-        Ok((crew, SupervisorHandle { news: from_crew, orders: to_crew, waker }))
+        let supervisor = Self { common, poll, orders, ended, places, calls, open, called: 0 };
+        Ok((supervisor, SupervisorHandle { news: from_supervisor, orders: to_supervisor, waker }))
     }
 
     /// Runs until the owner ends and no module runs any more.
@@ -225,7 +225,7 @@ impl EmbeddedSupervisor {
                 .any(|place| place.running.values().any(|running| running.to.is_none()));
             // After a failed poll, the loop does its work anyway.
             let _ = self.poll.poll(&mut polled, Some(if ending { SLEEP.1 } else { SLEEP.0 }));
-            let now = HostClock.now();
+            let now = SystemClock.now();
             if self.ended.load(Ordering::Acquire) && end_by.is_none() {
                 end_by = Some(now.plus(END_NS));
                 self.places.values_mut().for_each(|place| place.schedule.stop(now));

@@ -19,9 +19,9 @@ use crate::runtime::edge::supervisor::message::{CallRequest, ModuleSpec};
 /// is created again.
 ///
 /// ```
-/// use quorate::runtime::{EdgeOptions, LocationModule, ModuleCharge, OwnModules};
+/// use quorate::runtime::{EdgeOptions, LocationModule, ModuleContext, OwnModules};
 ///
-/// struct Lamp(ModuleCharge);
+/// struct Lamp(ModuleContext);
 ///
 /// impl LocationModule for Lamp {
 ///     fn run(&mut self, method: &str, text: &str) -> Result<String, String> {
@@ -66,7 +66,7 @@ pub trait LocationModule: Send {
 /// A module's configuration and its handle for calling other modules. If the configuration changes,
 /// the module is dropped and created again, unless [`LocationModule::apply_settings`] accepts it.
 #[derive(Clone, Debug)]
-pub struct ModuleCharge {
+pub struct ModuleContext {
     /// ID of the location; empty if the module's system has none.
     pub location: String,
     /// ID of the module.
@@ -85,7 +85,7 @@ pub struct ModuleCharge {
     line: CallChannel,
 }
 
-impl ModuleCharge {
+impl ModuleContext {
     pub(super) fn new(location: &str, order: &ModuleSpec, token: Token, line: CallChannel) -> Self {
         let ModuleSpec { id, system, name, index, address, .. } = order.clone();
         let (location, token) = (location.to_owned(), Arc::new(Mutex::new(token)));
@@ -127,7 +127,7 @@ impl ModuleCharge {
 }
 
 pub(super) type Make =
-    dyn Fn(ModuleCharge) -> Result<Box<dyn LocationModule>, String> + Send + Sync;
+    dyn Fn(ModuleContext) -> Result<Box<dyn LocationModule>, String> + Send + Sync;
 
 /// Factories for embedded modules, by driver name. Pass it in
 /// [`EdgeOptions::modules`](crate::runtime::EdgeOptions::modules) or to `EngineBuilder::modules`.
@@ -146,7 +146,7 @@ impl OwnModules {
     #[must_use]
     pub fn with<F>(mut self, driver: &str, make: F) -> Self
     where
-        F: Fn(ModuleCharge) -> Result<Box<dyn LocationModule>, String> + Send + Sync + 'static,
+        F: Fn(ModuleContext) -> Result<Box<dyn LocationModule>, String> + Send + Sync + 'static,
     {
         self.0.insert(driver.to_owned(), Arc::new(make));
         self

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::module::{LocationModule, Make, ModuleCharge};
+use super::module::{LocationModule, Make, ModuleContext};
 use crate::edge::{Act, CALLS_MAX};
 use crate::link::Wake;
 use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
@@ -151,7 +151,7 @@ pub(super) struct Running {
     /// None: it is to end.
     pub(super) to: Option<Sender<ModuleRequest>>,
     ends: Arc<AtomicBool>,
-    pub(super) charge: ModuleCharge,
+    pub(super) charge: ModuleContext,
     /// It is made.
     pub(super) is_up: Arc<AtomicBool>,
     pub(super) since: Nanos,
@@ -164,7 +164,7 @@ impl Running {
     pub(super) fn start(
         now: Nanos,
         make: Arc<Make>,
-        charge: ModuleCharge,
+        charge: ModuleContext,
         ends: Arc<AtomicBool>,
         owner: &Parent,
     ) -> io::Result<Self> {
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_task_that_is_cancelled_while_it_waits_is_not_done_and_ends_once() {
-        let ((news, told), (to, wanted)) = (bounded(8), bounded(8));
+        let ((news, reported), (to, wanted)) = (bounded(8), bounded(8));
         let owner = Parent::new(news, Arc::new(parking().expect("a descriptor").1));
         for number in [1, 2] {
             let (asker, method, text) = (owner.asks(number), String::new(), number.to_string());
@@ -247,7 +247,9 @@ mod tests {
         assert_eq!(module.0, ["2"]);
         let ends = [(1, Answer::untaken(CANCELLED)), (2, Answer::Done(String::new()))];
         assert!(
-            told.try_iter().eq(ends.map(|(number, end)| SupervisorEvent::Answered { number, end }))
+            reported
+                .try_iter()
+                .eq(ends.map(|(number, end)| SupervisorEvent::Answered { number, end }))
         );
     }
 }

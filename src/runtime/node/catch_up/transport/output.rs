@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use super::CatchUpTransport;
-use crate::control::lane::wire::LaneMessage;
+use crate::control::catch_up::wire::CatchUpMessage;
 use crate::frame::levels::OUTPUT_FETCH_LEVEL;
 use crate::journal::Disk;
 use crate::journal::output::History;
@@ -58,7 +58,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 && let Some(token) = self.dialled(now, to)
                 && let Some(connection) = self.connections.get_mut(&token)
             {
-                connection.ask(now, &LaneMessage::OutputRequest { number, body }, to, &nodes);
+                connection.ask(now, &CatchUpMessage::OutputRequest { number, body }, to, &nodes);
                 let _ = connection.flush(now); // the connection's next turn meets the error again
                 return;
             }

@@ -8,11 +8,11 @@ use std::thread;
 use std::time::Instant;
 
 use super::*;
-use crate::io::disk::files::HostDisk;
+use crate::io::disk::files::FileDisk;
 use crate::io::disk::test_directory::TestDirectory;
 use crate::limits::SEGMENT_BYTES_MIN;
 use crate::link::{NoWake, SharedWords};
-use crate::runtime::environment::lane::{LaneStream, TcpLane};
+use crate::runtime::environment::catch_up::{CatchUpStream, TcpCatchUp};
 
 const FOLLOWER: NodeId = NodeId(0);
 const LEADER: NodeId = NodeId(1);
@@ -41,21 +41,21 @@ impl AsFd for Trusted<TcpStream> {
     }
 }
 
-impl LaneStream for Trusted<TcpStream> {
+impl CatchUpStream for Trusted<TcpStream> {
     fn is_proven(&self) -> bool {
         true
     }
 }
 
-impl LaneNet for Trusted<TcpLane> {
+impl CatchUpNet for Trusted<TcpCatchUp> {
     fn listener(&self) -> BorrowedFd<'_> {
         self.0.listener()
     }
-    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)> {
+    fn accept(&mut self) -> io::Result<(Box<dyn CatchUpStream>, Option<IpAddr>)> {
         let (stream, from) = self.0.take()?;
         Ok((Box::new(Trusted(stream)), Some(from)))
     }
-    fn connect(&mut self, _: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>> {
+    fn connect(&mut self, _: NodeId, to: SocketAddr) -> io::Result<Box<dyn CatchUpStream>> {
         Ok(Box::new(Trusted(self.0.dial(to)?)))
     }
 }
@@ -79,16 +79,16 @@ impl Wake for StopsAtOnce {
 
 /// Forwards a command to a leader that stops, and returns the answer. The follower reads only
 /// after the leader has closed the connection.
-fn forward_stop(prepare: impl FnOnce(&mut CatchUpTransport<HostDisk>, Nanos)) -> Option<String> {
+fn forward_stop(prepare: impl FnOnce(&mut CatchUpTransport<FileDisk>, Nanos)) -> Option<String> {
     let directory = TestDirectory::new("forward");
-    let disk = HostDisk::open(directory.path()).unwrap();
-    let open_lane = || TcpLane::open(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = |lane: &TcpLane| {
-        socket2::SockRef::from(&lane.listener()).local_addr().unwrap().as_socket().unwrap()
+    let disk = FileDisk::open(directory.path()).unwrap();
+    let open_lane = || TcpCatchUp::open(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = |catch_up: &TcpCatchUp| {
+        socket2::SockRef::from(&catch_up.listener()).local_addr().unwrap().as_socket().unwrap()
     };
     let (follower, leader) = (open_lane(), open_lane());
     let addresses = vec![(FOLLOWER, address(&follower)), (LEADER, address(&leader))];
-    let open = |own, lane, ended, control: Arc<dyn Wake>| {
+    let open = |own, catch_up, ended, control: Arc<dyn Wake>| {
         let settings = TransferSettings {
             group: GroupId(7),
             own,
@@ -96,7 +96,7 @@ fn forward_stop(prepare: impl FnOnce(&mut CatchUpTransport<HostDisk>, Nanos)) ->
             segment_bytes: SEGMENT_BYTES_MIN,
             bytes_per_second: 1 << 20,
         };
-        let (net, shared) = (Box::new(Trusted(lane)), Arc::new(SharedWords::default()));
+        let (net, shared) = (Box::new(Trusted(catch_up)), Arc::new(SharedWords::default()));
         CatchUpTransport::new(settings, disk.clone(), net, shared, ended, control).unwrap()
     };
     let control = Arc::<StopsAtOnce>::default();
@@ -104,7 +104,7 @@ fn forward_stop(prepare: impl FnOnce(&mut CatchUpTransport<HostDisk>, Nanos)) ->
     control.link.set(link).unwrap();
     let (mut follower, link) = open(FOLLOWER, follower, Arc::default(), Arc::new(NoWake));
 
-    let (now, deadline) = (HostClock.now(), Instant::now() + Duration::from_secs(20));
+    let (now, deadline) = (SystemClock.now(), Instant::now() + Duration::from_secs(20));
     prepare(&mut follower, now);
     follower.obey(now, &TransferCommand::PassOn(LEADER, 5, "root\nstop group".to_owned()));
     let token = *follower.connections.keys().next()?;

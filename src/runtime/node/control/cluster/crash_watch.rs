@@ -17,7 +17,7 @@ use crate::control::controller::Controller;
 use crate::control::election::Election;
 use crate::frame::members::MemberList;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::lane::dial;
+use crate::runtime::environment::catch_up::dial;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Leadership, Nanos, NodeId};
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::sites::check_level;
-use crate::control::changes::Wish;
+use crate::control::changes::MembershipChange;
 use crate::control::controller::Controller;
 use crate::control::sites::edit::SiteEdit;
 use crate::frame::levels::NAMES_LEVEL;
@@ -54,7 +54,7 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
     Ok(Response::ChangeAccepted(ChangeAccepted { number, node: change.node().0 }))
 }
 
-fn change_of(action: &MemberAction, list: &MemberList) -> Result<Wish, Refusal> {
+fn change_of(action: &MemberAction, list: &MemberList) -> Result<MembershipChange, Refusal> {
     Ok(match *action {
         MemberAction::Add { node, ref name, priority, ref at, again, .. } => {
             let node = node.map_or_else(|| unused_id(list), Ok)?;
@@ -62,15 +62,15 @@ fn change_of(action: &MemberAction, list: &MemberList) -> Result<Wish, Refusal> 
             let member =
                 ListedMember::new(node, MemberRole::Observer, priority.unwrap_or(1), &name);
             let [data, control, catch_up] = sockets(at);
-            Wish::Add { member: member.at(data, control, catch_up), again }
+            MembershipChange::Add { member: member.at(data, control, catch_up), again }
         }
-        MemberAction::Move(node, ref at) => Wish::Move { node, to: sockets(at) },
-        MemberAction::Promote(node, priority) => Wish::Promote { node, priority },
-        MemberAction::Demote(node) => Wish::Demote(node),
-        MemberAction::Remove(node) => Wish::Remove(node),
-        MemberAction::Priority(node, priority) => Wish::Rank { node, priority },
-        MemberAction::Site(node, _) => Wish::Sites(node),
-        MemberAction::Solo(node, after_s) => Wish::Solo { node, after_s },
+        MemberAction::Move(node, ref at) => MembershipChange::Move { node, to: sockets(at) },
+        MemberAction::Promote(node, priority) => MembershipChange::Promote { node, priority },
+        MemberAction::Demote(node) => MembershipChange::Demote(node),
+        MemberAction::Remove(node) => MembershipChange::Remove(node),
+        MemberAction::Priority(node, priority) => MembershipChange::Rank { node, priority },
+        MemberAction::Site(node, _) => MembershipChange::Sites(node),
+        MemberAction::Solo(node, after_s) => MembershipChange::Solo { node, after_s },
     })
 }
 

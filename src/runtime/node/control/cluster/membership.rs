@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
-use crate::control::changes::{Changes, Fate};
+use crate::control::changes::{ChangeProgress, Changes};
 use crate::control::controller::{Controller, Input};
 use crate::frame::levels::NAMES_LEVEL;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
@@ -96,11 +96,11 @@ impl Membership {
             LocatedMember { member, address, reachable }
         };
         let members = Member::all(changes.list()).zip(self.addresses.located().all());
-        let (number, fate) = changes.fate();
-        let (state, why) = match fate {
-            Fate::Open(why) => (ChangeState::Open, why),
-            Fate::Done => (ChangeState::Done, None),
-            Fate::Refused(why) => (ChangeState::Refused, Some(why)),
+        let (number, status) = changes.fate();
+        let (state, why) = match status {
+            ChangeProgress::Open(why) => (ChangeState::Open, why),
+            ChangeProgress::Done => (ChangeState::Done, None),
+            ChangeProgress::Refused(why) => (ChangeState::Refused, Some(why)),
         };
         Members {
             members: members.map(locate).collect(),

@@ -18,7 +18,7 @@ use crate::runtime::admin::recovery::{
     Plan, PlanRequest, PlannedMember, Progress, SurplusState, time_text,
 };
 use crate::runtime::config::Settings;
-use crate::runtime::node::recovery::force_new_cluster::SurvivorError;
+use crate::runtime::node::recovery::force_new_cluster::ForcedRecoveryError;
 use crate::runtime::node::recovery::forced_state::SharedForced;
 use crate::runtime::node::recovery::poll::{PortProbe, check_silent};
 use crate::types::{Nanos, NodeId, Timestamp};
@@ -127,7 +127,7 @@ impl RecoveryHandler {
         plan: &survivor::Plan,
         down: &[u16],
         addresses: &AddressBook,
-    ) -> Result<PortProbe, SurvivorError> {
+    ) -> Result<PortProbe, ForcedRecoveryError> {
         let list = addresses.located();
         let is_silent = |node: NodeId| {
             let answers = plan.answers.iter().any(|(from, _)| *from == node);
@@ -150,7 +150,7 @@ impl RecoveryHandler {
         let survivor::Plan { token, members, answers, log } = plan;
         let planned = |member: &ListedMember| {
             let reply = answers.iter().find(|(from, _)| *from == member.node());
-            PlannedMember::new(member, reply.map(|(_, opinion)| *opinion), *log)
+            PlannedMember::new(member, reply.map(|(_, pre_vote)| *pre_vote), *log)
                 .rejoining(member.rejoins())
         };
         let plan = Plan {

@@ -2,7 +2,7 @@
 
 use core::cmp::Ordering;
 
-use crate::control::changes::Wish;
+use crate::control::changes::MembershipChange;
 use crate::control::controller::Controller;
 use crate::control::monitor::histories::Apart;
 use crate::control::sites::edit::SiteEdit;
@@ -82,7 +82,8 @@ fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
     check_level(controller)?;
     let changes = controller.members_mut();
     let own = changes.own();
-    let number = changes.ask(now, Wish::Sites(own), EDIT_NS).map_err(Refusal::declined)?;
+    let number =
+        changes.ask(now, MembershipChange::Sites(own), EDIT_NS).map_err(Refusal::declined)?;
     changes.set_site_edit(edit);
     Ok(Response::ChangeAccepted(ChangeAccepted { number, node: own.0 }))
 }

@@ -2,7 +2,7 @@
 
 use crate::control::election::Member;
 use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
-use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
+use crate::io::clock::{Anchor, Anchoring, STEP_NS, SystemClock, WallOffset};
 use crate::runtime::admin::status::Clock;
 use crate::runtime::node::threads::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::EventSink;
@@ -47,7 +47,7 @@ pub(crate) struct ClockMonitor {
 
 impl ClockMonitor {
     pub(crate) fn new(own: NodeId, checked: CheckedTime) -> Self {
-        let last = Anchor::measure(HostClock);
+        let last = Anchor::measure(SystemClock);
         let (guard, published) =
             (ClockGuard::new(own, last.monotonic, last.wall), Anchoring::new(last));
         Self {
@@ -67,7 +67,7 @@ impl ClockMonitor {
 
     /// Records the wall clock of another member.
     pub(crate) fn hear(&mut self, node: NodeId, wall: Timestamp) {
-        self.guard.hear(HostClock.now(), node, wall);
+        self.guard.hear(SystemClock.now(), node, wall);
     }
 
     /// Reads the host's clocks and publishes the time to use.
@@ -77,7 +77,7 @@ impl ClockMonitor {
         cluster: Timestamp,
         events: &mut EventSink,
     ) {
-        let host = Anchor::measure(HostClock);
+        let host = Anchor::measure(SystemClock);
         let now = host.monotonic;
         let jump = host.offset().saturating_sub(self.last.offset());
         self.last = host;

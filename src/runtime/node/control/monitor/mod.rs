@@ -19,7 +19,7 @@ use self::service::ServiceMonitor;
 use self::view::ClusterView;
 use super::cluster::address_book::AddressBook;
 use crate::control::controller::Controller;
-use crate::io::clock::HostClock;
+use crate::io::clock::SystemClock;
 use crate::link::SharedWords;
 use crate::runtime::admin::status::Identity;
 use crate::runtime::config::Settings;
@@ -61,7 +61,7 @@ impl Monitor {
             identity,
             service: ServiceMonitor::new(),
             probes,
-            view: ClusterView::new(HostClock.now()),
+            view: ClusterView::new(SystemClock.now()),
             health: HealthHandler::new(settings.timing.heartbeat_ns),
             latency: LatencyHandler::new(sync_durations),
             network,

@@ -21,7 +21,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::key_file::{first_number, first_probe_number, read_keys};
 use crate::runtime::telemetry::event_sink::EventSink;
-use crate::stream::auth::authenticator::{ControlTag, Guard, KeyRefusal, KeyRefusals};
+use crate::stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
 use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
 use crate::types::{GroupId, Nanos, NodeId};
 
@@ -36,7 +36,7 @@ pub(crate) struct KeyHandler {
     file: Option<PathBuf>,
     pub(crate) certificates: CertificateHandler,
     /// Authenticates the datagrams of the control port.
-    pub(crate) guard: Guard,
+    pub(crate) guard: Authenticator,
     group: GroupId,
     /// Encrypts the datagrams of the control port. `None` without keys.
     cipher: Option<Cipher>,
@@ -65,7 +65,7 @@ impl KeyHandler {
         settings: &Settings,
         reload_requested: &Arc<AtomicBool>,
         can_encrypt: bool,
-    ) -> Result<(Self, Guard), NodeError> {
+    ) -> Result<(Self, Authenticator), NodeError> {
         let (handler, core) = Self::numbered(settings, reload_requested, first_number)?;
         if handler.switch.configured && !can_encrypt {
             let error = io::Error::new(io::ErrorKind::Unsupported, CANNOT_ENCRYPT);
@@ -83,7 +83,7 @@ impl KeyHandler {
         settings: &Settings,
         reload_requested: &Arc<AtomicBool>,
         first_number: fn(&Path) -> io::Result<u64>,
-    ) -> Result<(Self, Guard), NodeError> {
+    ) -> Result<(Self, Authenticator), NodeError> {
         let (group, file) = (settings.group.id, settings.keys.file.clone());
         let (keys, first) = match &file {
             None => (None, 0),
@@ -98,7 +98,8 @@ impl KeyHandler {
         let certificates = CertificateHandler::open(settings).map_err(NodeError::Certificates)?;
         let (to_core, untaken) = bounded(1);
         // A node without keys cannot load any later, so its core need not poll the channel.
-        let core = Guard::new(group, keys.clone(), first, keys.is_some().then(|| untaken.clone()));
+        let core =
+            Authenticator::new(group, keys.clone(), first, keys.is_some().then(|| untaken.clone()));
         let port = Port::Control(settings.node.id);
         let handler = Self {
             file,
@@ -108,7 +109,7 @@ impl KeyHandler {
             switch: EncryptionSwitch::new(
                 keys.as_ref().map_or(Encryption::Off, Keyring::encryption),
             ),
-            guard: Guard::new(group, keys, first, None),
+            guard: Authenticator::new(group, keys, first, None),
             can_encrypt: false,
             feature_level: 0,
             reload_requested: Arc::clone(reload_requested),
@@ -131,7 +132,7 @@ impl KeyHandler {
         }
     }
 
-    /// Undoes [`KeyHandler::protect`], or counts why the datagram is refused. See [`Guard::strip`].
+    /// Undoes [`KeyHandler::protect`], or counts why the datagram is refused. See [`Authenticator::strip`].
     /// Only a member at its listed address influences the encryption mode.
     pub(crate) fn admit<'a>(
         &mut self,
@@ -145,7 +146,7 @@ impl KeyHandler {
         let group = self.group;
         let message = self.guard.strip(signed, |bytes| is_ours(bytes, group), is_elsewhere)?;
         if is_ours(message, group)
-            && let Ok((_, tag)) = ControlTag::ref_from_suffix(signed)
+            && let Ok((_, tag)) = ControlMac::ref_from_suffix(signed)
             && self.guard.is_keyed()
             && is_listed(NodeId(tag.node.get()))
         {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::frame::loss::Loss;
 use crate::journal::snapshot::incoming::adopt;
-use crate::journal::state::divergence::Parting;
+use crate::journal::state::divergence::DivergencePoint;
 use crate::journal::state::node_state::NodeStateStore;
 use crate::journal::sync::loss::count_log;
 use crate::runtime::erased::{AnyDisk, AnyFile};
@@ -19,8 +19,8 @@ pub(crate) struct ControlDisk {
 
 impl ControlDisk {
     /// Records the divergence point, or removes the record.
-    pub(super) fn record_divergence(&self, point: Option<Parting>) -> io::Result<()> {
-        point.map_or_else(|| Parting::forget(&self.disk), |point| point.note(&self.disk))
+    pub(super) fn record_divergence(&self, point: Option<DivergencePoint>) -> io::Result<()> {
+        point.map_or_else(|| DivergencePoint::forget(&self.disk), |point| point.note(&self.disk))
     }
 
     /// Lets a fetched snapshot replace the log at the next start.

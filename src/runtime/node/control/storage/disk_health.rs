@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::control::disk::{DiskFacts, DiskWatch};
-use crate::journal::segment::allocator::{KeeperEvent, KeeperStep};
+use crate::control::disk::{DiskSample, DiskWatch};
+use crate::journal::segment::allocator::{AllocatorEvent, AllocatorStep};
 use crate::link::SharedWords;
 use crate::runtime::admin::protocol::response::Queued;
 use crate::runtime::admin::status;
@@ -15,7 +15,7 @@ pub(crate) fn status(
     words: &SharedWords,
     activity: &DiskActivity,
 ) -> status::Disk {
-    let DiskFacts { free_bytes, blocked, .. } = DiskFacts::of(words);
+    let DiskSample { free_bytes, blocked, .. } = DiskSample::of(words);
     let allocation = activity.allocation();
     status::Disk {
         state: watch.state().name().to_owned(),
@@ -37,22 +37,22 @@ pub(crate) fn request_probe(activity: &DiskActivity) -> Queued {
 }
 
 pub(crate) fn report_allocator(
-    event: KeeperEvent,
+    event: AllocatorEvent,
     activity: &DiskActivity,
     events: &mut EventSink,
 ) {
     match event {
-        KeeperEvent::Blocked { step, base, kind } => {
+        AllocatorEvent::Blocked { step, base, kind } => {
             let (what, key) = match step {
-                KeeperStep::DurableFile => ("file", "node.data_dir"),
-                KeeperStep::HotSegment => ("memory", "node.hot_dir"),
+                AllocatorStep::DurableFile => ("file", "node.data_dir"),
+                AllocatorStep::HotSegment => ("memory", "node.hot_dir"),
             };
             let error = activity.allocation().error.clone().unwrap_or_else(|| kind.to_string());
             events.allocation_failed(base, key, &error, what);
         }
-        KeeperEvent::Resumed { base } => events.allocation_resumed(base),
-        KeeperEvent::HotTierRecreated => events.hot_tier_recreated(),
-        KeeperEvent::NotRemoved { base, kind } => {
+        AllocatorEvent::Resumed { base } => events.allocation_resumed(base),
+        AllocatorEvent::HotTierRecreated => events.hot_tier_recreated(),
+        AllocatorEvent::NotRemoved { base, kind } => {
             events.host_refused(format!("cannot remove the hot segment at {base}: {kind}"));
         }
     }

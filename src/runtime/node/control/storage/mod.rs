@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, Sender};
 
 use self::disk::ControlDisk;
 use self::restart::DivergenceRecord;
-use crate::journal::segment::allocator::KeeperEvent;
+use crate::journal::segment::allocator::AllocatorEvent;
 use crate::runtime::node::maintenance::recording::RecordingHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
@@ -28,7 +28,7 @@ pub(crate) struct NodeStorage {
     pub(crate) output: OutputHandler,
     pub(crate) activity: Arc<DiskActivity>,
     /// Reports of the segment allocator.
-    pub(crate) allocator: Receiver<KeeperEvent>,
+    pub(crate) allocator: Receiver<AllocatorEvent>,
     /// Write and sync errors of the sync thread.
     pub(crate) sync_failures: (Sender<String>, Receiver<String>),
 }

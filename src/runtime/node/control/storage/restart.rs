@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::disk::ControlDisk;
 use crate::control::event::Event;
 use crate::control::output::Restart;
-use crate::journal::state::divergence::Parting;
+use crate::journal::state::divergence::DivergencePoint;
 use crate::journal::sync::loss::Uncounted;
 use crate::link::{CoreEvent, CoreToControl, SharedWords};
 use crate::runtime::node::control::ended::Ended;
@@ -31,7 +31,7 @@ impl DivergenceRecord {
         let recorded = match *notification {
             CoreToControl::Event(CoreEvent::KeepsLog { position, sequence, bound }) => {
                 self.diverged = true;
-                disk.record_divergence(Some(Parting { sequence, position, bound }))
+                disk.record_divergence(Some(DivergencePoint { sequence, position, bound }))
             }
             // The node follows after all.
             CoreToControl::Entered { .. } if core::mem::take(&mut self.diverged) => {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use quorate::Engine;
 use quorate::client::{ClientConfig, Credential};
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::fix::{self, BusinessReject, Counterparty, Dictionary, Gateway, GatewayConfig, tag};
 use quorate::service::IdentityName;
 use quorate::typed::prelude::*;
@@ -64,7 +64,7 @@ impl fix::Application for Wordy {
 fn orders_that_are_rolled_back_get_a_reject_and_do_not_block_later_ones() {
     let group = Group::found(1, "echo", &[]);
     let file = &group.nodes[0].file;
-    let node = Engine::node_of(Layers::new())
+    let node = Engine::node_of(ConfigBuilder::new())
         .config_file(file)
         .set("output.listen", &group.free_address());
     let engine =

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use quorate::client::{ClientConfig, Demand, Operation, SharedGateway};
+use quorate::client::{ClientConfig, Operation, ReadConsistency, SharedGateway};
 use quorate::service::batch_items;
 use quorate::typed::Schema;
 use quorate::types::{NodeId, Sequence};
@@ -96,7 +96,7 @@ extern "system" fn Java_io_quorate_Native_sharedSubmit(
             QUERY => Operation::Query(bytes),
             LOCAL_QUERY => {
                 let at_least = Sequence(at_least);
-                Operation::LocalQuery(bytes, Demand { within_ns, at_least, wait_ns })
+                Operation::LocalQuery(bytes, ReadConsistency { within_ns, at_least, wait_ns })
             }
             OPEN => Operation::Open,
             TICKET => Operation::Ticket,

@@ -12,7 +12,7 @@ use crate::types::NodeId;
 
 /// One non-blocking catch-up connection. Reads and writes return `WouldBlock` until its descriptor
 /// is ready.
-pub trait LaneStream: Read + Write + AsFd + Send {
+pub trait CatchUpStream: Read + Write + AsFd + Send {
     /// Returns whether the peer may claim to be this node. The default, for connections without
     /// authentication, is true.
     fn vouches_for(&self, _node: NodeId) -> bool {
@@ -25,22 +25,22 @@ pub trait LaneStream: Read + Write + AsFd + Send {
     }
 }
 
-impl LaneStream for TcpStream {}
+impl CatchUpStream for TcpStream {}
 
 /// Accepts and opens the connections over which nodes transfer log segments and snapshots.
-pub trait LaneNet: Send {
+pub trait CatchUpNet: Send {
     /// Returns a descriptor that is readable when a connection is waiting.
     fn listener(&self) -> BorrowedFd<'_>;
     /// Accepts a connection, and returns it with the peer's address if known.
     ///
     /// # Errors
     /// `WouldBlock` if none is waiting, or the operating system's error.
-    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)>;
+    fn accept(&mut self) -> io::Result<(Box<dyn CatchUpStream>, Option<IpAddr>)>;
     /// Starts connecting to a node. A failure may show only when the connection is used.
     ///
     /// # Errors
     /// The operating system's error.
-    fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>>;
+    fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn CatchUpStream>>;
     /// Replaces the certificates that this node presents. The default does nothing.
     fn renew(&mut self, _credentials: &Arc<Credentials>) {}
     /// Sets the DNS name of each member that is listed by name. By default names are not used.
@@ -49,12 +49,12 @@ pub trait LaneNet: Send {
 
 /// Plain TCP.
 #[derive(Debug)]
-pub(crate) struct TcpLane {
+pub(crate) struct TcpCatchUp {
     listener: TcpListener,
     own: IpAddr,
 }
 
-impl TcpLane {
+impl TcpCatchUp {
     /// Listens at `address`; dials from its IP address, by which the others know this node.
     pub(crate) fn open(address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
@@ -96,17 +96,17 @@ pub(crate) fn dial(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream
     }
 }
 
-impl LaneNet for TcpLane {
+impl CatchUpNet for TcpCatchUp {
     fn listener(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
 
-    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)> {
+    fn accept(&mut self) -> io::Result<(Box<dyn CatchUpStream>, Option<IpAddr>)> {
         let (stream, from) = self.take()?;
         Ok((Box::new(stream), Some(from)))
     }
 
-    fn connect(&mut self, _: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>> {
+    fn connect(&mut self, _: NodeId, to: SocketAddr) -> io::Result<Box<dyn CatchUpStream>> {
         Ok(Box::new(self.dial(to)?))
     }
 }
