@@ -1,7 +1,8 @@
-//! The host's clocks: the monotonic one for every decision, and the wall clock only as an offset to it.
+//! The host's clocks. Every decision uses the monotonic clock. Wall time is an offset from it.
 //!
-//! The core never reads the wall clock. Control measures now and then how far it is from the monotonic clock and publishes
-//! that one number; a time stamp is then an addition. Small corrections are slewed in, so that time stamps neither stop nor jump.
+//! The core thread never reads the wall clock. The control thread periodically measures the offset
+//! between the two clocks and publishes it, so a timestamp costs one addition. Small corrections
+//! are slewed, so that timestamps neither stall nor jump.
 #![allow(unsafe_code)]
 
 use core::sync::atomic::{AtomicI64, Ordering};
@@ -13,22 +14,23 @@ use crate::types::{Nanos, Timestamp};
 #[doc(hidden)]
 pub use self::SystemClock as HostClock;
 
-/// Difference beyond which a correction is a step, in nanoseconds: the wall clock was set.
+/// The smallest correction that is applied at once instead of slewed, in nanoseconds. A difference
+/// this large means that the wall clock was set.
 pub const STEP_NS: i64 = 500_000_000;
-/// Slew: nanoseconds corrected per microsecond passed, at most (500 parts per million).
+/// The maximum slew rate, in nanoseconds per elapsed microsecond (500 parts per million).
 const SLEW_NS_PER_US: f64 = 0.5;
 
-/// The monotonic clock of the host: one time for all processes on it, from its start. It stands still while the host is
-/// suspended.
+/// The host's monotonic clock, which counts from boot and is the same for all processes. It stops
+/// while the host is suspended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SystemClock;
 
 impl SystemClock {
-    /// Now. About 20 ns; no system call.
+    /// Reads the clock. This takes about 20 ns and needs no system call.
     #[must_use]
     pub fn now(self) -> Nanos {
         let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: the pointer is to a live place of that type.
+        // SAFETY: the pointer is to a live `timespec`.
         let answer = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
         assert!(answer == 0, "every Linux has a monotonic clock");
         let seconds = time.tv_sec.cast_unsigned() * Nanos::SECOND;
@@ -46,7 +48,8 @@ pub struct Anchor {
 }
 
 impl Anchor {
-    /// Measures: the wall clock is read between two readings of the other, the closest of a few tries counts.
+    /// Reads the wall clock between two readings of the monotonic clock. Of five attempts, it keeps
+    /// the one whose two readings are closest together.
     #[must_use]
     pub fn measure(clock: SystemClock) -> Self {
         let tries = (0..5).map(|_| {
@@ -61,13 +64,13 @@ impl Anchor {
             .map_or(Self { wall: Timestamp(0), monotonic: Nanos(0) }, |best| best.1)
     }
 
-    /// What to add to the monotonic clock.
+    /// The nanoseconds to add to the monotonic clock to get wall time.
     pub(crate) fn offset(self) -> i64 {
         self.wall.0.wrapping_sub(self.monotonic.0).cast_signed()
     }
 }
 
-/// Time stamps for the core: reads the published offset.
+/// Converts monotonic times to timestamps for the core thread, using the published offset.
 #[derive(Clone, Debug)]
 pub struct WallOffset(Arc<AtomicI64>);
 
@@ -79,16 +82,18 @@ impl WallOffset {
     }
 }
 
-/// What an anchoring did.
+/// How a new measurement changed the offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Correction {
-    /// Moved by this many nanoseconds, all there was or as much as the slew allows.
+    /// The offset moved by this many nanoseconds: the whole error, or as much as the slew rate
+    /// allows.
     Slewed(i64),
-    /// The wall clock was set: moved by this many nanoseconds at once. Worth an event.
+    /// The wall clock was set, so the offset jumped by this many nanoseconds. The caller should
+    /// report an event.
     Stepped(i64),
 }
 
-/// Control's side: keeps the offset close to the wall clock.
+/// Keeps the published offset close to the wall clock. The control thread owns it.
 #[derive(Debug)]
 pub struct Anchoring {
     published: Arc<AtomicI64>,
@@ -102,13 +107,13 @@ impl Anchoring {
         Self { published: Arc::new(AtomicI64::new(anchor.offset())), last: anchor.monotonic }
     }
 
-    /// For the core.
+    /// Returns a handle through which the core thread reads the offset.
     #[must_use]
     pub fn reader(&self) -> WallOffset {
         WallOffset(Arc::clone(&self.published))
     }
 
-    /// Takes a new measurement in.
+    /// Corrects the offset with a new measurement.
     pub fn correct(&mut self, anchor: Anchor) -> Correction {
         let published = self.published.load(Ordering::Relaxed);
         let error = anchor.offset().saturating_sub(published);
@@ -118,7 +123,7 @@ impl Anchoring {
             self.published.store(anchor.offset(), Ordering::Relaxed);
             return Correction::Stepped(error);
         }
-        #[allow(clippy::cast_possible_wrap)] // of a minute or so
+        #[allow(clippy::cast_possible_wrap)] // the interval is a minute or so
         let most = (passed_us as f64 * SLEW_NS_PER_US) as i64;
         let moved = error.clamp(-most, most);
         self.published.store(published + moved, Ordering::Relaxed);
@@ -126,7 +131,7 @@ impl Anchoring {
     }
 }
 
-/// What the wall clock of this host says now: for people, since it may step.
+/// Reads the host's wall clock. Use it only for display, because it can jump.
 #[must_use]
 pub fn wall_time() -> Timestamp {
     let since = UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -157,7 +162,8 @@ mod tests {
         let mut anchoring = Anchoring::new(anchor(1_000, 1_000_000));
         let reader = anchoring.reader();
         assert_eq!(reader.timestamp(Nanos(2_000)), Timestamp(1_001_000));
-        // 10 ms later the wall clock is 4 us ahead: all of it; then 20 us behind: 5 us of it.
+        // After 10 ms the wall clock is 4 us ahead, which is corrected in full. After another 10 ms
+        // it is 20 us behind, of which only 5 us are corrected.
         let later = 1_000 + 10_000_000;
         let slewed = anchoring.correct(anchor(later, later + 999_000 + 4_000));
         assert_eq!(slewed, Correction::Slewed(4_000));

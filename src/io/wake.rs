@@ -1,8 +1,9 @@
-//! Sleeping until something happens, and being woken, without a lost wake-up and without a system call when nobody sleeps.
+//! Parks and wakes threads, without lost wake-ups and without a system call while nobody sleeps.
 //!
-//! A thread that goes to sleep raises its flag, then looks at its mailboxes once more, then sleeps. A thread that leaves mail
-//! looks at the flag afterwards. With a sequentially consistent fence between the two steps on both sides, at least one of
-//! them sees what the other did: the mail is found, or the sleeper is woken.
+//! A thread that is about to sleep sets its flag, checks its queues for messages (*mail*) once
+//! more, and then sleeps. A sender queues its message and then checks the flag. Both sides put a
+//! sequentially consistent fence between their two steps, so either the sleeper finds the message
+//! or the sender sees the flag and wakes it.
 #![allow(unsafe_code)]
 
 use core::ptr::{null, null_mut};
@@ -33,20 +34,20 @@ struct Bell {
 /// Why a sleep ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Woke {
-    /// It did not begin: mail was there.
+    /// The thread did not sleep, because a message was already waiting.
     Mail,
     /// A [`Waker`].
     Bell,
-    /// One of the descriptors has something.
+    /// One of the descriptors is ready.
     Descriptor,
     /// Time passed, or a signal came.
     Timeout,
 }
 
-/// A sleeper and its waker.
+/// Creates a parker and its waker.
 ///
 /// # Errors
-/// The host has no descriptor left.
+/// The eventfd cannot be created, usually because no file descriptor is free.
 pub fn parking() -> io::Result<(Parker, Waker)> {
     // SAFETY: takes numbers only.
     let event = unsafe { libc::eventfd(0, libc::EFD_NONBLOCK | libc::EFD_CLOEXEC) };
@@ -60,13 +61,13 @@ pub fn parking() -> io::Result<(Parker, Waker)> {
 }
 
 impl Waker {
-    /// Wakes the sleeper, if it sleeps. To be called after the mail was left.
+    /// Wakes the parked thread, if it is parked. Call it after queuing the message.
     pub fn wake(&self) {
         fence(Ordering::SeqCst);
         if self.0.parked.load(Ordering::Relaxed) && self.0.parked.swap(false, Ordering::SeqCst) {
             let one = 1_u64.to_ne_bytes();
-            // SAFETY: the pointer and the length are those of a live value; the host only reads it. Nothing can be done
-            // about an answer, and none is possible but "full", which wakes too.
+            // SAFETY: the pointer and the length are those of a live value, which the kernel only
+            // reads. The write fails only if the counter is full, and that wakes the sleeper too.
             unsafe { libc::write(self.0.event.as_raw_fd(), one.as_ptr().cast(), one.len()) };
         }
     }
@@ -79,8 +80,8 @@ impl crate::link::Wake for Waker {
 }
 
 impl Parker {
-    /// Sleeps until woken, until one of `descriptors` has something, or for `timeout_ns`. Does not sleep when `mail` says,
-    /// after the flag is up, that something waits.
+    /// Sleeps until it is woken, one of `descriptors` is ready, or `timeout_ns` has passed. `mail`
+    /// is called after the flag is set. If it returns true, the thread does not sleep.
     pub fn park<'a>(
         &self,
         descriptors: impl Iterator<Item = BorrowedFd<'a>>,
@@ -128,26 +129,28 @@ impl Parker {
         fence(Ordering::SeqCst);
     }
 
-    /// Last step: takes the flag down and the bell's ringing away.
+    /// Clears the flag, and consumes any pending wake-up.
     pub fn finish(&self) {
         if self.0.parked.swap(false, Ordering::SeqCst) {
-            return; // nobody rang
+            return; // no waker has cleared the flag
         }
         let mut count = [0_u8; 8];
-        // SAFETY: the pointer and the length are those of a live place, to which the host may write. An answer of "nothing
-        // there yet" only means that the ringing ends the next sleep at once.
+        // SAFETY: the pointer and the length are those of a live buffer, to which the kernel may
+        // write. If the waker has not written yet, the read fails and the eventfd becomes readable
+        // later.
         unsafe { libc::read(self.0.event.as_raw_fd(), count.as_mut_ptr().cast(), count.len()) };
     }
 }
 
 impl AsFd for Parker {
-    /// Readable when a waker rang.
+    /// The eventfd, which is readable while a wake-up is pending.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.event.as_fd()
     }
 }
 
-/// A waker for a thread that writes much: wakes at most once per interval, and keeps what it held back.
+/// A rate-limited waker for a busy sender. It wakes at most once per interval, and defers further
+/// wake-ups to the end of the interval.
 #[derive(Debug)]
 pub struct PacedWaker {
     waker: Waker,
@@ -169,7 +172,7 @@ impl PacedWaker {
         self.tick(now);
     }
 
-    /// Sends what was held back, when it is time. Once per duty cycle.
+    /// Sends a deferred wake-up if it is due. Call it once per duty cycle.
     pub fn tick(&mut self, now: Nanos) {
         if self.owed && now >= self.next {
             self.owed = false;
@@ -178,14 +181,14 @@ impl PacedWaker {
         }
     }
 
-    /// When a wake that is held back is due: a soft deadline for whoever parks.
+    /// When a deferred wake-up is due. The owner should not sleep much past this time.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Nanos> {
         self.owed.then_some(self.next)
     }
 }
 
-/// Waits; what the host answers is in the events.
+/// Waits with ppoll(2), which stores its results in each `revents`.
 fn poll(waits: &mut [libc::pollfd], timeout_ns: Option<u64>) {
     let time = timeout_ns.map(|ns| libc::timespec {
         tv_sec: (ns / Nanos::SECOND).cast_signed(),
@@ -195,7 +198,7 @@ fn poll(waits: &mut [libc::pollfd], timeout_ns: Option<u64>) {
     // SAFETY: the pointers and the length are those of live places; the host writes the events only.
     let answer = unsafe { libc::ppoll(waits.as_mut_ptr(), waits.len() as u64, time, null_mut()) };
     if answer < 0 {
-        // A signal, or no memory: awake, with nothing to show.
+        // After a signal or a lack of memory, report no events.
         for wait in waits {
             wait.revents = 0;
         }
@@ -249,7 +252,8 @@ mod tests {
             let mail = Arc::clone(&mail);
             thread::spawn(move || {
                 for n in 1..=letters {
-                    // Each letter waits for the last to be taken, so that a lost wake-up stops everything.
+                    // Each message waits until the previous one is taken, so a lost wake-up hangs
+                    // the test.
                     while mail.load(Ordering::Acquire) != 0 {
                         thread::yield_now();
                     }

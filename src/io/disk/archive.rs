@@ -1,4 +1,5 @@
-//! Where segments go before they leave a node: a folder, on any file system, into which they are copied.
+//! The archive: a folder on any file system, to which segments are copied before retention deletes
+//! them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -19,24 +20,24 @@ const HUNG_AFTER: Duration = Duration::from_secs(10);
 /// How often a caller that waits for the archive may give up.
 const WAIT_STEP: Duration = Duration::from_millis(50);
 
-/// The folder. A copy has its own name only once all of it is durable.
+/// An archive folder. A copy gets its final name only once all of it is durable.
 #[derive(Clone, Debug)]
 pub struct ArchiveFolder {
     path: PathBuf,
 }
 
 impl ArchiveFolder {
-    /// A folder, which is made when it is needed.
+    /// An archive at `path`. The folder is created on first use.
     #[must_use]
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned() }
     }
 
-    /// Copies `file` there under this name, over an earlier copy of it. `pace` is told of each piece: it may wait, and its error
-    /// ends the copying.
+    /// Copies `file` into the archive as `name`, replacing any earlier copy. `pace` is called with
+    /// the size of each piece. It may block, or return an error to abort the copy.
     ///
     /// # Errors
-    /// The host's: nothing has the name then that had it not before.
+    /// Any I/O error, or the error of `pace`. An incomplete copy never gets the final name.
     pub fn keep(
         &self,
         name: &str,

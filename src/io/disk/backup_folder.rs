@@ -1,4 +1,4 @@
-//! Where a backup is written: a directory under another name, which gets its own when all of it is durable.
+//! The target directory of a backup. It has a temporary name until the whole backup is durable.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use crate::journal::parse_segment_name;
 use crate::journal::snapshot::parse_snapshot_name;
 use crate::journal::state::node_state::NODE_STATE_NAME;
 
-/// What the directory's name ends with before it is whole.
+/// The suffix of the directory's name while the backup is incomplete.
 const PARTIAL_SUFFIX: &str = ".partial";
 /// The empty file that marks an unfinished backup, also after it has been copied or renamed.
 const UNFINISHED_NAME: &str = "backup.unfinished";
@@ -31,7 +31,7 @@ pub fn is_unfinished(path: &Path) -> bool {
     is_unmarked || path.join(UNFINISHED_NAME).exists()
 }
 
-/// The directory, while it is written.
+/// A backup directory that is being written.
 #[derive(Debug)]
 pub struct BackupFolder {
     path: PathBuf,
@@ -39,10 +39,10 @@ pub struct BackupFolder {
     disk: FileDisk,
 }
 
-/// Why no backup can be written there.
+/// Why a backup cannot be written to a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupFolderError {
-    /// There is something.
+    /// The target is a file, or a directory that is not empty.
     #[error("{}: not empty; choose a new or empty directory for the backup", path.display())]
     NotEmpty {
         /// The directory, or the file.
@@ -54,10 +54,10 @@ pub enum BackupFolderError {
         /// The directory that it writes.
         path: PathBuf,
     },
-    /// The host refused.
+    /// A system call failed.
     #[error("{}: {error}", path.display())]
     Host {
-        /// What was being worked on.
+        /// The file or directory on which it failed.
         path: PathBuf,
         /// The host's error.
         #[source]
@@ -66,8 +66,8 @@ pub enum BackupFolderError {
 }
 
 impl BackupFolder {
-    /// Begins a backup in `path`, which must not be there, or be an empty directory. What a process left that was ended in
-    /// the middle of one is removed.
+    /// Begins a backup in `path`, which must be absent or an empty directory. Removes the files of
+    /// an earlier backup that was interrupted.
     ///
     /// # Errors
     /// [`BackupFolderError`].
@@ -109,21 +109,22 @@ impl BackupFolder {
         Ok(Self { path, partial, disk })
     }
 
-    /// Where its files go.
+    /// The disk to which the backup's files are written.
     #[must_use]
     pub fn disk(&self) -> &FileDisk {
         &self.disk
     }
 
-    /// All of it is durable: gives it its name.
+    /// Renames the directory to its final name. Call it once all files are durable.
     ///
     /// # Errors
-    /// The host's: it is under the other name still.
+    /// Any I/O error. Unless the rename has succeeded, the directory keeps its temporary name.
     pub fn finish(self) -> Result<(), BackupFolderError> {
         let Self { path, partial, disk } = self;
         disk.remove(UNFINISHED_NAME).map_err(host(&partial.join(UNFINISHED_NAME)))?;
         fs::rename(&partial, &path).map_err(host(&partial))?;
-        // Not before it has its name: whoever finds the other name without a lock clears it.
+        // Unlock only after the rename, because another backup would clear an unlocked `.partial`
+        // directory.
         let lock = path.join(LOCK_NAME);
         fs::remove_file(&lock).map_err(host(&lock))?;
         drop(disk);

@@ -21,9 +21,10 @@ pub use self::{DiskFile as HostFile, FileDisk as HostDisk};
 
 /// Name of the file whose lock says that a node owns the directory; it holds the node's process id.
 pub const LOCK_NAME: &str = "lock";
-/// Where Linux tells which boot this is.
+/// The file in which Linux publishes the id of the current boot.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-/// A memory file system gets each page that is reserved: background work takes so many bytes of it at a time.
+/// The bytes that a background thread reserves at a time. A memory file system allocates every
+/// reserved page immediately, which is slow.
 const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
 
 /// The default [`Disk`]: a data directory, locked against other processes until the last clone is
@@ -36,13 +37,14 @@ pub struct FileDisk {
     _lock: Arc<Held>,
 }
 
-/// A file whose lock ends with it, also while a child that was just forked still has a copy of the descriptor.
+/// A locked file that is unlocked on drop, even if a newly forked child still has a copy of the
+/// descriptor.
 #[derive(Debug)]
 pub(crate) struct Held(pub(crate) File);
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let _ = self.0.unlock(); // else it ends when the last copy is closed
+        let _ = self.0.unlock(); // on failure, the last close releases the lock
     }
 }
 
@@ -63,7 +65,7 @@ pub enum DiskError {
     /// A system call failed.
     #[error("{}: {error}", path.display())]
     Host {
-        /// What was being worked on.
+        /// The file or directory on which it failed.
         path: PathBuf,
         /// The host's error.
         #[source]
@@ -206,8 +208,8 @@ impl Disk for FileDisk {
     }
 }
 
-/// Makes a directory with all above it. Its name is on the disk when the one above was synced: else a power loss could take a
-/// node's whole directory with it, and with that what the node has promised.
+/// Creates a directory and its missing ancestors, and syncs each parent. Without that sync, a power
+/// loss could remove the whole data directory, including the node's vote and acknowledged entries.
 fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
     let above = match directory.parent() {
         None => return Ok(()),
@@ -219,13 +221,14 @@ fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
     }
     owner.create_directory(directory, 0o777)?;
     match File::open(above).and_then(|above| above.sync_all()) {
-        // Who may not read it has not made anything in it just now.
+        // A parent that this process cannot read is assumed to have held the directory already.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         synced => synced,
     }
 }
 
-/// Names of the files in a directory and in its folders, sorted. Files of the host are left out.
+/// The sorted names of the files in a directory and its subdirectories, except those that match
+/// `is_host_file`.
 pub(in crate::io) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -251,7 +254,7 @@ fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result
         if is_host_file(&name.to_string_lossy()) {
             continue;
         }
-        // A folder in a folder is nothing of ours: listed with a slash, so that it is noticed.
+        // A node never nests folders. List such a folder with a slash, so that it is noticed.
         let slash = if entry.file_type()?.is_dir() { "/" } else { "" };
         names.push(format!("{folder}/{}{slash}", name.to_string_lossy()));
     }
@@ -267,13 +270,13 @@ pub struct DiskFile {
 }
 
 impl DiskFile {
-    /// A file that somebody opened in his own way.
+    /// Wraps a file that is already open, without direct I/O.
     pub(in crate::io) fn of(file: File) -> Self {
         Self { file, direct: None }
     }
 }
 
-/// Fills `bytes` as far as the file goes; returns how many there were.
+/// Reads until `bytes` is full or the file ends. Returns the number of bytes read.
 pub(in crate::io) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut done = 0;
     while done < bytes.len() {
@@ -339,10 +342,10 @@ impl DurableFile for DiskFile {
     }
 }
 
-/// Which boot of this machine it is.
+/// Reads the id of the host's current boot.
 ///
 /// # Errors
-/// The host's, or `InvalidData` for text that is no UUID.
+/// Any I/O error, or `InvalidData` if the kernel's text is not a UUID.
 pub fn boot_id() -> io::Result<BootId> {
     let text = fs::read_to_string(BOOT_ID_PATH)?;
     let digits: Vec<u8> = text.trim().bytes().filter(|byte| *byte != b'-').collect();

@@ -8,14 +8,14 @@ use super::files::{DiskFile, list_directory};
 use super::recyclable::open_pinned;
 use crate::journal::Disk;
 
-/// The directory. It is not locked; what changes anything is refused, by this or by the host.
+/// A read-only view of a directory. It takes no lock, and every attempt to change something fails.
 #[derive(Clone, Debug)]
 pub struct BesideDisk {
     directory: PathBuf,
 }
 
 impl BesideDisk {
-    /// The directory, which need not be there.
+    /// Creates a view of `directory`, which need not exist.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         Self { directory: directory.to_owned() }

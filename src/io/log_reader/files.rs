@@ -1,4 +1,5 @@
-//! The bytes at a position, from the file that has them now: a node gives hot files back while they are read.
+//! Reads log bytes from whichever file holds them now. A running node may recycle a hot file during
+//! a read.
 
 use core::cell::{Cell, RefCell};
 use core::sync::atomic::{Ordering, fence};
@@ -18,21 +19,22 @@ use crate::journal::segment_name;
 use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use crate::types::{Position, Timestamp};
 
-/// The files as a log's bytes.
+/// Presents segment files as one sequence of log bytes.
 #[derive(Debug)]
 pub(super) struct Files {
     pub(super) segment_bytes: u64,
     pub(super) place: Place,
-    /// A copy of what was cut, which ends with its last byte that is not zero: zeroes follow.
+    /// The file is a quarantined copy of truncated bytes. Its trailing zeros are not stored, so
+    /// reads past its end return zeros.
     pub(super) cut: bool,
-    /// The file read last, the base of its payload, and where it is.
+    /// The most recently read file, with its base position and tier.
     pub(super) open: RefCell<Option<(Position, File, Tier)>>,
     pub(super) reads: Cell<Reads>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Place {
-    /// One file, its payload starting here.
+    /// A single file, and the log position at which its payload starts.
     File(PathBuf, Position),
     /// Directories in which to look for a segment, best first.
     Directories(Vec<(Tier, PathBuf)>),
@@ -57,7 +59,7 @@ impl Files {
             match open_pinned(File::options().read(true), &path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
-                // A hot segment that was prepared and not entered yet holds nothing.
+                // A preallocated hot segment holds nothing until the log reaches it.
                 Ok(file) if *tier == Tier::Hot && !is_entered(&file, base)? => {}
                 Ok(file) => return Ok(Some((base, file, *tier))),
             }
@@ -65,7 +67,8 @@ impl Files {
         Ok(None)
     }
 
-    /// Where the log begins, if what stands at `position` has left. Looked up only where a file is to be opened.
+    /// Returns the first position of the log if retention has deleted `position`. It does not check
+    /// a segment that is already open.
     pub(super) fn gone(&self, position: Position) -> Option<Position> {
         let Place::Directories(directories) = &self.place else { return None };
         let base = position.segment_base(self.segment_bytes);
@@ -106,7 +109,7 @@ impl LogBytes for Files {
             if *tier == Tier::Durable || !was_given_back(file, *base, read < bytes.len())? {
                 break read;
             }
-            *open = None; // it has lost its name, and is not found again
+            *open = None; // the file was recycled, so look up the segment again
         };
         if self.cut {
             bytes[read..].fill(0);
@@ -115,8 +118,8 @@ impl LogBytes for Files {
     }
 }
 
-/// Whether what was just read of a hot file may not be of its segment: the node empties such a file from its end, or wipes it
-/// from its header page on.
+/// Whether the node may have recycled a hot file during the last read. The node either truncates
+/// such a file from its end, or zeroes it starting with the header page.
 fn was_given_back(file: &File, base: Position, was_short: bool) -> io::Result<bool> {
     fence(Ordering::SeqCst);
     Ok((was_short && file.metadata()?.nlink() == 0) || !is_entered(file, base)?)

@@ -116,7 +116,8 @@ impl IgnoredCommands {
         let needed = reaches_before(position, 1);
         let (mut start, mut end) = match self.searched {
             Some((start, end)) if (start..=end.position).contains(&needed) => (start, end),
-            // A caller that reads backwards gets a reserve, so that the next call needs no search.
+            // If the caller reads backwards, search twice as far, so that the next call needs no
+            // search.
             Some((start, _)) if needed < start => self.begin(position, 2)?,
             _ => self.begin(position, 1)?,
         };
@@ -143,7 +144,7 @@ impl IgnoredCommands {
         Ok(())
     }
 
-    /// Starts a new search so many reaches before `position`.
+    /// Starts a new search `reaches` times `REACH_BYTES` before `position`.
     fn begin(
         &mut self,
         position: Position,

@@ -116,7 +116,7 @@ pub enum OpenError {
     /// A file or directory cannot be read.
     #[error("{}: {error}", path.display())]
     Host {
-        /// What was being read.
+        /// The file or directory that could not be read.
         path: PathBuf,
         /// The operating system's error.
         #[source]
@@ -153,7 +153,7 @@ pub struct LogReader {
     path: PathBuf,
     options: ReadOptions,
     group: GroupId,
-    /// By base; of one base the durable file first.
+    /// Sorted by base position. If both tiers have a segment, the file on disk comes first.
     segments: Vec<SegmentFile>,
     tier: Option<PathBuf>,
     shared: Option<SharedReader>,
@@ -161,7 +161,7 @@ pub struct LogReader {
     marked: Option<Commit>,
     /// The directory has no node state, so its segments may come from several nodes and backups.
     is_assembled: bool,
-    /// What was read below this was committed by then, and is in the log for good.
+    /// Entries below this position were committed when they were read, so they cannot be truncated.
     settled: Position,
     /// See [`LogReader::end_here`].
     end: Position,
@@ -198,7 +198,7 @@ impl LogReader {
         Ok(Self::over(path, options, segments, tier, first, files))
     }
 
-    /// A reader of these files, which starts behind what `first` says stands before it.
+    /// Creates a reader of these files that starts at the segment with the header `first`.
     fn over(
         path: &Path,
         options: ReadOptions,
@@ -333,7 +333,8 @@ impl LogReader {
         let stops = self.stops_at_commit();
         let (limit, durable) = match self.published() {
             Some(shared) if stops => (shared.readable(), shared.durable().position()),
-            // What lies above is being written, or has come out of order: it would look torn.
+            // Bytes above the verified position are being written or arrived out of order, so they
+            // would look torn.
             Some(shared) if shared.node_runs() => {
                 (shared.verified().position(), shared.durable().position())
             }
@@ -356,7 +357,8 @@ impl LogReader {
         (is_above && self.is_live()).then_some(self.settled)
     }
 
-    /// What a power loss has left for certain: the newest batch may lack parts of what its seal claims.
+    /// The position up to which the log is known to be on disk. After a power loss, parts of the
+    /// last batch that the seal claims may be missing.
     fn certain(&self) -> Position {
         let sealed = if self.is_assembled {
             self.seals().map(|seal| seal.certain.position).max()
@@ -383,14 +385,15 @@ impl LogReader {
         if self.runs.inside().is_some() {
             return self.next_in_run();
         }
-        // The words that a node shares are looked at once for many frames: each look takes them away from the core that writes.
+        // Load the node's shared counters once for many frames, because each load takes their cache
+        // line away from the core thread.
         match self.walker.held_limit() {
             Some(limit) => Ok(self.runs.enter(self.walker.next_frame(limit)?)),
             None => self.read_on(),
         }
     }
 
-    /// The next frame, of which no byte was read yet.
+    /// Reads the next frame when none is buffered.
     #[inline(never)]
     fn read_on(&mut self) -> Result<Option<Found<'_>>, ReadFailure> {
         let position = self.walker.before().position;
@@ -399,7 +402,8 @@ impl LogReader {
         }
         let committed = self.committed();
         let found = self.walker.next_frame(self.limit())?;
-        // It chains, so all before it was in the log after that look.
+        // The frame's checksum covers all earlier entries, so they were still in the log after
+        // `committed` was loaded.
         if found.is_some() {
             self.settled = self.settled.max(committed);
         }
@@ -607,7 +611,7 @@ impl LogReader {
         })
     }
 
-    /// What stands before each segment below the limit.
+    /// The predecessor of each segment that starts below the limit.
     fn starts(&self) -> Vec<Predecessor> {
         let limit = self.limit();
         let headers = self.segments.iter().filter_map(|segment| segment.header.ok());
@@ -635,7 +639,8 @@ impl LogReader {
 
 type Page = (Result<SegmentHeader, HeaderError>, Option<Seal>, u64);
 
-/// Header, newest seal and length of a file. With a base: it must be the segment of that name.
+/// Reads a file's header, newest seal and length. If `base` is given, the header must be that of
+/// the segment at `base`.
 fn read_page(path: &Path, base: Option<Position>) -> io::Result<Page> {
     let file = File::open(path)?;
     let mut page = [0; SEGMENT_HEADER_BYTES];
@@ -650,13 +655,14 @@ fn read_page(path: &Path, base: Option<Position>) -> io::Result<Page> {
         _ => Ok(header),
     });
     if header.is_err() {
-        fs::metadata(path)?; // a hot file that was given back since it was opened is not damaged, but gone
+        fs::metadata(path)?; // a hot file that was just recycled is gone, not damaged
     }
     let seal = header.ok().and_then(|header| Seal::newest(&page, header.group));
     Ok((header, seal, file.metadata()?.len()))
 }
 
-/// The commit position in the clean mark of the node state, if it is whole and of this group.
+/// The commit position that an orderly stop recorded in the node state, if that state is valid and
+/// belongs to this cluster.
 fn clean_mark(data: &Path, group: GroupId) -> Option<Commit> {
     let state = newest_state(&BesideDisk::new(data).open(NODE_STATE_NAME).ok()?)?;
     state.clean_mark.filter(|_| state.group == group).map(|mark| mark.commit)
@@ -667,7 +673,7 @@ fn directories(data: &Path, tier: Option<&Path>, options: ReadOptions) -> Vec<(T
     hot.into_iter().chain([(Tier::Durable, data.into())]).collect()
 }
 
-/// The segment files of a node. Hot files of another group are not its own, and left out.
+/// Lists a node's segment files. Hot files of another cluster are ignored.
 fn list(
     data: &Path,
     tier: Option<&Path>,
@@ -681,7 +687,7 @@ fn list(
             let path = directory.join(segment_name(base));
             let (header, seal, bytes) = match read_page(&path, Some(base)) {
                 Ok(page) => page,
-                // Retired since it was listed.
+                // The node has removed the file since it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(host(&path)(error)),
             };

@@ -1,4 +1,4 @@
-//! Opening a log at one place: a handful of pages of it are read, however long it is.
+//! Opens a log at one entry, reading only a few pages however long the log is.
 
 use std::cell::Cell;
 use std::io;
@@ -31,7 +31,8 @@ pub enum Target {
 }
 
 impl Target {
-    /// Whether it stands behind what `before` describes; `time` is that of the frame there.
+    /// Whether the target comes after the entry `before`. `time` returns the timestamp of the frame
+    /// that follows that entry.
     fn is_behind(self, before: &Predecessor, time: impl FnOnce() -> Option<Timestamp>) -> bool {
         match self {
             Self::Sequence(sequence) => before.sequence < sequence,
@@ -41,7 +42,7 @@ impl Target {
         }
     }
 
-    /// The number of entries of the frame at `at` that precede it.
+    /// The number of entries in the frame at `at` that precede the target.
     pub(super) fn entries_before(self, at: Position, header: &FrameHeader) -> u64 {
         match self {
             _ if self.is_above(at, header) => header.entries(),
@@ -53,7 +54,7 @@ impl Target {
         }
     }
 
-    /// Whether the frame at `at` lies wholly before it.
+    /// Whether the frame at `at` lies wholly before the target.
     fn is_above(self, at: Position, header: &FrameHeader) -> bool {
         match self {
             Self::Sequence(sequence) => header.sequence() < sequence,
@@ -127,12 +128,13 @@ impl LogReader {
                     let behind = target.is_behind(&header.before, time);
                     if behind { low = middle } else { high = middle }
                 }
-                // A hot one that was prepared and not entered; nothing is behind it either.
+                // A preallocated hot segment that the log has not reached. No entries follow it.
                 Err(_) => high = middle,
             }
         }
         let near = low.saturating_sub(1)..(low + 2).min(found.len());
-        // Behind the newest durable file that the log has entered stand those that were made ahead, without a header.
+        // The last file on disk that is in use may be followed by preallocated files, which have no
+        // header.
         let is_entered = |file: SegmentFile| file.tier == Tier::Durable && file.header.is_ok();
         let newest =
             (0..found.len()).rfind(|&index| page(index).is_some_and(is_entered)).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! A reader beside a node that writes, over its files after it died, and over copies of them.
+//! Tests the reader on the files of a running node, of a crashed node, and on copies of them.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::os::unix::fs::MetadataExt;
@@ -338,7 +338,8 @@ fn the_durable_tier_is_read_up_to_what_is_certain_when_the_power_has_failed() {
     }
     let claimed = node.log.tail();
     node.sync(claimed.position);
-    // The last batch was on its way: its seal has come to the disk, and the end of its frames has not.
+    // Simulate a crash during the last batch: its seal reached the disk, but its last frames did
+    // not.
     let name = node.data.path().join(segment_name(Position(0)));
     let mut file = fs::read(&name).unwrap();
     let seal = Seal::newest(&file, GROUP).unwrap();
@@ -370,7 +371,7 @@ fn seeks_over_many_segments() {
         assert_eq!(reader.next_frame().unwrap().unwrap().position, position);
         assert!(reader.seek_time(Timestamp(1000 * sequence - 500)).unwrap());
         let found = reader.next_frame().unwrap().unwrap();
-        // Padding in front of an entry has its time.
+        // Padding has the timestamp of the entry that follows it.
         assert!(found.position == position || found.header.kind() == Some(Kind::Padding));
         assert!(reader.seek_position(position).unwrap());
         assert_eq!(reader.before().position, position);
@@ -513,10 +514,10 @@ fn an_outside_reader_never_sees_an_uncommitted_byte() {
     assert_eq!(rest.before(), node.log.tail());
 }
 
-/// A log of `segments` segments of `segment_bytes`, of which each holds `entries` commands and then padding: files with holes.
+/// A log of sparse segment files, each of which holds a few commands and then padding.
 struct Sparse {
     folder: TestDirectory,
-    /// What stands before each entry.
+    /// The predecessor of each entry.
     before: Vec<Predecessor>,
 }
 
@@ -558,7 +559,7 @@ impl Sparse {
     }
 }
 
-/// Appends a frame to a file; of padding the header alone.
+/// Appends a frame to a file. For padding, it appends only the header.
 fn frame(
     file: &mut Vec<u8>,
     before: Predecessor,
@@ -578,7 +579,7 @@ fn frame(
     before.after(&header)
 }
 
-/// Looks for some entries in every way; returns the most that was read for one of them.
+/// Looks up the `wanted` entries by each kind of target. Returns the most I/O that one lookup took.
 fn most_read(sparse: &Sparse, wanted: impl Iterator<Item = usize>) -> Reads {
     let mut most = Reads::default();
     for number in wanted {
@@ -613,7 +614,8 @@ fn one_entry_of_a_log_of_100_gib_is_found_with_a_handful_of_pages() {
         made.unwrap().set_len(SEGMENT_HEADER_BYTES as u64 + (16 << 20)).unwrap();
     }
     let most = most_read(&sparse, [0, 1, 2, 3, 7000, 12_345, 19_197, 19_199].into_iter());
-    // 13 header pages to the segment and 7 at the ends, as many frames for a time, and one piece of what is read at once.
+    // The budget is 13 header pages for the binary search, 7 at the ends of the log, as many frame
+    // headers for a search by time, and one read buffer.
     assert!(most.calls <= 64 && most.bytes <= 1 << 20, "{most:?}");
     let absent = Target::Sequence(Sequence(19_201));
     let options = ReadOptions::default();

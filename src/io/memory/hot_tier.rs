@@ -1,12 +1,12 @@
-//! Where hot segments live on this host: a directory of a memory file system, or of the data directory where that is
-//! missing or too small.
+//! The hot tier, which holds the newest segments. It is a directory on a memory file system, or
+//! inside the data directory if that file system is missing or too small.
 //!
 //! ```text
-//! <tier>/hot.id                  16 hex digits, drawn when the tier was new; locked while a node runs
+//! <tier>/hot.id                  the tier's random id in 16 hex digits; locked while a node runs
 //! <tier>/<base>.qlog             header page and payload, as in the data directory
-//! <tier>/spare.<n>               a segment that the log has left, and that is to be the next one (io::spares)
-//! <tier>/shared.words            what the node shares with tools (io::shared_page)
-//! <data directory>/hot.path      where the tier is, for tools; then, whose: a copied data directory has none
+//! <tier>/spare.<n>               an old segment that is waiting to be recycled
+//! <tier>/shared.words            the counters that the node publishes for tools
+//! <data directory>/hot.path      the tier's path, then the data directory's, to detect a copy
 //! ```
 
 use core::fmt;
@@ -35,50 +35,52 @@ pub const HOT_PATH_FILE: &str = "hot.path";
 pub const HOT_ID_FILE: &str = "hot.id";
 /// Where memory file systems are, on the hosts this runs on.
 pub const MEMORY_DIRECTORY: &str = "/dev/shm";
-/// Zeroes are written in blocks of this size where the tier is on a disk: larger ones make the kernel use larger folios, which
-/// are dearer to write back. And in the background, where a fresh page can take a whole stint.
+/// The block size for writing zeros to a tier on disk, where larger blocks make the kernel use
+/// larger folios that cost more to write back. Background threads use it too, because allocating
+/// one page can take a whole burst.
 const SMALL_BLOCK_BYTES: usize = 4096;
 static ZEROES: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// What a tier is opened with.
+/// The settings for opening a hot tier.
 #[derive(Clone, Debug)]
 pub struct HotTierSettings {
-    /// The node's data directory; it exists.
+    /// The node's data directory, which must exist.
     pub data_directory: PathBuf,
-    /// A directory of the operator's choice, made when missing. None: one of [`MEMORY_DIRECTORY`]'s.
+    /// The configured directory, which is created if it is missing. `None` selects a directory
+    /// under `/dev/shm`.
     pub directory: Option<PathBuf>,
     /// Bytes of a segment's payload.
     pub segment_bytes: u64,
-    /// Segments that must find room, those that are there counted in.
+    /// The number of segments that must fit, including those that already exist.
     pub segments_min: u64,
 }
 
-/// Why the tier is not where it would do best. Not a failure: the node runs, appends are slower.
+/// Why the tier is on a disk instead of in memory. The node still runs, but appends are slower.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HotTierWarning {
     /// There is no memory file system, or this user may not write there.
     Missing {
-        /// Where it was looked for.
+        /// The directory that could not be used.
         directory: PathBuf,
-        /// What the host said.
+        /// The operating system's error.
         error: String,
-        /// What is used instead.
+        /// The directory that is used instead.
         instead: PathBuf,
     },
-    /// It has too little room.
+    /// The preferred directory has too little free space.
     Small {
         directory: PathBuf,
         /// Bytes available there.
         available: u64,
         /// Bytes needed.
         needed: u64,
-        /// What is used instead.
+        /// The directory that is used instead.
         instead: PathBuf,
     },
-    /// The better place has room again, but the segments of the last run are in the other one. They stay there until a
-    /// start finds none.
+    /// The preferred directory is usable again, but the segments of the last run are in the
+    /// fallback directory. The node keeps using that until it starts without any segments there.
     Kept {
-        /// What is used.
+        /// The directory that is used.
         directory: PathBuf,
     },
 }
@@ -108,10 +110,10 @@ impl fmt::Display for HotTierWarning {
     }
 }
 
-/// Why there is no tier.
+/// Why a hot tier cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum HotTierError {
-    /// Another node runs with it.
+    /// Another node is using it.
     #[error("{}: the hot tier is in use by another node", directory.display())]
     InUse { directory: PathBuf },
     /// It belongs to another user.
@@ -120,13 +122,13 @@ pub enum HotTierError {
         directory.display()
     )]
     Foreign { directory: PathBuf },
-    /// Its identity file holds something else.
+    /// Its identity file does not hold 16 hexadecimal digits.
     #[error("{}: the file must contain 16 hex digits", file.display())]
     Identity { file: PathBuf },
-    /// The host refused.
+    /// A system call failed.
     #[error("{}: {error}", path.display())]
     Host {
-        /// What was being worked on.
+        /// The file or directory on which it failed.
         path: PathBuf,
         /// The host's error.
         #[source]
@@ -146,9 +148,10 @@ pub struct MappedHotTier {
     id: u64,
     new: bool,
     spares: Spares,
-    /// The segment that was created last, if it was a spare and is not opened yet: it is zero, and mapped.
+    /// The most recently created segment, if it is a recycled spare that has not been opened yet.
+    /// It is already zeroed and mapped.
     wiped: Option<(Position, (MappedMemory, MappedView))>,
-    /// Holds the lock, until the spares are gone.
+    /// Declared after `spares`, so that the tier stays locked until they have been removed.
     lock: Held,
     /// See [`Place::claim`].
     _claim: Option<Held>,
@@ -318,10 +321,10 @@ pub(in crate::io) fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError
     move |error| HotTierError::Host { path, error }
 }
 
-/// Bytes that an ordinary user may still take on the file system of `path`.
+/// The bytes available to an unprivileged user on the file system of `path`.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn free_bytes(path: &Path) -> io::Result<u64> {
     let found = usage(path)?;
     Ok(found.f_bavail * found.f_frsize)
@@ -351,10 +354,11 @@ fn identify(directory: &Path, owner: Owner, id: u64) -> Result<(File, u64, bool)
     }
 }
 
-/// The tier of a data directory, as the node that ran there last has written it down.
+/// Reads the path of the hot tier that the last node recorded in this data directory.
 ///
 /// # Errors
-/// The host's; `NotFound` when none ran, `InvalidData` when the directory is a copy of another one.
+/// `NotFound` if no node has run there, `InvalidData` if the directory is a copy of another one, or
+/// any other I/O error.
 pub fn told_tier(data_directory: &Path) -> io::Result<PathBuf> {
     use std::os::unix::ffi::OsStrExt;
     let data = data_directory.canonicalize()?;

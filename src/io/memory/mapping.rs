@@ -1,4 +1,5 @@
-//! One hot segment as a shared mapping: the core writes it, readers on other threads look at it through a view.
+//! A hot segment as a shared mapping. The core thread writes it, and other threads read it through
+//! views.
 #![allow(unsafe_code)] // memory shared with other threads and processes; each block says why it is sound
 
 use core::ptr::NonNull;
@@ -16,12 +17,12 @@ use crate::limits::SEGMENT_HEADER_BYTES;
 
 /// Page tables are filled in pieces of this many bytes, so that the kernel's lock on them is never held for long.
 const POPULATE_BYTES: usize = 4 * background::PIECE_BYTES;
-/// And emptied in pieces of this many.
+/// The memory of a removed file is released in pieces of this many bytes.
 const RELEASE_BYTES: usize = 2 * POPULATE_BYTES;
 /// Smallest page of any host this runs on.
 const PAGE_BYTES: usize = 4096;
 
-/// The core's memory of one segment. There is one for each mapping, and it alone writes.
+/// Write access to a mapped segment, for the core thread. Each mapping has exactly one.
 #[derive(Debug)]
 pub struct MappedMemory {
     payload: Payload,
@@ -36,11 +37,11 @@ pub struct MappedView {
     mapping: Arc<Mapping>,
 }
 
-/// Knows of a mapping without holding it.
+/// A weak reference to a mapping.
 #[derive(Debug)]
 pub(in crate::io) struct Watched(Weak<Mapping>);
 
-/// Holds a mapping that is to be used again when all others are done with it.
+/// Keeps a mapping alive, so that it can be reused once all other holders have dropped it.
 #[derive(Debug)]
 pub(in crate::io) struct Retired(Arc<Mapping>);
 
@@ -55,7 +56,7 @@ impl Watched {
         self.0.strong_count() > 0
     }
 
-    /// None: it is unmapped.
+    /// Takes a strong reference. `None` if the segment is already unmapped.
     pub(in crate::io) fn retire(self) -> Option<Retired> {
         self.0.upgrade().map(Retired)
     }
@@ -67,15 +68,15 @@ impl Retired {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// No memory or view of it is left, and so none can be had any more.
+    /// Whether this is the only reference to the mapping. No new reader or writer can then appear.
     pub(in crate::io) fn is_alone(&mut self) -> bool {
         Arc::get_mut(&mut self.0).is_some()
     }
 
-    /// Makes all of it zero, the header page before the rest.
+    /// Zeroes the segment, starting with the header page.
     ///
     /// # Errors
-    /// The host's: some of its pages are gone.
+    /// The kernel cannot supply some of its pages.
     pub(in crate::io) fn wipe(mut self) -> io::Result<(MappedMemory, MappedView)> {
         assert!(self.is_alone(), "nobody sees a segment change");
         populate(&self.0.raw, &self.0.file)?;
@@ -115,7 +116,8 @@ fn zero_past_cache(bytes: &mut [u8]) {
     bytes.fill(0);
 }
 
-/// The memory of a file that was removed is given back in pieces: all at once that keeps a CPU for milliseconds.
+/// A mapped segment file. If the file has been removed, dropping this frees its memory in pieces,
+/// because freeing it all at once would occupy a CPU for milliseconds.
 #[derive(Debug)]
 struct Mapping {
     raw: MmapRaw,
@@ -124,35 +126,39 @@ struct Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // There the allocator and sync drop it, who share the one mapping that a running node has of a file.
+        // In the background, the segment allocator or the sync thread drops it. They share a
+        // running node's only mapping of the file, so shrinking the file is safe.
         if !background::is_entered() || !self.file.metadata().is_ok_and(|file| file.nlink() == 0) {
             return;
         }
-        // Readers in other processes do not map it: they find it short, and go to the durable file.
+        // Readers in other processes do not map the file. They get a short read, and switch to the
+        // file on disk.
         for length in (SEGMENT_HEADER_BYTES..self.raw.len()).step_by(RELEASE_BYTES).rev() {
             background::give_way();
-            let _ = self.file.set_len(length as u64); // what is left goes with the file
+            let _ = self.file.set_len(length as u64); // closing the file frees the rest
         }
     }
 }
 
-/// Where the payload lies: valid as long as the mapping beside it, and kept here so that the core finds it at once.
+/// The address and length of the payload, cached to save the core thread an indirection. It is
+/// valid as long as the mapping that is stored with it.
 #[derive(Debug, Clone, Copy)]
 struct Payload {
     start: NonNull<u8>,
     bytes: u64,
 }
 
-// SAFETY: `start` points into a mapping that is not tied to a thread, and everything done through it is said to be sound
-// where it is done, whichever thread does it.
+// SAFETY: `start` points into a mapping that is not tied to a thread. Each access through it has
+// its own safety argument, which holds on any thread.
 unsafe impl Send for Payload {}
 // SAFETY: likewise; through a shared reference bytes are only read.
 unsafe impl Sync for Payload {}
 
-/// Maps a segment file whose every byte is allocated, and fills the page tables, so that no store faults later.
+/// Maps a fully allocated segment file and fills the page tables, so that no later store faults.
 ///
 /// # Errors
-/// The host's; a file with holes on a full tier ends here, not as a signal in the core.
+/// Any I/O error. A sparse file on a full tier fails here, instead of raising SIGBUS in the core
+/// thread.
 pub(in crate::io) fn map_segment(
     file: &File,
     payload_bytes: u64,
@@ -178,11 +184,12 @@ fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
     for offset in (0..raw.len()).step_by(POPULATE_BYTES) {
         let length = POPULATE_BYTES.min(raw.len() - offset);
         background::give_way();
-        // A fault of reading maps the pages around it too, and on a memory file system those can be written.
+        // A read fault also maps the neighbouring pages, and on a memory file system it maps them
+        // writable.
         let _ = raw.advise_range(memmap2::Advice::PopulateRead, offset, length);
         match raw.advise_range(memmap2::Advice::PopulateWrite, offset, length) {
             Ok(()) => {}
-            // Kernels before 5.14 do not know it.
+            // Kernels before 5.14 lack `MADV_POPULATE_WRITE`.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return touch(raw, file),
             Err(error) => return Err(error),
         }
@@ -255,9 +262,10 @@ impl SegmentMemory for MappedMemory {
     #[inline]
     fn bytes_mut(&mut self, offset: u64, length: usize) -> &mut [u8] {
         let start = self.payload.at(offset, length);
-        // SAFETY: as `bytes`, and exclusive: `self` is borrowed mutably, and views look only below a position that the core
-        // shared (contract of `SegmentView::bytes`), where the core writes no more. A cut, which does, first has every
-        // reader stop (the cut protocol).
+        // SAFETY: as for `bytes`, and the access is exclusive: `self` is borrowed mutably, and
+        // views read only below a position that the core has published (the contract of
+        // `SegmentView::bytes`). The core writes there again only in a truncation, which first
+        // stops every reader.
         unsafe { core::slice::from_raw_parts_mut(start, length) }
     }
 
@@ -281,9 +289,10 @@ impl SegmentView for MappedView {
     #[inline]
     fn bytes(&self, offset: u64, length: usize) -> &[u8] {
         let start = self.payload.at(offset, length);
-        // SAFETY: inside the mapping, initialised, mapped as long as `self` lives. By the contract of the trait the caller
-        // loaded, with acquire ordering, a position above these bytes that the core had stored with release ordering after
-        // writing them; the core does not write there again before a cut, and then not before this reader stopped.
+        // SAFETY: the bytes are inside the mapping, initialised, and mapped as long as `self`
+        // lives. By the contract of the trait, the caller has loaded (acquire) a position above
+        // them, which the core stored (release) after writing them. The core writes there again
+        // only in a truncation, which first stops this reader.
         unsafe { core::slice::from_raw_parts(start, length) }
     }
 }

@@ -1,17 +1,20 @@
-//! The shared words as a mapped file in the hot tier, so that tools see a live node without asking it anything.
+//! A node's counters in a mapped file of the hot tier, so that tools can observe a running node
+//! without contacting it.
 //!
 //! ```text
 //!    0  "quorate shared words 2\n", zero-filled
-//!   40  u64  process that writes
-//!   48  u32  count of words
+//!   40  u64  process id of the node
+//!   48  u32  number of counters
 //!   52  u32  CRC-32C of their layout
 //!   64  their layout as text, zero-filled
-//! 4096  the words, u64 each
+//! 4096  the counters, u64 each
 //! ```
-//! Little-endian, whole pages. A reader of another version finds its way by the names in the layout.
+//! Numbers are little-endian, and the file is a whole number of pages. A reader of another version
+//! finds each counter by its name in the layout.
 //!
-//! A node holds a shared lock on the file (`F_OFD_SETLK`, fcntl(2)) for as long as it has it mapped. Tools ask whether there is
-//! one, and take none. A process id would not tell: it is used again, and means nothing in another namespace.
+//! A node holds a shared lock on the file (`F_OFD_SETLK`, fcntl(2)) while it has the file mapped.
+//! Tools test for that lock without taking one. A process id could not show whether the node runs,
+//! because ids are reused and mean nothing in another namespace.
 #![allow(unsafe_code)] // memory shared with other processes; each block says why it is sound
 
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +36,7 @@ use crate::types::{Commit, Durable, Position, Verified};
 pub const SHARED_WORDS_FILE: &str = "shared.words";
 
 const MAGIC: &[u8] = b"quorate shared words 2\n";
-/// Its words, and the version behind them.
+/// The start of `MAGIC`, without the version.
 const MAGIC_WORDS: &[u8] = b"quorate shared words ";
 const VERSION: &str = "2";
 const PROCESS_AT: usize = 40;
@@ -49,18 +52,19 @@ const _: () =
     assert!(MAGIC.len() <= PROCESS_AT && WORDS_AT.is_multiple_of(align_of::<SharedWords>()));
 const _: () = assert!(FILE_BYTES as u64 <= FILE_BYTES_MAX);
 
-/// The page as its node holds it: writable.
+/// The node's writable mapping of the counters page.
 #[derive(Debug)]
 pub struct MappedWords {
     raw: MmapRaw,
 }
 
 impl MappedWords {
-    /// Makes the page of a node that starts, in its hot tier. One that is there is used again, with all words 0, so that
-    /// tools that have it open go on; one of another version is replaced.
+    /// Creates the counters page in the hot tier of a starting node. An existing page with the same
+    /// layout is zeroed and reused, so that tools that have it open keep working. A page with
+    /// another layout is replaced.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn create(tier: &Path) -> io::Result<Self> {
         let path = tier.join(SHARED_WORDS_FILE);
         let head = head();
@@ -73,7 +77,8 @@ impl MappedWords {
             file = owner.create_temporary(&new, 0o600)?;
             overwrite_in_place(&file);
             file.write_all_at(&head, 0)?;
-            // Written, not only made longer: room that is missing is an error here, and no signal later.
+            // Write the zeros instead of extending the file, so that a full disk causes an error
+            // here and not SIGBUS later.
             file.write_all_at(&vec![0; FILE_BYTES - WORDS_AT], WORDS_AT as u64)?;
             fs::rename(new, path)?;
         }
@@ -96,9 +101,10 @@ impl SharedPage for MappedWords {
     fn words(&self) -> &SharedWords {
         // SAFETY: `WORDS_AT` is inside the file.
         let start = unsafe { self.raw.as_ptr().add(WORDS_AT) };
-        // SAFETY: the file holds a `SharedWords` there (see its length) at its alignment (const assertion, the mapping starts
-        // at a page). It is atomics alone: valid whatever the bytes are, and every access by anybody is atomic. The mapping
-        // is writable and lives as long as `self`.
+        // SAFETY: the file is long enough for a `SharedWords` at this offset, and the offset is
+        // aligned (see the const assertion; the mapping starts at a page). The type holds only
+        // atomics, so any bytes are valid and every access is atomic. The mapping is writable and
+        // lives as long as `self`.
         unsafe { &*start.cast::<SharedWords>() }
     }
 }
@@ -106,24 +112,24 @@ impl SharedPage for MappedWords {
 /// Why a page cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SharedPageError {
-    /// Not such a page.
+    /// The file is not a counters page.
     #[error("not a Quorate counters file")]
     Foreign,
-    /// Such a page, of another version of the format.
+    /// The page has another format version.
     #[error("counters file format {}, this program reads {VERSION}", found.escape_debug())]
     Version { found: String },
-    /// Words of this name are missing: it was written by another version.
+    /// A required counter is missing, because another version wrote the page.
     #[error("the counter `{name}` is missing: the file was written by another version of Quorate")]
     Word {
         /// The first one missing.
         name: &'static str,
     },
-    /// The host refused.
+    /// A system call failed.
     #[error("{0}")]
     Host(#[source] io::Error),
 }
 
-/// The page as tools see it: read-only, words found by name.
+/// A tool's read-only mapping of the counters page. It finds counters by name.
 #[derive(Debug)]
 pub struct SharedReader {
     raw: MmapRaw,
@@ -131,7 +137,7 @@ pub struct SharedReader {
     process: u64,
     file: File,
     id: (u64, u64),
-    /// Numbers of verified, commit and durable.
+    /// The indexes of the `verified`, `commit` and `durable` counters.
     positions: [usize; 3],
 }
 
@@ -171,7 +177,8 @@ impl SharedReader {
         self.process
     }
 
-    /// Whether a node has this page now. One system call, of which the node notices nothing.
+    /// Whether a running node holds this page. It takes one system call, which does not affect the
+    /// node.
     #[must_use]
     pub fn node_runs(&self) -> bool {
         lock_call(&self.file, libc::F_OFD_GETLK, libc::F_WRLCK)
@@ -191,7 +198,7 @@ impl SharedReader {
         commit.min(self.verified().position())
     }
 
-    /// The page that a tier holds now is still this one.
+    /// Whether this is still the page in `tier`, and has not been replaced or removed.
     #[must_use]
     pub fn is_current(&self, tier: &Path) -> bool {
         fs::metadata(tier.join(SHARED_WORDS_FILE)).is_ok_and(|found| file_id(&found) == self.id)
@@ -209,19 +216,19 @@ impl SharedReader {
         Durable(Position(self.load(self.positions[2])))
     }
 
-    /// What lies where among [`SharedReader::values`].
+    /// The names and indexes of the counters that `values` returns.
     #[must_use]
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// All words.
+    /// The current values of all counters.
     #[must_use]
     pub fn values(&self) -> Vec<u64> {
         (0..self.layout.words()).map(|number| self.load(number)).collect()
     }
 
-    /// The words that stand alone, with their names.
+    /// The individually named counters, with their current values.
     pub fn words(&self) -> impl Iterator<Item = (&str, u64)> + '_ {
         let names = self.layout.names().iter().enumerate();
         names.map(|(number, name)| (name.as_str(), self.load(number)))
@@ -232,7 +239,8 @@ impl SharedReader {
     }
 }
 
-/// Takes a lock of `kind` on all of a file, or asks which kind of lock is in its way.
+/// Locks the whole file with `F_OFD_SETLK`, or returns the kind of any conflicting lock with
+/// `F_OFD_GETLK`.
 fn lock_call(file: &File, call: libc::c_int, kind: libc::c_int) -> io::Result<libc::c_int> {
     let mut lock = libc::flock {
         l_type: kind as libc::c_short,
@@ -248,7 +256,7 @@ fn lock_call(file: &File, call: libc::c_int, kind: libc::c_int) -> io::Result<li
     Ok(lock.l_type.into())
 }
 
-/// The file holds the very words that `head` tells of.
+/// Whether the file has the format and layout that `head` describes.
 fn same_words(file: &File, head: &[u8; WORDS_AT]) -> io::Result<bool> {
     let mut found = [0; WORDS_AT];
     if file.metadata()?.len() != FILE_BYTES as u64 {
@@ -258,7 +266,7 @@ fn same_words(file: &File, head: &[u8; WORDS_AT]) -> io::Result<bool> {
     Ok(found[..PROCESS_AT] == head[..PROCESS_AT] && found[COUNT_AT..] == head[COUNT_AT..])
 }
 
-/// A word of a mapped page. On a read-only page it may only be loaded: callers here keep to that.
+/// A counter of a mapped page. If the mapping is read-only, the caller must only load from it.
 fn word(raw: &MmapRaw, number: usize) -> &AtomicU64 {
     assert!(WORDS_AT + (number + 1) * 8 <= raw.len());
     // SAFETY: inside the mapping (above).
@@ -272,7 +280,7 @@ fn file_id(metadata: &fs::Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
 }
 
-/// What stands before the words.
+/// Builds the header page that precedes the counters.
 fn head() -> [u8; WORDS_AT] {
     let mut head = [0; WORDS_AT];
     let layout = SharedWords::layout();
@@ -285,7 +293,7 @@ fn head() -> [u8; WORDS_AT] {
     head
 }
 
-/// The layout in the head of a file, if it is one.
+/// Parses the layout in a file's header page. `None` if the page is invalid.
 fn layout(head: &[u8; WORDS_AT]) -> Option<Layout> {
     let [count, crc] = [COUNT_AT, LAYOUT_CRC_AT]
         .map(|at| u32::from_le_bytes(core::array::from_fn(|byte| head[at + byte])));

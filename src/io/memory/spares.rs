@@ -1,9 +1,12 @@
-//! Hot segments that the log has left, kept to be the next ones.
+//! Recycles hot segments that the log no longer needs.
 //!
-//! To get, map, unmap and free the pages of a segment takes the host many times as long as to wipe them, and each unmapping
-//! interrupts the core. So a file that is given back loses its name at once, is wiped when nobody in this process holds it any
-//! more, and has a segment's name again only when all of it is zero: a crash never leaves old bytes under a new name.
-//! Readers in other processes may still have it open. Its header page is wiped first, and they look at that after each read.
+//! Allocating, mapping, unmapping and freeing a segment takes many times as long as zeroing it, and
+//! each unmapping interrupts the core thread. So a released file is renamed to a spare at once, and
+//! zeroed when no thread of this process holds it. It gets a segment's name again only after that,
+//! so a crash never leaves old bytes under a new name.
+//!
+//! Readers in other processes may still have the file open. Its header page is zeroed first, and
+//! they check that page after each read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,14 +14,15 @@ use std::path::{Path, PathBuf};
 use super::mapping::{MappedMemory, MappedView, Retired, Watched};
 use crate::types::Position;
 
-/// Their names, and so how many there are at most: the sync thread holds the newest until its next batch.
+/// The file names of the spares. There are two, because the sync thread holds the newest one until
+/// its next batch.
 pub(super) const SPARE_NAMES: [&str; 2] = ["spare.0", "spare.1"];
 
-/// The spares of a tier. Their files go with them.
+/// The spares of a tier. Dropping this removes their files.
 #[derive(Debug)]
 pub(super) struct Spares {
     slots: [Slot; SPARE_NAMES.len()],
-    /// What was mapped, as long as somebody holds it.
+    /// Weak references to the mapped segments, by base position.
     mapped: Vec<(Position, Watched)>,
 }
 
@@ -29,14 +33,15 @@ struct Slot {
 }
 
 impl Spares {
-    /// None yet, in a tier that is locked. What a process that died has left is removed.
+    /// Creates an empty set, and removes the spares that a crashed process left. The tier must be
+    /// locked.
     pub(super) fn new(directory: &Path) -> Self {
         let mut slots = SPARE_NAMES.map(|name| Slot { path: directory.join(name), held: None });
         slots.iter_mut().for_each(Slot::clear);
         Self { slots, mapped: Vec::new() }
     }
 
-    /// The segment at `base` was mapped.
+    /// Records that the segment at `base` was mapped.
     pub(super) fn note(&mut self, base: Position, view: &MappedView) {
         self.mapped.retain(|(_, watched)| watched.is_held());
         self.mapped.push((base, view.watch()));
@@ -53,21 +58,24 @@ impl Spares {
         self.slots.iter().any(|slot| slot.held.as_ref().is_some_and(Retired::is_last))
     }
 
-    /// Takes the file of the segment at `base` away from `path`. False: it is of no use, and still there.
+    /// Renames the segment file at `path` to a spare. Returns false, and leaves the file in place,
+    /// if it cannot be recycled.
     pub(super) fn keep(&mut self, base: Position, path: &Path) -> bool {
         let of_base = self.mapped.extract_if(.., |(of, _)| *of == base);
         let mut mappings: Vec<_> = of_base.filter_map(|(_, watched)| watched.retire()).collect();
         let Some(slot) = self.slots.iter_mut().find(|slot| slot.held.is_none()) else {
             return false;
         };
-        // Of two mappings neither can tell that the other is done with.
+        // A file that is mapped twice is not recycled, because a slot can track the holders of only
+        // one mapping.
         if mappings.len() == 1 && fs::rename(path, &slot.path).is_ok() {
             slot.held = mappings.pop();
         }
         slot.held.is_some()
     }
 
-    /// Wipes one that nobody holds, and puts it at `path`. Others that nobody holds are left of a backlog, and removed.
+    /// Zeroes an unused spare and renames it to `path`. Any other unused spare is left over from a
+    /// backlog, and is removed.
     pub(super) fn take(&mut self, path: &Path) -> Option<(MappedMemory, MappedView)> {
         let mut taken = None;
         for slot in &mut self.slots {
@@ -86,8 +94,8 @@ impl Spares {
 
 impl Slot {
     fn clear(&mut self) {
-        let _ = fs::remove_file(&self.path); // if there is one; one that stays is replaced by the next
-        self.held = None; // after its name, so that it can go in pieces
+        let _ = fs::remove_file(&self.path); // the next spare replaces a file that remains
+        self.held = None; // unmap after the removal, so that the memory is freed in pieces
     }
 }
 

@@ -1,4 +1,4 @@
-//! A hot tier that is looked at and never written: a copy of it in memory.
+//! Copies a hot tier to the heap, so that a dry run can use it without changing the files.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,10 +12,11 @@ use crate::limits::SEGMENT_HEADER_BYTES;
 /// Bytes copied at a time.
 const PIECE_BYTES: u64 = 1024 * 1024;
 
-/// The hot tier of a data directory, as the node that ran there last has left it; an empty one where there is none.
+/// Copies the hot tier that the last node left for this data directory. Returns an empty tier if
+/// there is none.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn copy_tier(data_directory: &Path, segment_bytes: u64) -> io::Result<HeapHotTier> {
     let there = told_tier(data_directory).ok().and_then(|tier| {
         let id = fs::read_to_string(tier.join(HOT_ID_FILE)).ok()?;
@@ -26,7 +27,7 @@ pub fn copy_tier(data_directory: &Path, segment_bytes: u64) -> io::Result<HeapHo
     for base in list_segments(&directory)? {
         let path = directory.join(segment_name(base));
         let file = File::open(&path)?;
-        // One of another size is no segment of this log, and a start of the node does without it, too.
+        // A file of another size is not a segment of this log. A starting node ignores it too.
         if file.metadata()?.len() != SEGMENT_HEADER_BYTES as u64 + segment_bytes {
             continue;
         }
@@ -40,7 +41,7 @@ pub fn copy_tier(data_directory: &Path, segment_bytes: u64) -> io::Result<HeapHo
             file.read_exact_at(bytes, SEGMENT_HEADER_BYTES as u64 + at)?;
             at += piece;
         }
-        // A node that runs may have given it back meanwhile, and wiped it.
+        // A running node may have recycled and zeroed the file during the copy.
         if !path.try_exists()? {
             copy.remove(base)?;
         }

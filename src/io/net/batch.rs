@@ -1,7 +1,8 @@
-//! Cuts bytes into datagrams and hands them to the host: straight from the caller's slices, trains of them in one call.
+//! Splits bytes into datagrams and sends them straight from the caller's slices, several per system
+//! call.
 //!
-//! A train is what segmentation offload (GSO) takes: datagrams of equal length, of which the last may be shorter. Where the host
-//! or the path refuses it, the same datagrams go out one by one.
+//! A *train* is what segmentation offload (GSO) accepts: datagrams of equal length, except that the
+//! last may be shorter. If the kernel or the path refuses a train, its datagrams are sent singly.
 
 use core::ops::Range;
 use std::io::{self, IoSlice};
@@ -17,7 +18,7 @@ use crate::stream::auth::authenticator::Authenticator;
 use crate::stream::auth::keys::KeyKind;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 
-/// Datagrams that the host takes in one train, at most (`UDP_MAX_SEGMENTS` of the oldest kernels that know trains).
+/// The most datagrams in one train: `UDP_MAX_SEGMENTS` of the oldest kernels that support GSO.
 pub(super) const TRAIN_DATAGRAMS_MAX: usize = 64;
 /// Bytes of one train, at most: the largest UDP payload over IPv6.
 const TRAIN_BYTES_MAX: usize = 65_487;
@@ -61,14 +62,14 @@ pub(super) struct Unsent<'a> {
     pub(super) offset: u64,
 }
 
-/// Datagrams that are ready to go: their numbered headers lie in the batcher, and so do their tags.
+/// Datagrams that are ready to send. Their headers and MACs are stored in the `Batcher`.
 pub(super) struct Train<'a> {
     prefix: &'a [u8],
     bytes: &'a [u8],
     /// Bytes that the MAC or the encryption adds to each datagram.
     tag_bytes: usize,
     encrypted: bool,
-    /// Bytes of the body of each but the last.
+    /// The body length of every datagram except the last.
     each: usize,
     datagrams: usize,
 }
@@ -83,7 +84,7 @@ impl Batcher {
             offload,
             errno: None,
             control: SegmentControl {
-                length: 18, // the 16 bytes before and the 2 of the segment's length
+                length: 18, // a 16-byte `cmsghdr` and the 2-byte segment size
                 level: libc::SOL_UDP,
                 kind: UDP_SEGMENT,
                 segment: 0,
@@ -102,7 +103,7 @@ impl Batcher {
         self.errno
     }
 
-    /// Takes the next train from `unsent`. The guard numbers its headers and computes its MACs.
+    /// Takes the next train from `unsent`. `guard` numbers its headers and computes its MACs.
     pub(super) fn next_train<'a>(
         &mut self,
         guard: &mut Authenticator,
@@ -214,12 +215,12 @@ impl Batcher {
                     return Ok(());
                 }
                 Err(error) => match error.raw_os_error() {
-                    // The interface cannot do it at all.
+                    // The interface does not support segmentation offload.
                     Some(libc::EIO) => {
                         counters.offload_refused += 1;
                         self.offload = false;
                     }
-                    // These datagrams are longer than this path takes (`EINVAL` from older kernels).
+                    // The datagrams exceed the path's MTU. Older kernels report that as `EINVAL`.
                     Some(libc::EMSGSIZE | libc::EINVAL) => counters.offload_refused += 1,
                     _ => {
                         counters.send_failures += train.datagrams as u64;
@@ -264,7 +265,7 @@ impl Train<'_> {
     }
 }
 
-/// Does the host know trains of datagrams?
+/// Whether the kernel supports segmentation offload.
 pub(super) fn offload_known(socket: &Socket) -> bool {
     super::socket_option::get::<i32>(socket, libc::SOL_UDP, UDP_SEGMENT).is_ok()
 }
@@ -283,7 +284,7 @@ fn send_one(
     Ok(())
 }
 
-/// Once more after a signal.
+/// Repeats a call that a signal interrupted.
 fn retry(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
     loop {
         match call() {
@@ -311,8 +312,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
-        /// However bytes are cut: in order, without a gap, each datagram with its own position and counter, the flag of the
-        /// padding on the last one only, and no train longer than the host takes.
+        /// For any sizes, the datagrams carry the bytes in order and without gaps. Each has its own
+        /// position and counter, only the last has the padding flag, and no train exceeds the
+        /// kernel's limits.
         #[test]
         fn trains_carry_every_byte_once(
             length in 0_usize..200_000,

@@ -1,4 +1,4 @@
-//! Why a network cannot be opened: closed, and each says which address, interface or setting it is about.
+//! The errors from opening a network. Each names the address, interface or setting at fault.
 
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
@@ -7,7 +7,7 @@ use std::io;
 use super::port::Holder;
 use crate::types::NodeId;
 
-/// Who wanted a socket.
+/// The socket that could not be opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SocketOwner {
     /// The data socket of a node.
@@ -39,10 +39,10 @@ pub enum NetworkError {
         holder.as_ref().map_or("another process".to_owned(), Holder::to_string)
     )]
     PortTaken {
-        /// Who wanted it.
+        /// The socket that could not be bound.
         owner: SocketOwner,
         address: SocketAddr,
-        /// Who has it, if that could be seen.
+        /// The process that uses the port, if it could be identified.
         holder: Option<Holder>,
     },
     /// This host does not have that address.
@@ -50,14 +50,14 @@ pub enum NetworkError {
         "cannot bind {owner} to {address}: this host does not have that address (behind NAT, set node.bind)"
     )]
     AddressNotHere {
-        /// Who wanted it.
+        /// The socket that could not be bound.
         owner: SocketOwner,
         address: SocketAddr,
     },
     /// The host refuses to bind for another reason.
     #[error("cannot bind {owner} to {address}: {}", host_text(*code))]
     BindRefused {
-        /// Who wanted it.
+        /// The socket that could not be bound.
         owner: SocketOwner,
         address: SocketAddr,
         /// The host's error number.
@@ -85,18 +85,18 @@ pub enum NetworkError {
         "the data address {address} of node {node} is invalid: it must be the address of one host, with a port"
     )]
     MemberAddress { node: NodeId, address: SocketAddr },
-    /// One socket speaks IPv4 or IPv6, not both.
+    /// An address is not of the socket's family, IPv4 or IPv6.
     #[error("{address} cannot be reached from {bind}: one is IPv4, the other IPv6")]
     FamilyMixed {
-        /// What is bound.
+        /// The socket's local address.
         bind: SocketAddr,
-        /// What cannot be reached from it.
+        /// The address of the other family.
         address: SocketAddr,
     },
     /// Not a multicast address.
     #[error("{group} is not a multicast group: use an address in 224.0.0.0/4 or ff00::/8")]
     GroupNotMulticast { group: SocketAddr },
-    /// The group's port is the data port: the two sockets would be in each other's way.
+    /// The multicast group uses the data port, so the two sockets would conflict.
     #[error("multicast group {group} must use a different port than the data socket")]
     GroupPort { group: SocketAddr },
     /// Clients do not use multicast.
@@ -106,10 +106,10 @@ pub enum NetworkError {
     #[error("there is no interface {asked}; this host has: {}", known.join("; "))]
     InterfaceUnknown {
         asked: String,
-        /// Those there are.
+        /// The interfaces that this host has.
         known: Vec<String>,
     },
-    /// No interface is given, and the address that is bound does not tell it.
+    /// No interface is configured, and the bound address does not identify one.
     #[error(
         "multicast needs an interface: none is configured, and the address {own} does not identify one"
     )]
@@ -133,7 +133,7 @@ pub enum NetworkError {
     )]
     JoinRefused {
         group: SocketAddr,
-        /// For this sender only.
+        /// The sender, in a source-specific join.
         r#source: Option<IpAddr>,
         /// On this interface.
         interface: String,
@@ -150,13 +150,13 @@ pub enum NetworkError {
         /// Largest allowed.
         highest: u64,
     },
-    /// A share of faults that is not within 0 to 1.
+    /// A fault probability is outside the range 0 to 1.
     #[error("faults.{setting} is a probability: it must be 0 to 1")]
     FaultShare { setting: &'static str },
     /// Another system call failed.
     #[error("cannot {what}: {}", host_text(*code))]
     Host {
-        /// What it was to do.
+        /// The operation that failed.
         what: &'static str,
         /// The host's error number.
         code: i32,
@@ -169,7 +169,7 @@ fn join_failure(sender: Option<IpAddr>, code: i32) -> String {
     format!("{sender}: {}{}", host_text(code), if code == libc::ENOBUFS { limits } else { "" })
 }
 
-/// The host's own words for its error number.
+/// Converts an error number to an error that displays the system's message.
 fn host_text(code: i32) -> io::Error {
     io::Error::from_raw_os_error(code)
 }

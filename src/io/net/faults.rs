@@ -1,7 +1,9 @@
-//! Faults on purpose: a seeded layer that loses, duplicates, delays, reorders and damages what arrives.
+//! Fault injection: a seeded layer that drops, duplicates, delays, reorders and corrupts incoming
+//! datagrams.
 //!
-//! For tests and demonstrations, between the sockets and the core, so that what is proven with it is proven of the shipped
-//! program. The same seed and the same arrivals give the same faults. All memory is made at construction.
+//! It sits between the sockets and the core, so tests and demonstrations exercise the shipped
+//! program. The same seed and the same arrivals give the same faults. All memory is allocated at
+//! construction.
 
 use core::cmp::Reverse;
 use core::net::SocketAddr;
@@ -13,10 +15,11 @@ use crate::stream::transport::datagram::DatagramHeader;
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::{Nanos, NodeId};
 
-/// Datagrams held back at once, at most, and the bytes they may take: more are let through at once, and counted.
+/// The most datagrams, and bytes, that can be delayed at once. Further datagrams pass immediately
+/// and are counted.
 const HELD_MAX: usize = 4096;
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Datagrams handed on by one poll, at most: more are dropped, and counted as lost.
+/// The most datagrams that one poll returns. Further datagrams are dropped and counted as lost.
 const BATCH_MAX: usize = 3 * HELD_MAX;
 
 /// Which faults, and how often. The default has none.
@@ -26,13 +29,14 @@ pub struct FaultSettings {
     pub loss: f64,
     /// Share that arrives twice, 0 to 1.
     pub duplicate: f64,
-    /// Share in which one bit is turned, 0 to 1.
+    /// The share of datagrams in which one bit is flipped, 0 to 1.
     pub corrupt: f64,
-    /// Each waits this long, in milliseconds.
+    /// The fixed delay of every datagram, in milliseconds.
     pub delay_ms: u64,
-    /// Each waits a random time of up to this more, in milliseconds, so that later ones pass it.
+    /// The maximum additional random delay, in milliseconds. It lets later datagrams overtake
+    /// earlier ones.
     pub reorder_ms: u64,
-    /// Of the random choices.
+    /// The seed of the random choices.
     pub seed: u64,
 }
 
@@ -43,7 +47,8 @@ impl Default for FaultSettings {
 }
 
 impl FaultSettings {
-    /// The same faults, but other choices for each node: a multicast datagram has its own fate at each receiver.
+    /// The same settings with a different seed for each node, so that the receivers of a multicast
+    /// datagram suffer independent faults.
     #[must_use]
     pub fn for_node(self, node: Option<NodeId>) -> Self {
         let apart =
@@ -59,7 +64,7 @@ pub struct FaultCounters {
     pub lost: u64,
     /// Datagrams that came twice.
     pub duplicated: u64,
-    /// Datagrams in which a bit was turned.
+    /// Datagrams in which a bit was flipped.
     pub corrupted: u64,
     /// Datagrams held back.
     pub delayed: u64,
@@ -75,9 +80,9 @@ pub struct FaultyNetwork<N> {
     now: Nanos,
 }
 
-/// What has just come, before the layer has seen it.
+/// The datagrams of the last poll, before faults are applied.
 pub(in crate::io) trait Arrivals {
-    /// One of the datagrams: from where, and its bytes.
+    /// The source address and the bytes of one datagram.
     fn arrived(&self, index: usize) -> (SocketAddr, &[u8]);
 }
 
@@ -87,7 +92,7 @@ impl<N: Network> Arrivals for N {
     }
 }
 
-/// The layer itself, beside the network it filters.
+/// The state of the fault injection, separate from the network that it filters.
 #[derive(Debug)]
 pub(in crate::io) struct FaultLayer {
     loss: Share,
@@ -107,12 +112,12 @@ pub(in crate::io) struct FaultLayer {
     counters: FaultCounters,
 }
 
-/// One datagram of the batch handed on.
+/// One datagram of the filtered batch.
 #[derive(Clone, Copy, Debug)]
 enum Entry {
-    /// As it lies in the inner network.
+    /// An unchanged datagram, by its index in the inner network.
     Inner(u32),
-    /// In one of our slots.
+    /// A delayed or corrupted copy, by its slot in this layer.
     Held(u32),
 }
 
@@ -130,12 +135,12 @@ impl<N: Network> FaultyNetwork<N> {
         Ok(Self { inner, layer, now: Nanos(0) })
     }
 
-    /// Time passes: the next poll releases what is due.
+    /// Advances the time. The next poll releases the delayed datagrams that are due.
     pub fn tick(&mut self, now: Nanos) {
         self.now = self.now.max(now);
     }
 
-    /// What was done so far.
+    /// The counts of the faults injected so far.
     #[must_use]
     pub fn faults(&self) -> FaultCounters {
         self.layer.counters()
@@ -212,7 +217,8 @@ impl FaultLayer {
         self.waiting.peek().map(|Reverse((release, ..))| *release)
     }
 
-    /// Makes the batch to hand on: what is due, then what of the `received` ones comes through at once.
+    /// Builds the next batch: the delayed datagrams that are due, then those of the `received` new
+    /// ones that pass immediately. Returns its length.
     pub(in crate::io) fn filter(
         &mut self,
         inner: &impl Arrivals,
@@ -281,7 +287,7 @@ impl FaultLayer {
         }
     }
 
-    /// Hands one datagram on, now or at `release`, with the bit that `damage` draws turned.
+    /// Delivers one datagram, now or at `release`. If `damage` is set, it selects a bit to flip.
     fn pass(
         &mut self,
         inner: &impl Arrivals,
@@ -335,7 +341,7 @@ mod tests {
     use crate::stream::transport::datagram::DatagramKind;
     use crate::types::{GroupId, Leadership};
 
-    /// Hands out numbered datagrams, so many per poll.
+    /// A network that returns `each` numbered datagrams per poll.
     struct Numbers {
         next: u64,
         batch: Vec<[u8; 8]>,

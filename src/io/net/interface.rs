@@ -1,7 +1,7 @@
-//! The network interfaces of the host, and which of them a setting means.
+//! Lists the host's network interfaces, and resolves the configured one.
 //!
-//! Multicast without an explicit interface goes where the routing table happens to point, which differs from host to host;
-//! so a node always names one, if only by the address it binds.
+//! Without an explicit interface, multicast follows the routing table, which differs between hosts.
+//! So a node always selects an interface, by default the one with its bound address.
 #![allow(unsafe_code)]
 
 use core::ffi::CStr;
@@ -102,10 +102,10 @@ fn with_flags(flags: u32) -> io::Result<Vec<Interface>> {
     Ok(found)
 }
 
-/// The interface that `choice` means; without one, the one that has `own`.
+/// Finds the interface that `choice` names, or by default the one with the address `own`.
 ///
 /// # Errors
-/// Unknown or switched off, or `own` is on none of them.
+/// The interface is unknown or down, or no interface has the address `own`.
 pub fn resolve(choice: Option<&InterfaceChoice>, own: IpAddr) -> Result<Interface, NetworkError> {
     let all = interfaces().map_err(|error| NetworkError::Host {
         what: "list the network interfaces",

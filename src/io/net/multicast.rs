@@ -1,10 +1,14 @@
-//! Joins multicast groups, and keeps out of the traps around them.
+//! Opens multicast sockets and joins groups.
 //!
-//! * A socket gets what *any* socket of the host joined unless `IP_MULTICAST_ALL` is off; it is bound to the group's own
-//!   address besides, so that nothing but the group's datagrams reach it.
-//! * The interface is named on both sides, by its number: the routing table decides nothing.
-//! * `SO_REUSEADDR` lets several nodes of one host join (each gets every datagram); `SO_REUSEPORT` would share them out.
-//! * Datagrams leave by the data socket, so that their source is the sender's data address; source-specific joins name those.
+//! * A socket receives the groups that *any* socket on the host has joined, unless
+//!   `IP_MULTICAST_ALL` is off. The receiver also binds the group's address, so that it gets no
+//!   other datagrams.
+//! * Sender and receiver both select the interface by its index, so the routing table has no
+//!   effect.
+//! * `SO_REUSEADDR` lets several nodes on one host join, and each gets every datagram.
+//!   `SO_REUSEPORT` would divide the datagrams among them.
+//! * Datagrams are sent from the data socket, so their source is the sender's data address.
+//!   Source-specific joins name those addresses.
 #![allow(unsafe_code)]
 
 use core::mem::zeroed;
@@ -27,21 +31,23 @@ pub struct MulticastSettings {
     pub group: SocketAddr,
     /// Join for each member's address only, so that no other sender is heard.
     pub source_specific: bool,
-    /// Interface; without one, that of the address that is bound.
+    /// The interface to use. The default is the one with the bound address.
     pub interface: Option<InterfaceChoice>,
     /// Routers that a datagram may cross, plus one; 0 stays on the host.
     pub ttl: u8,
 }
 
 impl MulticastSettings {
-    /// Any source, the interface of the node's own address, no router crossed.
+    /// Settings that accept any source, use the interface of the node's own address, and have a TTL
+    /// of 1.
     #[must_use]
     pub fn new(group: SocketAddr) -> Self {
         Self { group, source_specific: false, interface: None, ttl: 1 }
     }
 }
 
-/// Checks the settings against the host; `own` is the address that the data socket binds, or else is known by.
+/// Checks the settings against the host's interfaces. `own` is the address that the data socket
+/// binds, or the node's advertised address if it binds a wildcard.
 pub(super) fn check(
     settings: &MulticastSettings,
     bind: SocketAddr,
@@ -110,7 +116,7 @@ pub(super) fn target(group: SocketAddr, interface: &Interface) -> SockAddr {
     }
 }
 
-/// Opens the socket that hears the group: from anybody, or from `sources` only.
+/// Opens the socket that receives the group. A source-specific join accepts only `sources`.
 pub(super) fn open_receiver(
     settings: &MulticastSettings,
     interface: &Interface,
@@ -135,12 +141,12 @@ pub(super) fn open_receiver(
     Ok(socket)
 }
 
-/// Does multicast work on this host's interface? Sends to the group from `bind`'s address and any port, and waits up to
-/// `timeout` for that to come back. It cannot know whether the network between the hosts carries it: the nodes find out by
-/// hearing each other. Blocks.
+/// Tests whether multicast works on this host's interface. It sends a datagram to the group from
+/// the IP address of `bind`, and blocks for up to `timeout` until that loops back. This does not
+/// show whether the network between the hosts carries multicast.
 ///
 /// # Errors
-/// As [`super::udp::UdpNetwork::open`] has for these settings, but for a network that takes no multicast: that is `false`.
+/// The settings are invalid, or a socket cannot be opened. A failed send returns `Ok(false)`.
 pub fn probe(
     settings: &MulticastSettings,
     node: NodeId,
@@ -165,7 +171,7 @@ pub fn probe(
     receiver.set_read_timeout(Some(Duration::from_millis(1))).map_err(failed)?;
     let mut buffer = [0; 64];
     while u128::from(SystemClock.now().since(start)) < timeout.as_nanos() {
-        // What others send to the group meanwhile is not the token.
+        // Ignore other traffic to the group.
         if (&receiver).read(&mut buffer).is_ok_and(|n| buffer[..n] == *token.as_bytes()) {
             return Ok(true);
         }
@@ -185,12 +191,12 @@ impl Joined {
         Self { group, interface: interface.index }
     }
 
-    /// The calls for IPv4 and IPv6 are the same: the address says which it is.
+    /// The socket option level. The join options themselves are the same for IPv4 and IPv6.
     fn level(self) -> i32 {
         if self.group.is_ipv4() { libc::IPPROTO_IP } else { libc::IPPROTO_IPV6 }
     }
 
-    /// Hears `source` from now on.
+    /// Joins the group for the sender `source`.
     pub(super) fn hear(self, socket: &Socket, source: IpAddr) -> io::Result<()> {
         let request = libc::group_source_req {
             gsr_interface: self.interface,
@@ -200,7 +206,7 @@ impl Joined {
         socket_option::set(socket, self.level(), libc::MCAST_JOIN_SOURCE_GROUP, &request)
     }
 
-    /// Hears everybody from now on.
+    /// Joins the group for all senders.
     fn hear_all(self, socket: &Socket) -> io::Result<()> {
         let request =
             libc::group_req { gr_interface: self.interface, gr_group: storage(self.group) };

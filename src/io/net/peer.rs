@@ -1,4 +1,4 @@
-//! Who is at the other end of a Unix socket, as the kernel says: nobody can claim to be another.
+//! The credentials of a Unix socket's peer. The kernel supplies them, so they cannot be forged.
 
 #![allow(unsafe_code)] // each block with its proof
 
@@ -7,7 +7,7 @@ use std::io;
 use std::mem::size_of;
 use std::os::fd::AsRawFd;
 
-/// Groups asked for first; the kernel says when there are more.
+/// The initial capacity of the group list. The kernel reports if more is needed.
 const GROUPS_FIRST: usize = 32;
 /// Groups a user may be in, at most: the kernel's own limit.
 const GROUPS_MAX: usize = 65_536;
@@ -15,17 +15,17 @@ const GROUPS_MAX: usize = 65_536;
 /// A user of this host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Number of the user.
+    /// The user id.
     pub user: u32,
-    /// Numbers of all groups the process was in when it connected.
+    /// The ids of all groups that the process was in when it connected.
     pub groups: Vec<u32>,
 }
 
 impl Peer {
-    /// Who connected to this Unix socket.
+    /// Reads the credentials of the process that connected to this Unix socket.
     ///
     /// # Errors
-    /// The host's.
+    /// The error of getsockopt(2).
     pub fn of(socket: &impl AsRawFd) -> io::Result<Self> {
         let descriptor = socket.as_raw_fd();
         let mut credentials = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
@@ -57,7 +57,7 @@ impl Peer {
         Self { user: unsafe { libc::geteuid() }, groups: Vec::new() }
     }
 
-    /// The user's name by the host's own list; `uid N` for one that is not on it.
+    /// The user's name in `/etc/passwd`, or `uid N` if it is not listed.
     #[must_use]
     pub fn name(&self) -> String {
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -95,13 +95,13 @@ fn more_groups(descriptor: libc::c_int) -> io::Result<Vec<u32>> {
     }
 }
 
-/// Number of a user of this host, by name or by number.
+/// Resolves a user name, or a decimal id, to the user id.
 #[must_use]
 pub fn user_number(name: &str) -> Option<u32> {
     number_of("/etc/passwd", name)
 }
 
-/// Number of a group of this host, by name or by number.
+/// Resolves a group name, or a decimal id, to the group id.
 #[must_use]
 pub fn group_number(name: &str) -> Option<u32> {
     number_of("/etc/group", name)
@@ -115,7 +115,7 @@ fn number_of(path: &str, name: &str) -> Option<u32> {
     named(&list, |known, _| known == name).map(|(_, number)| number)
 }
 
-/// The first line `name:password:number:…` of which that holds.
+/// The name and id in the first `name:password:id:…` line that satisfies `holds`.
 fn named(list: &str, holds: impl Fn(&str, u32) -> bool) -> Option<(&str, u32)> {
     let lines = list.lines().filter_map(|line| {
         let mut fields = line.split(':');

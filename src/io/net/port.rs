@@ -1,10 +1,10 @@
-//! Who has a port: read from the process table, as far as the host lets us see it.
+//! Finds the process that uses a port, as far as `/proc` shows it.
 
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::fs;
 
-/// Which table of the host a port is in.
+/// The transport protocol of a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     /// UDP.
@@ -29,7 +29,8 @@ impl fmt::Display for Holder {
     }
 }
 
-/// The process whose socket is in the way of `address`, if it can be seen: those of other users cannot.
+/// Finds the process whose socket conflicts with `address`. Processes of other users are not
+/// visible.
 #[must_use]
 pub fn holder(protocol: Protocol, address: SocketAddr) -> Option<Holder> {
     let tables = match protocol {
@@ -55,7 +56,7 @@ fn parse_line(line: &str) -> Option<(SocketAddr, u64)> {
     Some((SocketAddr::new(parse_address(address)?, port), inode))
 }
 
-/// 32-bit words in the byte order of the host, each as 8 hex digits.
+/// Parses an address from `/proc/net`: 32-bit words in host byte order, each as 8 hex digits.
 fn parse_address(hex: &str) -> Option<IpAddr> {
     if !hex.is_ascii() {
         return None;

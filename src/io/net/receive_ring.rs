@@ -1,7 +1,9 @@
-//! The receive ring: buffers that the host fills, many per call, and an index of the datagrams in them.
+//! The receive ring: buffers that the kernel fills, several per call, and an index of the datagrams
+//! in them.
 //!
-//! With receive offload one buffer may hold a train of datagrams of equal length, so a buffer is not a datagram: the index is.
-//! All memory is made at construction and never moves, because the host is given pointers to it.
+//! With receive offload (GRO), one buffer may hold a train of datagrams of equal length, so the
+//! index has one entry per datagram. All memory is allocated at construction and never moves,
+//! because the kernel is given pointers to it.
 #![allow(unsafe_code)]
 
 use core::mem::{size_of, zeroed};
@@ -15,7 +17,7 @@ use crate::stream::transport::datagram::{DATAGRAM_MAGIC, DatagramHeader};
 use crate::types::NodeId;
 use zerocopy::FromBytes;
 
-/// Bytes of a buffer that takes trains of datagrams: the largest UDP payload there is.
+/// The size of a buffer, which fits the largest possible UDP payload.
 pub(super) const TRAIN_BYTES: usize = 65_536;
 /// Datagrams that the host puts into one train, at most.
 const TRAIN_DATAGRAMS_MAX: usize = 128;
@@ -26,7 +28,7 @@ const CONTROL_BYTES: usize = 24;
 /// `UDP_GRO`, the option and its control message (`linux/udp.h`).
 pub(super) const UDP_GRO: i32 = 104;
 
-/// Consecutive buffers for one socket.
+/// The receive buffers of one socket.
 #[derive(Debug)]
 pub(super) struct Ring {
     bytes: Heap<u8>,
@@ -40,8 +42,9 @@ pub(super) struct Ring {
     pieces: Vec<Piece>,
     /// Headers that the last call used, and that must be reset before the next.
     used: usize,
-    /// Buffers to offer to the next call: one while datagrams come singly, since asking in vain for a second one costs as much
-    /// as an empty poll (measured: 0.1 to 0.2 us of each round trip); more and more while all that are offered are filled.
+    /// The number of buffers to offer to the next call. It is one while datagrams arrive singly,
+    /// because trying to fill a second buffer costs as much as an empty poll (0.1 to 0.2 us per
+    /// round trip). It grows while every offered buffer is filled.
     offered: usize,
     /// The call before the last one found nothing.
     after_silence: bool,
@@ -110,17 +113,18 @@ impl Ring {
         self.pieces.len()
     }
 
-    /// How many there may be.
+    /// The most datagrams that a batch can hold.
     pub(super) fn batch_max(&self) -> usize {
         self.pieces.capacity()
     }
 
-    /// All that was offered got filled, and not by the first datagram after a silence, which mostly comes alone.
+    /// Whether more datagrams are probably waiting: the last call filled every offered buffer. The
+    /// first datagram after an idle poll does not count, because it usually arrives alone.
     pub(super) fn expects_more(&self) -> bool {
         self.offered > 1 && !self.after_silence
     }
 
-    /// One of them.
+    /// The source address and the bytes of a datagram in the last batch.
     pub(super) fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
         let piece = self.pieces[index];
         (self.sources[piece.slot as usize], self.slice(piece))
@@ -133,7 +137,8 @@ impl Ring {
         (self.sources[piece.slot as usize], self.bytes.slice_mut(start, piece.length as usize))
     }
 
-    /// Takes what waits in `socket`. Datagrams of the node `own` are its own ones, looped back: they are dropped.
+    /// Receives the datagrams that are waiting in `socket`. Those from the node `own` are
+    /// looped-back multicast, and are dropped.
     pub(super) fn receive(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -259,7 +264,8 @@ fn address(name: &libc::sockaddr_in6) -> Option<SocketAddr> {
             0,
             name.sin6_scope_id,
         ))),
-        // A `sockaddr_in` has its port where the other has it, and its address where the other has the flow.
+        // A `sockaddr_in` has its port at the same offset as a `sockaddr_in6`, and its address at
+        // the offset of `sin6_flowinfo`.
         libc::AF_INET => Some(SocketAddr::new(
             IpAddr::V4(Ipv4Addr::from(u32::from_be(name.sin6_flowinfo))),
             u16::from_be(name.sin6_port),

@@ -1,4 +1,4 @@
-//! What a network is made from, and the checks that need no socket.
+//! The settings of a UDP network, and the checks that need no socket.
 
 use core::net::{IpAddr, SocketAddr};
 
@@ -14,49 +14,51 @@ use crate::types::NodeId;
 /// How the members are reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Transport {
-    /// The same bytes to each.
+    /// Send a separate copy to each member.
     Unicast,
     /// One datagram to a group that all have joined.
     Multicast(MulticastSettings),
 }
 
-/// Whether trains of datagrams are handed over in one call.
+/// Whether to use UDP segmentation and receive offload, which pass several datagrams per system
+/// call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Gso {
-    /// Where the host can do so.
+    /// Use offload if the kernel supports it.
     #[default]
     Auto,
     /// Never.
     Off,
 }
 
-/// What a network is made from.
+/// The settings of a UDP network.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UdpSettings {
-    /// Which node this is; `None`: a client.
+    /// This node's id, or `None` for a client.
     pub node: Option<NodeId>,
-    /// Data addresses of the group's nodes, the own one included.
+    /// The data addresses of the cluster's nodes, including this one.
     pub members: Vec<(NodeId, SocketAddr)>,
-    /// What the data socket binds. Port 0 takes any.
+    /// The local address of the data socket. Port 0 selects any free port.
     pub bind: SocketAddr,
     /// How members are reached.
     pub transport: Transport,
     /// Largest UDP payload sent, in bytes, header included. Any size is received.
     pub datagram_bytes: usize,
-    /// Receive buffers per socket: what one poll takes from it at most.
+    /// The number of receive buffers per socket, which limits what one poll reads.
     pub receive_batch: usize,
     /// Size asked of the host for each socket's buffers, in bytes.
     pub socket_buffer_bytes: usize,
-    /// Let the host poll the network card this long in a receive call, in microseconds; 0 does not.
+    /// How long the kernel busy-polls the network card in a receive call, in microseconds. 0 turns
+    /// that off.
     pub busy_poll_us: u32,
-    /// Trains of datagrams in one call, out and in.
+    /// Whether to use offload for sending and receiving.
     pub gso: Gso,
-    /// Faults to bring in, for tests and demonstrations.
+    /// The faults to inject, for tests and demonstrations.
     pub faults: Option<FaultSettings>,
 }
 
 impl UdpSettings {
-    /// Of a node, with defaults: unicast, bound to its own data address.
+    /// The default settings of a node: unicast, bound to its own data address.
     ///
     /// # Errors
     /// The node is not in the list.
@@ -66,7 +68,7 @@ impl UdpSettings {
         Ok(Self { node: Some(node), receive_batch: 32, ..Self::client(members, bind) })
     }
 
-    /// Of a client, with defaults: a few small buffers, any port of `bind` if its port is 0.
+    /// The default settings of a client. If the port of `bind` is 0, any free port is used.
     #[must_use]
     pub fn client(members: Vec<(NodeId, SocketAddr)>, bind: SocketAddr) -> Self {
         Self {
@@ -125,7 +127,7 @@ impl UdpSettings {
         }
     }
 
-    /// The address by which the others know this node, or what it binds if that says more.
+    /// The bound IP address, or this node's address in the member list if it binds a wildcard.
     pub(super) fn own_address(&self) -> IpAddr {
         if !self.bind.ip().is_unspecified() {
             return self.bind.ip();
@@ -141,7 +143,8 @@ impl UdpSettings {
         sources.sort_unstable();
         sources.dedup();
         if sources.is_empty() {
-            // A group of one hears nobody but itself; without any join it would hear everybody.
+            // A single-node cluster joins for its own address. Without any join it would receive
+            // from everybody.
             sources.push(self.own_address());
         }
         sources

@@ -1,11 +1,11 @@
-//! Socket options that no library knows by name.
+//! Gets and sets socket options that `socket2` does not wrap.
 #![allow(unsafe_code)]
 
 use core::mem::{MaybeUninit, size_of};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 
-/// Sets an option whose value is a `T` of C.
+/// Sets an option whose value has the C type `T`.
 pub(in crate::io) fn set<T: Copy>(
     socket: &impl AsFd,
     level: i32,
@@ -56,7 +56,7 @@ const SO_MEMINFO: i32 = 55;
 const MEMINFO_WORDS: usize = 9;
 const DROPS: usize = 8;
 
-/// Types of which any bytes are a value.
+/// Types for which every bit pattern is valid.
 pub(in crate::io) trait Integer: Copy {}
 impl Integer for i32 {}
 impl Integer for [u32; MEMINFO_WORDS] {}

@@ -1,7 +1,8 @@
-//! The network of a host: UDP, to each member or by multicast, with every trap of either handled at the start.
+//! The UDP network, which reaches the members by unicast or multicast.
 //!
-//! One socket receives on the data address, and every datagram is sent from that address, so answers come back to it. A node
-//! also has send-only sockets on the same address (see `send_sockets`) and, with multicast, a socket that receives the group.
+//! One socket receives on the data address. Every datagram is sent from that address, so replies
+//! come back to it. A node also has send-only sockets on the same address (see `send_sockets`) and,
+//! with multicast, a socket that receives the group.
 
 mod encryption;
 mod shared_memory;
@@ -38,34 +39,38 @@ use crate::types::{GroupId, Leadership, Nanos, NodeId};
 /// Least time between two replies to requests with a bad key, in nanoseconds.
 const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;
 
-/// What went in and out so far. Datagrams count on the wire: one to each of two members is two.
+/// Traffic totals. Datagrams are counted as on the wire, so a unicast send to two members counts
+/// twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NetworkCounters {
-    /// Datagrams the host took.
+    /// Datagrams that the kernel accepted for sending.
     pub datagrams_sent: u64,
     /// Their bytes, headers included.
     pub bytes_sent: u64,
-    /// Calls that took them.
+    /// System calls that sent datagrams or tried to.
     pub send_calls: u64,
-    /// Datagrams the host did not take (buffers full, nobody there, no route): dropped, the stream machine repairs them.
+    /// Datagrams that the kernel rejected, for example for a full buffer or a missing route. The
+    /// stream protocol retransmits their data.
     pub send_failures: u64,
     /// Datagrams to a node that is no member, or to an address to which nothing can be sent: dropped.
     pub send_nowhere: u64,
-    /// Trains that the host or the path refused, and that went out one by one.
+    /// Offloaded sends that the kernel or the path refused, and whose datagrams were sent one by
+    /// one.
     pub offload_refused: u64,
-    /// Datagrams received, before faults.
+    /// Datagrams received, before fault injection.
     pub datagrams_received: u64,
     /// Their bytes, headers included.
     pub bytes_received: u64,
-    /// Calls that asked for them.
+    /// Receive system calls, including those that found nothing.
     pub receive_calls: u64,
-    /// Calls that failed (not: found nothing), and datagrams from no address.
+    /// Failed receive calls, datagrams without a source address, and corrupt shared-memory rings.
+    /// An empty poll is not a failure.
     pub receive_failures: u64,
     /// Own multicast datagrams, looped back: dropped.
     pub own_dropped: u64,
     /// Datagrams longer than a receive buffer: dropped.
     pub truncated: u64,
-    /// Datagrams that the guard refused.
+    /// Datagrams that failed authentication.
     pub refused: KeyRefusals,
     /// What the fault layer did.
     pub faults: FaultCounters,
@@ -84,8 +89,8 @@ pub struct UdpNetwork {
     sockets: Sockets,
     faults: Option<Box<FaultLayer>>,
     guard: Authenticator,
-    /// Which datagrams of the last batch the guard let in, and where header and body lie in each; none as long as nobody has
-    /// set a guard.
+    /// The index and byte range of each datagram in the last batch that passed authentication.
+    /// `None` until `set_guard` is called.
     admitted: Option<Vec<(u32, u16, u16)>>,
     clock: SystemClock,
     refused: Vec<Refused>,
@@ -107,7 +112,8 @@ struct Sockets {
     datagram_bytes: usize,
     unicast: Endpoint,
     multicast: Option<Endpoint>,
-    /// How members are heard that join later, where each is joined by itself.
+    /// The group membership to which new members are added as sources. `None` unless joins are
+    /// source-specific.
     joined: Option<Joined>,
     batcher: Batcher,
     protection: Protection,
@@ -121,10 +127,10 @@ struct Endpoint {
 }
 
 impl UdpNetwork {
-    /// Opens the sockets. What the host grants only in part is in [`UdpNetwork::refused`].
+    /// Opens the sockets. Options that the host grants only in part are listed by `refused`.
     ///
     /// # Errors
-    /// A setting that cannot be, or a socket that cannot be had: see [`NetworkError`].
+    /// A setting is invalid, or a socket cannot be opened.
     pub fn open(settings: &UdpSettings) -> Result<Self, NetworkError> {
         settings.check()?;
         let faults = match &settings.faults {
@@ -190,13 +196,14 @@ impl UdpNetwork {
         self.send(Destination::Address(from), &header, &[], body.as_bytes());
     }
 
-    /// What the host did not grant: a warning each.
+    /// The options that the host did not grant. The caller should log a warning for each.
     #[must_use]
     pub fn refused(&self) -> &[Refused] {
         &self.refused
     }
 
-    /// From now on this guard signs what goes out, and judges what comes in. Datagrams are encrypted if its keys say so.
+    /// Sets the authenticator that signs outgoing datagrams and verifies incoming ones. Datagrams
+    /// are also encrypted if its keys require that.
     pub fn set_guard(&mut self, guard: Authenticator) {
         let held = self.faults.as_ref().map_or(0, |faults| faults.batch_max());
         self.admitted = Some(Vec::with_capacity(self.sockets.batch_max() + held));
@@ -213,7 +220,7 @@ impl UdpNetwork {
         self.sockets.protection.is_active()
     }
 
-    /// What went in and out so far.
+    /// The traffic totals so far.
     #[must_use]
     pub fn counters(&self) -> NetworkCounters {
         let mut counters = self.sockets.counters;
@@ -232,7 +239,7 @@ impl UdpNetwork {
     /// The address of the data socket, its port included.
     ///
     /// # Errors
-    /// What the host answers.
+    /// The error of getsockname(2).
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         let address = self.sockets.unicast.socket.local_addr()?;
         address.as_socket().ok_or_else(|| io::ErrorKind::Unsupported.into())
@@ -256,13 +263,15 @@ impl UdpNetwork {
         self.sockets.group.is_some() && !self.sockets.optional_multicast
     }
 
-    /// When the next datagram that the fault layer holds back is due: a deadline for whoever parks.
+    /// When the next datagram that the fault layer has delayed is due. A thread that sleeps must
+    /// wake by then.
     #[must_use]
     pub fn next_release(&self) -> Option<Nanos> {
         self.faults.as_ref()?.next_release()
     }
 
-    /// Datagrams that the host dropped because a receive buffer was full, if it says. A system call per socket.
+    /// The datagrams that the kernel dropped because a receive buffer was full, if it reports that.
+    /// This takes one system call per socket.
     #[must_use]
     pub fn host_drops(&self) -> Option<u64> {
         self.udp_descriptors().map(|descriptor| kernel_drops(&descriptor)).sum()
@@ -389,7 +398,7 @@ fn is_elsewhere(members: &[(NodeId, SockAddr)], node: NodeId, from: SocketAddr) 
     known.is_some_and(|(_, address)| address.as_socket() != Some(from))
 }
 
-/// A datagram as it came, or as the faults have left it.
+/// A received datagram, after fault injection if that is enabled.
 fn arrived<'a>(
     sockets: &'a Sockets,
     faults: Option<&'a FaultLayer>,
@@ -478,7 +487,7 @@ impl Sockets {
             + self.multicast.as_ref().map_or(0, |group| group.ring.batch_max())
     }
 
-    /// Sends `bytes`, with `each` of them and the prefix in a datagram.
+    /// Sends `bytes` in datagrams that each carry the prefix and up to `each` bytes.
     fn send(
         &mut self,
         guard: &mut Authenticator,
@@ -570,8 +579,8 @@ impl Sockets {
         for (node, address) in members.filter(|(_, address)| !address.ip().is_unspecified()) {
             self.members.push((node, address.into()));
             if let (Some(joined), Some(group)) = (&self.joined, &self.multicast) {
-                // A source that is heard already is refused, and one that cannot be is asked for what it lacks by nobody: its
-                // repairs come by unicast.
+                // The join fails harmlessly for a source that is already joined. After any other
+                // failure, that member's data still arrives as unicast retransmissions.
                 let _ = joined.hear(&group.socket, address.ip());
             }
         }
@@ -599,7 +608,8 @@ fn receive_offload(socket: &Socket, settings: &UdpSettings) -> bool {
     settings.gso == Gso::Auto && socket_option::set(socket, libc::SOL_UDP, UDP_GRO, &1_i32).is_ok()
 }
 
-/// One socket per data address: without `SO_REUSEADDR`, or two nodes could take datagrams from each other.
+/// Opens the data socket. It omits `SO_REUSEADDR`, so that two nodes cannot bind one address and
+/// take each other's datagrams.
 fn open_data_socket(bind_to: SocketAddr, owner: SocketOwner) -> Result<Socket, NetworkError> {
     let failed = |error: io::Error| NetworkError::Host {
         what: "open the data socket",
@@ -608,13 +618,14 @@ fn open_data_socket(bind_to: SocketAddr, owner: SocketOwner) -> Result<Socket, N
     let socket = Socket::new(Domain::for_address(bind_to), Type::DGRAM, Some(Protocol::UDP))
         .map_err(failed)?;
     socket.set_nonblocking(true).map_err(failed)?;
-    // Bound to all addresses it would else get what any other process joined on the same port.
+    // A socket bound to a wildcard would otherwise receive the groups that other processes joined
+    // on the same port.
     multicast::hear_only_own_groups(&socket, bind_to).map_err(failed)?;
     bind(&socket, &bind_to.into(), bind_to, owner)?;
     Ok(socket)
 }
 
-/// Binds, or says who wanted what and why not.
+/// Binds a socket. The error names the socket, the address and the cause.
 pub(in crate::io) fn bind(
     socket: &Socket,
     to: &SockAddr,
@@ -631,7 +642,8 @@ pub(in crate::io) fn bind(
     })
 }
 
-/// Asks for socket buffers, by force where that is allowed, and notes what was not given.
+/// Sets the socket's buffer sizes, above the system limit if the process is privileged. Adds any
+/// shortfall to `refused`.
 fn buffers(socket: &Socket, bytes: usize, refused: &mut Vec<Refused>) {
     let asked = i32::try_from(bytes).unwrap_or(i32::MAX);
     let kinds = [
@@ -641,7 +653,7 @@ fn buffers(socket: &Socket, bytes: usize, refused: &mut Vec<Refused>) {
     for (what, plain, force, limit) in kinds {
         let set = socket_option::set(socket, libc::SOL_SOCKET, force, &asked)
             .or_else(|_| socket_option::set(socket, libc::SOL_SOCKET, plain, &asked));
-        // The host reports twice what it grants: it counts its own bookkeeping in.
+        // Linux reports twice the granted size, to account for its own bookkeeping.
         let given =
             socket_option::get::<i32>(socket, libc::SOL_SOCKET, plain).map_or(0, |twice| twice / 2);
         if let Err(error) = set {

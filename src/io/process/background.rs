@@ -33,9 +33,11 @@ const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
 /// Rule 3: the sleep after two bursts of work, ns. With shorter sleeps the kernel counts the guest as load, and moves the
 /// polling threads together to make room for it.
 const GUEST_REST_NS: u64 = Nanos::MILLISECOND;
-/// Rule 3: each meeting doubles the number of sleeps before the next yield, up to this.
+/// Rule 3: each yield that lets a polling thread run doubles the number of sleeps before the next
+/// yield, up to this.
 const RESTS_MAX: u16 = 256;
-/// Rule 3: after this many yields without a meeting the guest is alone. They must outlast its time slice.
+/// Rule 3: after this many yields that meet no polling thread, the guest assumes that it is alone.
+/// Together they must outlast its time slice.
 const MISSES_MAX: u8 = 32;
 
 /// The kind of background work.
@@ -50,10 +52,11 @@ pub enum Work {
 /// What a guest knows of threads that poll on its CPU.
 #[derive(Clone, Copy, Default)]
 struct Company {
-    /// Rests that their last finding was good for, and those of them that are still to come.
+    /// The number of sleeps scheduled when a polling thread was last detected, and how many of them
+    /// remain.
     rests: u16,
     rests_left: u16,
-    /// Yields since.
+    /// The yields since then that met no polling thread.
     misses: u8,
 }
 
@@ -69,7 +72,7 @@ impl Company {
         }
     }
 
-    /// None: no rest is due.
+    /// Counts one sleep. `None` if no sleep is due.
     fn after_rest(self) -> Option<Self> {
         Some(Self { rests_left: self.rests_left.checked_sub(1)?, ..self })
     }
@@ -245,7 +248,8 @@ mod tests {
         assert_eq!([600_000, 3_000_000].map(twice), [false, true]);
     }
 
-    /// How often a guest rests after each of its yields, of which these meet a thread that polls.
+    /// The number of sleeps after each of a guest's yields. `meets` says which yields meet a
+    /// polling thread.
     fn rests(meets: impl IntoIterator<Item = bool>) -> Vec<usize> {
         let mut company = Company::default();
         let after = |meets| {

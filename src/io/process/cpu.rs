@@ -1,6 +1,7 @@
-//! Where a thread runs, and how: CPU, scheduling class, locked memory, name; and how long it waits for its CPU.
+//! Sets a thread's CPU affinity, scheduling class and name, locks memory, and measures how long a
+//! thread waits for its CPU.
 //!
-//! All of it is a wish: what the host does not grant is a [`Refused`], of which the caller makes one warning.
+//! Every request is best effort. If the host denies one, the caller logs a warning.
 #![allow(unsafe_code)]
 
 use core::fmt;
@@ -32,11 +33,11 @@ impl fmt::Display for Refused {
     }
 }
 
-/// The host's number of a thread.
+/// The kernel's id of a thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ThreadNumber(pub i32);
 
-/// The calling thread's number.
+/// The calling thread's id.
 #[must_use]
 pub fn this_thread() -> ThreadNumber {
     // SAFETY: takes nothing, cannot fail.
@@ -99,8 +100,8 @@ fn set_affinity(cpus: &[usize]) -> Result<(), String> {
 /// Keeps all memory of the process in RAM, now and later.
 ///
 /// # Errors
-/// The limit of locked memory is finite and the process has not the privilege to pass it. Then nothing is locked at all:
-/// with later memory locked too, the limit would make allocations fail at the worst moment.
+/// The locked-memory limit is finite and the process lacks the privilege to exceed it. Nothing is
+/// locked then, because later allocations would fail once they reached the limit.
 pub fn lock_memory() -> Result<(), Refused> {
     let what = "locking memory";
     let limit = raise_lock_limit();
@@ -115,8 +116,9 @@ pub fn lock_memory() -> Result<(), Refused> {
     Err(Refused::host(what, &io::Error::last_os_error()))
 }
 
-/// Runs the calling thread before all normal ones, at `priority` 1 (lowest) to 99. A thread that never sleeps then keeps its
-/// CPU from everything else: give it one of its own. Threads it starts are normal again.
+/// Gives the calling thread the real-time class `SCHED_FIFO`, at `priority` 1 (lowest) to 99. If it
+/// never sleeps, it starves all normal threads on its CPU, so give it a dedicated one. Threads that
+/// it starts do not inherit the class.
 ///
 /// # Errors
 /// The host does not allow it.
@@ -145,8 +147,8 @@ pub(super) fn schedule_batch() -> Result<(), Refused> {
     Err(Refused::host("batch scheduling", &io::Error::last_os_error()))
 }
 
-/// The calling thread takes the CPU from nobody when it wakes up, is as nice as can be, and has the shortest time slices there
-/// are (Linux 6.12 and later; earlier ones keep theirs).
+/// Gives the calling thread `SCHED_BATCH`, so that it preempts nobody when it wakes up, and the
+/// lowest priority. On Linux 6.12 and later it also gets the shortest time slice.
 ///
 /// # Errors
 /// [`Refused`].
@@ -163,7 +165,7 @@ pub(super) fn stand_back() -> Result<(), Refused> {
         sched_deadline: 0,
         sched_period: 0,
     };
-    // SAFETY: the pointer is that of a live value which tells its own size; the host only reads it.
+    // SAFETY: the pointer is to a live structure that holds its own size. The kernel only reads it.
     if unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } == 0 {
         return Ok(());
     }
@@ -201,10 +203,10 @@ pub struct RunTimes {
 pub struct RunQueue(File);
 
 impl RunQueue {
-    /// Opens the host's record of the thread.
+    /// Opens the thread's scheduler statistics in `/proc`.
     ///
     /// # Errors
-    /// No such thread, or the host keeps none.
+    /// The thread does not exist, or the kernel keeps no such statistics.
     pub fn open(thread: ThreadNumber) -> Result<Self, Refused> {
         let path = format!("/proc/self/task/{}/schedstat", thread.0);
         File::open(&path).map(Self).map_err(|error| Refused::host(path, &error))
@@ -221,10 +223,11 @@ impl RunQueue {
     }
 }
 
-/// Judges from the waiting times whether a thread shares its CPU.
+/// Infers from run-queue waiting times whether a thread shares its CPU.
 ///
-/// Quick to say yes, slow to say no: a thread that spins on a CPU that others want makes everybody wait a time slice, while one
-/// that yields on a CPU of its own loses a fraction of a microsecond.
+/// One sample is enough to conclude that it does, but the opposite takes many. Spinning on a shared
+/// CPU delays other threads by a whole time slice, whereas yielding on a dedicated CPU costs under
+/// a microsecond.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Contention {
     shared: bool,
@@ -232,7 +235,8 @@ pub struct Contention {
     calm: u32,
 }
 
-/// Share of the time waited from which on the CPU is shared, and below which a sample is calm, in thousandths.
+/// Thresholds for the share of time spent waiting, in thousandths. From the first on, the CPU
+/// counts as shared. Below the second, a sample counts as calm.
 const SHARED_PER_MILLE: u64 = 10;
 const CALM_PER_MILLE: u64 = 2;
 /// Calm samples in a row after which the CPU counts as the thread's own.
@@ -246,7 +250,7 @@ impl Default for Contention {
 }
 
 impl Contention {
-    /// Takes a sample (every 100 ms or so) and judges.
+    /// Takes a sample, and returns whether the CPU is shared. Call it about every 100 ms.
     pub fn sample(&mut self, now: Nanos, times: RunTimes) -> bool {
         if let Some((before, waited)) = self.last.replace((now, times.waited_ns)) {
             let passed = now.since(before).max(1);

@@ -1,4 +1,4 @@
-//! Processes and CPUs: what a program that starts others, or that places its threads, asks of the host.
+//! Starts, signals and reaps child processes, and places threads on CPUs.
 
 #![allow(unsafe_code)] // each block with its proof
 
@@ -17,11 +17,11 @@ use std::mem::size_of;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
 use std::process::{Command, ExitStatus};
 
-/// Makes the kernel kill this process (SIGKILL) when the thread that started it ends. `parent` is the process that is
-/// expected to be the parent: if that has already gone, this says so instead of waiting for a death that was missed.
+/// Makes the kernel kill this process (SIGKILL) when the thread that started it ends. `parent` is
+/// the id of the expected parent process, which detects a parent that has already exited.
 ///
 /// # Errors
-/// What the host says, or `NotFound` when the parent is no longer `parent`.
+/// The error of prctl(2), or `NotFound` if the parent is no longer `parent`.
 pub fn die_with_parent(parent: u32) -> io::Result<()> {
     let signal = libc::c_ulong::from(libc::SIGKILL.unsigned_abs());
     // SAFETY: PR_SET_PDEATHSIG takes one integer and touches no memory of ours.
@@ -35,38 +35,41 @@ pub fn die_with_parent(parent: u32) -> io::Result<()> {
     }
 }
 
-/// What `command` starts leads a session of its own, so that all of it can be ended at once, is killed when the thread that
-/// starts it ends, and writes its errors where it writes everything else.
+/// Makes the child of `command` lead its own session, so that its whole process group can be
+/// signalled at once. The child is killed when the thread that starts it ends, and its standard
+/// error goes to its standard output.
 pub fn contain(command: &mut Command) {
     let parent = std::process::id();
     let begin = move || {
         let killed = libc::c_ulong::from(libc::SIGKILL.unsigned_abs());
-        // SAFETY: takes nothing, and only fails for one that leads a group, which a new process does not.
+        // SAFETY: takes no arguments. It fails only for a process group leader, which a new child
+        // is not.
         unsafe { libc::setsid() };
-        // SAFETY: two numbers; both are open, or nothing changes.
+        // SAFETY: takes only descriptor numbers, and changes nothing if it fails.
         unsafe { libc::dup2(1, 2) };
         // SAFETY: PR_SET_PDEATHSIG takes one integer and touches no memory of ours.
         if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, killed) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        // It may have ended just before.
+        // The parent may have exited before the `prctl` call.
         if parent_id() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     };
     // SAFETY: between fork and exec it makes system calls only: it neither allocates nor locks.
     unsafe { command.pre_exec(begin) };
 }
 
-/// Whoever loses its parent below this process becomes its child, and nobody's else.
+/// Makes this process a subreaper, so that its orphaned descendants become its children.
 ///
 /// # Errors
-/// The host's.
+/// The error of prctl(2).
 pub fn adopt_orphans() -> io::Result<()> {
     // SAFETY: PR_SET_CHILD_SUBREAPER takes one integer and touches no memory of ours.
     let done = unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// A child that has ended and was not [reaped](reap) yet: its number is still its own.
+/// The id of a child that has exited but has not been [reaped](reap). The id cannot be reused until
+/// then.
 #[must_use]
 pub fn ended_child() -> Option<u32> {
     // SAFETY: `siginfo_t` is made of integers, for which all zeros is a value.
@@ -79,7 +82,8 @@ pub fn ended_child() -> Option<u32> {
     u32::try_from(pid).ok().filter(|pid| *pid != 0)
 }
 
-/// Takes note of the end of a child. None: it has not ended, or is none.
+/// Reaps a child and returns its exit status. `None` if it is still running, or is not a child of
+/// this process.
 #[must_use]
 pub fn reap(pid: u32) -> Option<ExitStatus> {
     let mut status = 0;
@@ -88,7 +92,7 @@ pub fn reap(pid: u32) -> Option<ExitStatus> {
     (found > 0).then(|| ExitStatus::from_raw(status))
 }
 
-/// Asks a whole group of processes, or kills it.
+/// Sends SIGTERM to the process group of `leader`, or SIGKILL if `kills` is set.
 pub fn end_group(leader: u32, kills: bool) {
     signal(-leader.cast_signed(), kills);
 }
@@ -99,10 +103,11 @@ pub fn kill(pid: u32) {
 }
 
 fn signal(whom: i32, kills: bool) {
-    // 0, 1 and -1 would be this group, the first process, and everybody.
+    // Never signal 0 (this process group), 1 (init) or -1 (every process).
     if whom.unsigned_abs() > 1 {
         let signal = if kills { libc::SIGKILL } else { libc::SIGTERM };
-        // SAFETY: two numbers. Who has ended already needs no signal.
+        // SAFETY: takes only numbers. A failure is ignored, because a process that has exited needs
+        // no signal.
         unsafe { libc::kill(whom, signal) };
     }
 }
@@ -111,16 +116,16 @@ fn signal(whom: i32, kills: bool) {
 #[derive(Clone, Copy, Debug)]
 pub struct Relative {
     pub pid: u32,
-    /// Its parent's.
+    /// The id of its parent.
     pub parent: u32,
-    /// That of its group.
+    /// The id of its process group.
     pub group: u32,
 }
 
 /// All processes of the host that have not ended.
 ///
 /// # Errors
-/// The host's: `/proc` cannot be read.
+/// `/proc` cannot be read.
 pub fn running() -> io::Result<Vec<Relative>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc")? {
@@ -128,7 +133,7 @@ pub fn running() -> io::Result<Vec<Relative>> {
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
         // It may have ended since.
         let Ok(text) = fs::read_to_string(format!("/proc/{pid}/stat")) else { continue };
-        // The name in front may have anything in it.
+        // The command name before these fields may contain any character, including `)`.
         let Some((_, rest)) = text.rsplit_once(") ") else { continue };
         let mut words = rest.split(' ');
         let state = words.next().unwrap_or_default();
@@ -164,7 +169,8 @@ pub fn run_on(cpus: &[usize]) -> io::Result<()> {
     Ok(())
 }
 
-/// What a process has in memory, mapped segments included, bytes. None: it does not run.
+/// The resident memory of a process in bytes, including mapped segments. `None` if it is not
+/// running.
 #[must_use]
 pub fn resident_bytes(process: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;

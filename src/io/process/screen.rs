@@ -3,7 +3,7 @@
 
 use std::os::fd::{AsFd, AsRawFd};
 
-/// Rows of the terminal that this is, if it is one.
+/// The number of rows of a terminal. `None` if the descriptor is not a terminal.
 #[must_use]
 pub fn rows(terminal: &impl AsFd) -> Option<usize> {
     let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };

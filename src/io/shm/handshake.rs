@@ -109,7 +109,7 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
     ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
 }
 
-/// Whether the peer has closed the connection, or has broken its silence.
+/// Whether the peer has closed the connection, or has sent data, which the protocol forbids.
 pub(super) fn has_ended(connection: &Socket) -> bool {
     let result = connection.recv_with_flags(&mut [MaybeUninit::uninit()], libc::MSG_DONTWAIT);
     !result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)

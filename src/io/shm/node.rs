@@ -79,7 +79,7 @@ impl NodeSide {
         datagram: &[u8],
         offer: Option<Offer>,
     ) {
-        // The guard lets other groups' datagrams pass unchecked.
+        // The authenticator does not check datagrams of other clusters.
         let Ok((_, kind, _)) = parse(datagram, self.group) else { return };
         if kind == DatagramKind::Hello {
             // The client has given up its rings, or its address has a new owner.

@@ -40,15 +40,16 @@ pub(super) struct Protection {
     cipher: Option<Box<Cipher>>,
     mode: Encryption,
     is_node: bool,
-    /// Of a client: where it has sent hellos and local queries, oldest first.
+    /// On a client: the addresses to which it has sent hellos and local queries, oldest first.
     asked: Vec<SocketAddr>,
-    /// Of a client: the nodes that have sent it an encrypted datagram.
+    /// On a client: the nodes that have sent it an encrypted datagram.
     upgraded: Vec<SocketAddr>,
-    /// Of a node: the clients that it refused in this poll.
+    /// On a node: the clients that it refused in this poll.
     notices: Vec<SocketAddr>,
     /// When an unauthenticated request may next get a notice.
     notice_at: Nanos,
-    /// Of a client: the last encrypted datagram was a notice from a node to which it already encrypts.
+    /// On a client: the last encrypted datagram was a notice from a node to which it already
+    /// encrypts.
     pub(super) key_refused: bool,
 }
 

@@ -170,7 +170,7 @@ impl UdpNetwork {
         match route {
             Route::Udp => Some(0),
             Route::Offer(offer) => {
-                // To a node of version 0.1.0, a heartbeat at position 0 says nothing.
+                // A node of version 0.1.0 ignores a heartbeat at position 0.
                 let mut header = *header;
                 (header.kind, header.flags) = (DatagramKind::Heartbeat as u8, FLAG_LANE);
                 header.position.set(0);
