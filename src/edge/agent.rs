@@ -32,7 +32,8 @@ pub enum AgentOutput {
     Drive(Option<Token>),
     /// Report the owner that the edge computed from both sides' facts. The cluster computes the same.
     Decided(Verdict),
-    /// The cluster chose another owner, because it runs another version of the rules. Its choice applies.
+    /// The cluster chose a different owner than the edge computed, because it runs another version
+    /// of the rules. The cluster's choice applies.
     Differs,
     /// Exit once the modules have stopped: a newer edge instance has taken over this location.
     End,

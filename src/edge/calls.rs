@@ -29,7 +29,7 @@ pub type Instance = u64;
 pub struct Request<T> {
     /// Its number.
     pub id: CallId,
-    /// Every request below has ended.
+    /// All requests with lower ids have ended.
     pub ended_below: CallId,
     /// The callee instance to which the request was first sent.
     pub sent_to: Instance,

@@ -9,7 +9,7 @@ use super::wire::{EdgeFrameError, HandoffFrame};
 use crate::limits::LOG_MAX;
 use crate::types::{Chain, Position};
 
-/// Bytes at the start of a segment's header page that say where a log begins.
+/// The length of the prefix of a segment's header page that describes where a log begins.
 pub const LOG_START_BYTES: usize = 128;
 
 /// The edge's request for a piece, on the wire.

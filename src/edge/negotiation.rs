@@ -45,9 +45,9 @@ pub struct LeaderReport {
 /// The inputs of the decision, known to both sides.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Situation {
-    /// What the edge said.
+    /// The state that the edge reported.
     pub edge: Hello,
-    /// What the leader said.
+    /// The state that the leader reported.
     pub group: LeaderReport,
 }
 

@@ -45,7 +45,7 @@ pub enum Refused {
 pub enum Step {
     /// Send the request to the side that [`Route::whom`] names.
     Ask,
-    /// The same after a pause, because a handoff is in progress.
+    /// Send the request again after a pause, because a handoff is in progress.
     AskAgain,
     /// No owner is reachable.
     GiveUp,

@@ -43,7 +43,7 @@ pub enum SiteInput {
     Offered(Assignment),
     /// The connection was lost. The cluster does not yet count as silent.
     Broken,
-    /// Nothing was heard for three seconds, and the attempt after that failed.
+    /// Nothing was heard for three seconds, and the next connection attempt failed.
     Silent,
     /// The lease ([`Profile::lease_ns`]) has expired.
     Expired {
@@ -93,8 +93,9 @@ pub struct Site {
     link: Link,
     offer: Option<Assignment>,
     agreed: Option<Epoch>,
-    /// The leader or the cluster's silence has confirmed `record` in this run. Modules run only while
-    /// this is set. An expired lease or a guard's rejection clears it.
+    /// Whether `record` may be acted on in this run, because the leader has confirmed it or the
+    /// cluster is silent. Modules run only while this is set. An expired lease or a guard's
+    /// rejection clears it.
     decided: bool,
     /// Since the last agreement, the modules have run well past the lease because the edge was paused.
     overran: bool,

@@ -11,7 +11,8 @@ pub const SILENCE_NS: u64 = 3 * Nanos::SECOND;
 pub const RETRY_NS: u64 = 3 * Nanos::SECOND;
 /// The jitter of [`RETRY_NS`].
 pub const RETRY_SPREAD_NS: u64 = Nanos::SECOND;
-/// The shortest timeout of a location. By then a live edge has detected its isolation and persisted it.
+/// The shortest failover timeout of a location. By then a live edge has detected that it is
+/// isolated, and has persisted that.
 pub const TIMEOUT_MIN_NS: u64 = 10 * Nanos::SECOND;
 
 // Detection takes up to three periods: the silence, a hanging attempt that began just before its
@@ -79,7 +80,8 @@ impl SiteWatch {
         }
     }
 
-    /// The latest time at or after which the cluster is known to have heard this edge.
+    /// The start of the lease: the cluster is known to have heard from this edge at this time or
+    /// later.
     #[must_use]
     pub const fn confirmed(&self) -> Nanos {
         self.confirmed

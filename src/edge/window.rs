@@ -34,7 +34,7 @@ pub enum WindowError {
     Length,
 }
 
-/// When a location may be given back.
+/// A recurring period in which the cluster may return a location to its edge.
 #[derive(Clone, Debug)]
 pub struct Window {
     start: Cron,

@@ -53,7 +53,8 @@ const FACTS: u8 = 18;
 const WANT: u8 = 19;
 const LOG: u8 = 20;
 
-/// The header of every frame, and the whole of most. A record follows it as encoded in its log entry.
+/// The header of every frame. Most frame types consist of nothing else. In a record frame, the
+/// record follows as it is encoded in its log entry.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -163,7 +164,7 @@ pub enum EdgeFrame {
 #[error("invalid edge frame: bad value for {0}")]
 pub struct EdgeFrameError(pub &'static str);
 
-/// The bits of the `facts` field, first for [`Hello`] and an assignment's owner.
+/// The bits of the `facts` field. The first group encodes a [`Hello`] and an assignment's owner.
 mod flag {
     pub(super) const EDGE: u8 = 1;
     pub(super) const GROUP: u8 = 2;
