@@ -35,12 +35,11 @@ impl Source {
         Self { path: path.to_owned(), uncommitted: false, durable: false, json: false }
     }
 
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Another log, read as this one.
+    /// The log at `path`, with the same flags as this one.
     pub(crate) fn beside(&self, path: &Path) -> Self {
         Self { path: path.to_owned(), ..*self }
     }
@@ -65,9 +64,9 @@ impl Source {
         self.open_with(self.options())
     }
 
-    /// As [`Source::open`], whatever the flags say.
+    /// Like [`Source::open`], but with `options` instead of the flags.
     pub(crate) fn open_with(&self, options: ReadOptions) -> Result<LogReader, Failure> {
-        // Before it is opened: that reads a page of every file.
+        // Start yielding the CPU first, because opening the log reads a page of every file.
         stand_back_if(|| {
             let tier = told_tier(&self.path).ok();
             let page = tier.and_then(|tier| SharedReader::open(&tier).ok());
@@ -78,7 +77,7 @@ impl Source {
         Ok(reader)
     }
 
-    /// As [`Source::open`], for one place of it.
+    /// Like [`Source::open`], but reads only the headers needed to find `target`.
     pub(crate) fn open_for(&self, target: Target) -> Result<LogReader, Failure> {
         LogReader::open_for(&self.path, self.options(), target).map_err(|error| refused(&error))
     }
@@ -87,10 +86,11 @@ impl Source {
 /// `--hurry` was given.
 pub(crate) static HURRY: AtomicBool = AtomicBool::new(false);
 
-/// The calling thread leaves the CPU to a node from now on, if one runs.
+/// Makes the calling thread yield the CPU from now on, if a node is running and `--hurry` was not
+/// given.
 pub(crate) fn stand_back_if(node_runs: impl FnOnce() -> bool) {
     if !HURRY.load(Ordering::Relaxed) && !background::is_entered() && node_runs() {
-        // Where the host refuses, it still gives way by itself.
+        // Even if the kernel refuses the lower priority, the thread still yields.
         let _ = background::stand_back(background::Work::Guest);
     }
 }
@@ -117,10 +117,10 @@ fn below(path: &Path) -> Option<PathBuf> {
     folders.filter(|path| LogReader::open(path, EVERYTHING).is_ok() && path.is_dir()).min()
 }
 
-/// To the end, whatever is committed.
+/// Reads both tiers to their end, including uncommitted entries.
 pub(crate) const EVERYTHING: ReadOptions = ReadOptions { uncommitted: true, tiers: Tiers::Both };
 
-/// Whether stdout is a terminal whose user does not mind colours.
+/// Whether to use colours: stdout is a terminal, and `NO_COLOR` is unset or empty.
 pub(crate) fn colour() -> bool {
     static COLOUR: LazyLock<bool> = LazyLock::new(|| {
         let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());

@@ -25,7 +25,7 @@ pub(crate) fn is_one(path: &Path) -> bool {
         || is_described && !path.join(LOCK_NAME).exists()
 }
 
-/// Reads all of it, and names what is wrong.
+/// Reads the whole backup, and prints its problems.
 pub(crate) fn verify(path: &Path, json: bool) -> Outcome {
     let checked = check(&BesideDisk::new(path), &mut |_| Ok(()))
         .map_err(|error| Failure::failed(error).at(path))?;

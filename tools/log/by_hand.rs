@@ -108,10 +108,10 @@ pub(crate) struct Truncate {
     below_commit: bool,
 }
 
-/// A log, and what its node's next start is told.
+/// A stopped node's log, with the inputs that recovery would get at the node's next start.
 struct Dead {
     path: PathBuf,
-    /// Locked, if it is to be written to.
+    /// The locked directory. `None` without `--apply`.
     disk: Option<FileDisk>,
     reader: LogReader,
     settings: RecoverySettings,
@@ -119,7 +119,7 @@ struct Dead {
     boot: Boot,
 }
 
-/// Something that is done over whichever hot tier there is.
+/// An operation on the log that is generic over the hot tier. `foresee` is its dry run.
 trait Work {
     type Done;
     fn foresee<H: HotTier>(&self, dead: &Dead, hot: &mut H) -> Result<Self::Done, TruncationError>;
@@ -176,7 +176,7 @@ pub(crate) fn index(Index { action: IndexAction::Rebuild, target }: &Index) -> O
     say(target, fields, report.provisional, code)
 }
 
-/// Whether bytes leave the log.
+/// Whether recovery removes any bytes from the log.
 fn cuts(report: &RecoveryReport) -> bool {
     report.cut.is_some() || !report.moved.is_empty() || report.finished_cut
 }
@@ -237,7 +237,7 @@ impl Work for Repairing {
     }
 }
 
-/// Behind this.
+/// Truncates the log after this entry.
 struct Cutting(Predecessor);
 
 impl Work for Cutting {
@@ -262,7 +262,7 @@ impl Work for Cutting {
 impl Dead {
     fn open(target: &Target) -> Result<Self, Failure> {
         let path = &target.path;
-        // Before the lock is taken, which would be a stray file in a backup.
+        // Check this before locking, because the lock file would be a stray file in a backup.
         if target.apply && path.join(MANIFEST_NAME).exists() {
             let text = "this is a backup; restore it, and change the restored directory";
             return Err(Failure::usage(text).at(path));
@@ -273,7 +273,7 @@ impl Dead {
         }
         let disk = if target.apply {
             let disk = FileDisk::open(path).map_err(|error| in_use(&error))?;
-            // From here on nobody changes it.
+            // List the files again, now that the lock keeps them from changing.
             reader.refresh().map_err(|error| refused(&error))?;
             Some(disk)
         } else {
@@ -288,7 +288,7 @@ impl Dead {
         let previous = previous.map(|(state, _)| state);
         let node = previous.as_ref().map_or(TOOL_NODE, |state| state.node);
         let mut settings = RecoverySettings::new(reader.group(), node, reader.segment_bytes());
-        // Nobody will read the hot segments that are left.
+        // Recovery need not keep any hot segments, because nothing will read them.
         settings.hot_bytes = 0;
         settings.known_names =
             OWN_NAMES.iter().chain(MARKER_NAMES).map(ToString::to_string).collect();
@@ -298,9 +298,9 @@ impl Dead {
         Ok(Self { path: path.clone(), disk, reader, settings, previous, boot })
     }
 
-    /// Where the log is to end.
+    /// Finds the entry after which the log is to be truncated.
     fn place(&mut self, args: &Truncate) -> Result<Predecessor, Failure> {
-        // Damage right behind the place is no hindrance, but the reason.
+        // Ignore seek errors: damage right after that entry is the usual reason to truncate.
         let found = match (args.after, args.position) {
             (Some(after), _) => {
                 let _ = self.reader.seek_sequence(Sequence(after.saturating_add(1)));
@@ -342,9 +342,10 @@ impl Dead {
         let Some(disk) = &self.disk else { return self.foresee(work) };
         let store = NodeStateStore::open(disk, self.settings.group, self.settings.node)
             .map_err(|error| failed(&self.path, &error))?;
-        // A truncation is recorded in the node state, so a directory without one borrows a state.
+        // A truncation is recorded in the node state, so a directory without one gets a temporary
+        // state.
         if store.state().is_none() {
-            // A refusal must not leave that state behind.
+            // Do a dry run first, so that a refusal does not leave that state behind.
             self.foresee(work)?;
             let blank = NodeState::blank(self.settings.group, TOOL_NODE);
             store.record_start(disk, &blank).map_err(|error| failed(&self.path, &error))?;
@@ -410,7 +411,8 @@ fn in_use(error: &DiskError) -> Failure {
     }
 }
 
-/// Names of the sockets in a directory: a configuration may have put the node's there, under any name.
+/// The names of the sockets in a directory. The node's own sockets may be configured under any
+/// name.
 fn sockets(path: &Path) -> Vec<String> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let sockets = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()));

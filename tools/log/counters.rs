@@ -46,7 +46,7 @@ fn look(args: &Args) -> Result<Map<String, Value>, CountersError> {
     Ok(all)
 }
 
-/// The page of the node whose data directory, or copy of the page, this is.
+/// Opens the counters page of a data directory, or of a directory that holds a copy of the page.
 pub(crate) fn page(path: &Path) -> Result<SharedReader, CountersError> {
     let shown = escape::path(path);
     if !path.is_dir() {

@@ -21,7 +21,8 @@ use quorate::types::{Chain, GroupId, Position};
 /// The largest cursor file. A cursor takes at most 42 bytes.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// The last entry that was looked at: its place and its checksum, which say whether it is still the same one.
+/// Identifies the last entry that was read. The checksum detects whether another entry has replaced
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Cursor {
     group: GroupId,
@@ -63,7 +64,8 @@ impl Cursor {
         Self { group, position: found.position, chain: found.header.chain() }
     }
 
-    /// What stands before the entry behind it. None: the entry is not there (any more).
+    /// Returns the point from which to resume after the cursor's entry. `None` if that entry is not
+    /// in the log.
     fn place(self, reader: &mut LogReader) -> Option<Predecessor> {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         let read = reader.bytes_at(self.position, &mut bytes).ok()?;
@@ -95,7 +97,7 @@ pub(crate) struct Cursors {
 }
 
 impl Cursors {
-    /// Whether any was given.
+    /// Whether any cursor flag was given.
     pub(crate) fn are_used(&self) -> bool {
         self.after.is_some() || self.show_cursor || self.cursor_file.is_some()
     }
@@ -117,7 +119,7 @@ impl Cursors {
         Ok(Some(cursor))
     }
 
-    /// Leaves the cursor in the file that was named for it: the old one stays whole until the new one is.
+    /// Saves the cursor to `--cursor-file`, if that was given, by replacing the file atomically.
     pub(crate) fn keep(&self, cursor: Option<Cursor>) -> Result<(), Failure> {
         let (Some(file), Some(cursor)) = (&self.cursor_file, cursor) else { return Ok(()) };
         let mut new = file.clone().into_os_string();

@@ -26,26 +26,26 @@ use quorate::types::Generation;
 use crate::decoder::Decoder;
 use crate::render::hex;
 
-/// Bytes of a command that are shown unless all are wanted.
+/// The number of bytes of a command that are shown without `--whole`.
 const SHOWN_BYTES: usize = 32;
 
 /// How commands are shown.
 #[derive(Clone, Copy)]
 pub(crate) struct Commands<'a> {
-    /// Whose they are; none: anybody's.
+    /// The built-in service that decodes commands, if any.
     pub(crate) service: Option<ServiceKind>,
     /// All bytes, not the first ones only.
     pub(crate) whole: bool,
-    /// The bytes below the line, in hexadecimal digits and as text.
+    /// Print a hex dump below each entry.
     pub(crate) hexdump: bool,
-    /// For programs: fields. For people: one line of text.
+    /// Decode commands into JSON fields instead of one line of text.
     pub(crate) json: bool,
-    /// What reads commands, in place of a service.
+    /// A schema or program that decodes commands instead of a built-in service.
     pub(crate) decoder: Option<&'a Decoder>,
 }
 
 impl Commands<'_> {
-    /// As bytes, for people, without colours.
+    /// Shows commands as undecoded bytes, in text form.
     pub(crate) const PLAIN: Self =
         Self { service: None, whole: false, hexdump: false, json: false, decoder: None };
 

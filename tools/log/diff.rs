@@ -56,17 +56,17 @@ pub(crate) struct Args {
     look: Look,
 }
 
-/// How two logs are to each other.
+/// The result of comparing two logs.
 enum Verdict {
-    /// Of two groups.
+    /// The logs belong to different clusters, or have different segment sizes.
     Groups,
-    /// No segment start is in both: there is nothing to compare.
+    /// The logs have no segment in common, so they cannot be compared.
     Apart,
-    /// Already before the first segment that both have.
+    /// The logs diverge before their first common segment.
     Below(Predecessor, Predecessor),
-    /// From behind this on.
+    /// The logs diverge after this entry.
     Part(Predecessor),
-    /// At least one ends, and nothing before is different.
+    /// The logs are identical up to this entry, where at least one of them ends.
     Same(Predecessor),
 }
 
@@ -96,7 +96,8 @@ fn diff(
             Err(problem) => problem,
         };
         complain(&problem);
-        // The checksums in the header pages above cover what has left.
+        // If retention deleted a segment meanwhile, compare again. The checksums in later segment
+        // headers cover the deleted entries.
         if problem.what != What::Left {
             return Ok(EXIT_FAILURE);
         }
@@ -155,7 +156,7 @@ fn step_by_step(first: &mut LogReader, second: &mut LogReader) -> Result<Verdict
     }
 }
 
-/// The next frame's header; none: the log ends.
+/// The header of the next frame, or `None` at the end of the log.
 fn next(reader: &mut LogReader) -> Result<Option<FrameHeader>, Problem> {
     let before = reader.before();
     let trouble = match reader.next_frame() {

@@ -1,6 +1,7 @@
-//! Wireshark's dissector of what travels between nodes and clients.
+//! Generates the Wireshark dissector for the traffic between nodes and clients.
 //!
-//! Offsets, sizes, numbers and names are the compiler's and the program's own; `dissector.lua` is what they are used for.
+//! The tables of offsets, sizes, numbers and names are derived from the Rust types. `dissector.lua`
+//! holds the code that uses them.
 
 use core::fmt::{Debug, Write};
 use core::mem::offset_of;
@@ -34,15 +35,15 @@ use quorate::stream::transport::datagram::{
 use quorate::types::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
-/// Fields that are shown in hexadecimal digits, as everywhere else.
+/// The fields that are shown in hexadecimal, as in Quorate's other output.
 const IN_DIGITS: [&str; 10] =
     ["magic", "group", "generation", "nonce", "crc", "chain", "epoch", "instance", "flags", "tag"];
 
-/// A type that travels.
+/// The layout of a wire type.
 struct Layout {
     /// Its name in the dissector.
     key: &'static str,
-    /// Its name in the program, and its bytes.
+    /// Its Rust name and its size in bytes.
     of: (&'static str, usize),
     /// Names and offsets of its fields.
     fields: Vec<(&'static str, usize)>,
@@ -99,14 +100,14 @@ fn layouts() -> Vec<Layout> {
 }
 
 impl Layout {
-    /// Its fields: name, offset and bytes of each.
+    /// The name, offset and size of each field.
     fn rows(&self) -> impl Iterator<Item = (&'static str, usize, usize)> + '_ {
         let ends = self.fields.iter().skip(1).map(|(_, at)| *at).chain([self.of.1]);
         self.fields.iter().zip(ends).map(|((name, at), end)| (*name, *at, end - at))
     }
 }
 
-/// What the numbers of a field are called.
+/// A field's key, and the names of its numeric values.
 type Names = (&'static str, Vec<(u32, String)>);
 
 fn names() -> Vec<Names> {
@@ -139,7 +140,7 @@ fn names() -> Vec<Names> {
     ]
 }
 
-/// The numbers that mean something, and the variant's name of each.
+/// The values from 0 to 255 that `of` accepts, each with the name of its variant.
 fn named<T: Debug>(of: impl Fn(u32) -> Option<T>) -> Vec<(u32, String)> {
     let name = |number| {
         let text = format!("{:?}", of(number)?);
@@ -149,11 +150,11 @@ fn named<T: Debug>(of: impl Fn(u32) -> Option<T>) -> Vec<(u32, String)> {
     (0..=u8::MAX.into()).filter_map(name).collect()
 }
 
-/// What a control datagram of this kind says.
+/// Decodes a sample control datagram of this kind, to get its message variant.
 fn control_kind(number: u32) -> Option<quorate::control::message::Message> {
     let mut wire = ControlDatagram::new_zeroed();
     (wire.magic, wire.version, wire.kind) = (CONTROL_MAGIC.into(), CONTROL_VERSION, number as u8);
-    // Some say nothing without these.
+    // Some kinds fail to decode if these fields are zero.
     (wire.first, wire.second, wire.instance) = (1.into(), 1.into(), 1.into());
     Envelope::decode(wire.as_bytes(), GroupId(0)).ok().map(|(envelope, _)| envelope.message)
 }
@@ -224,7 +225,7 @@ fn constants() -> [(&'static str, String); 13] {
 mod tests {
     use super::*;
 
-    /// The rows below a heading of the page: offset, bytes and name.
+    /// The name, offset and size in each table row under a heading of `formats.md`.
     fn told(heading: &str) -> Vec<(String, usize, usize)> {
         let page = include_str!("../../docs/internals/formats.md");
         let section = page.split(&format!("\n### `{heading}`\n")).nth(1).unwrap();

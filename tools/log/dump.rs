@@ -138,7 +138,7 @@ fn dump(
     render::heading(out, show)?;
     let mut print = Print { show, ignored: reader.ignored_commands() };
     let listed = args.listing.list(out, show.json, reader, &mut print)?;
-    // Behind the data, where both go to one terminal.
+    // Flush first, so that the note on stderr follows the entries on a terminal.
     out.flush()?;
     if let Some(end) = listed.end {
         say_end(reader, end);
@@ -146,7 +146,7 @@ fn dump(
     Ok(listed.code)
 }
 
-/// Says that there is more than was shown, if so.
+/// Notes on stderr that reading stopped at the commit position, if uncommitted entries follow.
 pub(crate) fn say_end(reader: &LogReader, end: End) {
     let limit = reader.limit();
     let mut word = [0; 4];

@@ -88,7 +88,7 @@ fn export(
     Ok(listed.code)
 }
 
-/// What entries do not say of their log.
+/// The properties of a log that its entries do not record.
 struct About {
     group: u64,
     segment_bytes: u64,
@@ -108,13 +108,13 @@ impl About {
         }
     }
 
-    /// The generation before the segment in which something stands.
+    /// The generation in the header of the segment that holds `position`.
     fn generation(&self, position: u64) -> Generation {
         let below = self.generations.iter().filter(|(base, _)| *base <= position);
         below.max_by_key(|(base, _)| *base).map_or(Generation::default(), |(_, found)| *found)
     }
 
-    /// The first line: all that is needed to make a log of those behind it.
+    /// The first line of an export, which has what `import` needs besides the entries.
     fn line(&self, before: Predecessor) -> Value {
         json!({
             "quorate_log": EXPORT_VERSION,

@@ -56,7 +56,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     with_output(|out| find(out, args, target, &mut reader))
 }
 
-/// Goes to it; padding in front of an entry has its time and its sequence is passed.
+/// Moves to the entry at `target`. Unless the target is a position, it skips the padding before
+/// that entry, which can match the same search.
 pub(crate) fn arrive(reader: &mut LogReader, target: Target) -> Result<bool, ReadFailure> {
     if !reader.go_to(target)? {
         return Ok(false);

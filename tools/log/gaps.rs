@@ -42,18 +42,18 @@ pub(crate) struct Args {
     over: SignedDuration,
 }
 
-/// What is missing before an entry.
+/// An anomaly between an entry and the ones before it.
 enum Gap {
     Silence { nanoseconds: u64 },
     Backwards { nanoseconds: u64 },
     Numbers { session: u64, from: u64, to: u64 },
 }
 
-/// What was seen until now.
+/// The state that is carried from one entry to the next.
 struct Seen {
     over_ns: u64,
     time: Option<Timestamp>,
-    /// The last number of each session that is open.
+    /// The last client sequence number of each open session.
     numbers: BTreeMap<u64, u64>,
 }
 

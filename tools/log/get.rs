@@ -119,7 +119,7 @@ fn is_it(target: Target, found: &Found<'_>) -> bool {
     }
 }
 
-/// All that there is to say of an entry.
+/// Prints an entry in full: its header, file and offset, decoded fields and payload.
 pub(crate) fn whole(
     out: &mut dyn Write,
     show: Commands<'_>,

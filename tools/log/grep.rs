@@ -99,7 +99,7 @@ fn grep(
     Ok(found.max(listed.code))
 }
 
-/// On all cores: in order, from one end to the other.
+/// Searches the segments in parallel, and prints the matches in log order.
 fn side_by_side(
     out: &mut dyn Write,
     args: &Args,
@@ -122,15 +122,17 @@ fn side_by_side(
 struct Searching<'a> {
     args: &'a Args,
     json: bool,
-    /// All depends on the entries' own bytes, and those that do not match are of no concern: nearly all.
+    /// The search has no decoding, inversion or selection, so an entry whose raw bytes do not match
+    /// can be skipped at once.
     plain: bool,
     sieve: Option<meta::Regex>,
     /// Each piece gets a copy.
     ignored: Mutex<IgnoredCommands>,
 }
 
-/// Matches a run of frames wherever the pattern matches one of them, and perhaps elsewhere. None: it has no fixed bytes to look
-/// for, and would take longer than to go entry by entry.
+/// Builds a prefilter for a buffer of many frames. It matches if the pattern matches any of them,
+/// and may have false positives. `None` if the pattern has no literal to search for, in which case
+/// testing each entry is faster.
 fn sieve(pattern: &str) -> Option<meta::Regex> {
     let parsed = ParserBuilder::new().utf8(false).build().parse(pattern).ok()?;
     let config = meta::Config::new().utf8_empty(false);
@@ -138,7 +140,7 @@ fn sieve(pattern: &str) -> Option<meta::Regex> {
     sieve.ok().filter(meta::Regex::is_accelerated)
 }
 
-/// Without `^`, `$` and `\b`: in a run of frames other bytes stand around an entry's.
+/// Removes `^`, `$` and `\b`, because in a buffer of frames other bytes surround each payload.
 fn unanchored(part: &Hir) -> Hir {
     match part.kind() {
         HirKind::Look(_) => Hir::empty(),
@@ -182,7 +184,7 @@ impl<'a> Searching<'a> {
 }
 
 struct Hits {
-    /// One of its own: threads that share one take a lock for each entry.
+    /// A separate copy, because threads that share a regex would take a lock for each entry.
     pattern: Regex,
     ignored: IgnoredCommands,
     text: Vec<u8>,

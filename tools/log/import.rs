@@ -334,7 +334,8 @@ impl LogWriter {
         let (count, run) = &mut self.run;
         let (mut prefix, command) = CommandPrefix::read_from_prefix(payload)
             .map_err(|_| Failure::failed("payload: too short for a command"))?;
-        // The frame stores these fields once, so its checksum cannot vouch for every line.
+        // The frame stores these fields only once, so its checksum does not cover their copies in
+        // the other lines. Compare them here.
         let index = u64::from(*count);
         header.length.set(0);
         header.sequence.set(header.sequence().0.wrapping_sub(index));

@@ -52,7 +52,7 @@ fn info(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<
 }
 
 fn log_fields(args: &Args, reader: &mut LogReader) -> io::Result<Fields> {
-    // Only the last segment is walked: what lies before it is `verify`'s.
+    // Read only the last segment. Checking the earlier ones is the job of `verify`.
     let first = reader.before();
     start_at(reader, |_| true);
     let mut generation = header_generation(reader);
@@ -96,7 +96,7 @@ fn log_fields(args: &Args, reader: &mut LogReader) -> io::Result<Fields> {
     ])
 }
 
-/// The generation before the segment at whose start a reader stands.
+/// The generation in the header of the segment that starts at the reader's position.
 pub(crate) fn header_generation(reader: &LogReader) -> Generation {
     let here = reader.before().position;
     let headers = reader.segments().iter().filter_map(|segment| segment.header.ok());
@@ -104,7 +104,7 @@ pub(crate) fn header_generation(reader: &LogReader) -> Generation {
     headers.next().map_or(Generation::default(), |header| header.generation)
 }
 
-/// What the node shares while it runs; the last values if it does not.
+/// The node's published counters. For a stopped node, these are the last values.
 fn live_fields(reader: &LogReader) -> Fields {
     let Some(shared) = reader.shared() else { return Vec::new() };
     let words: Map<_, _> =
@@ -134,7 +134,7 @@ pub(crate) fn node_state(data: &Path) -> Option<Result<(NodeState, u64), Failure
     let length = 2 * NODE_STATE_COPY_BYTES as u64;
     match File::open(&path).and_then(|file| file.take(length).read_to_end(&mut bytes)) {
         Ok(_) => {}
-        // Also below a file: a segment has no node state beside it.
+        // `data` may also be a single segment file, which has no node state.
         Err(error) if !path.exists() || error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => return Some(Err(Failure::failed(error))),
     }

@@ -20,11 +20,11 @@ use crate::pass::pass;
 use crate::render::table;
 use crate::select::Selection;
 
-/// Commands of one session that wait for the word that their reply arrived; older ones are left out.
+/// The most commands per session whose replies await acknowledgement. Older ones are not measured.
 const WAITING_MAX: usize = 1 << 16;
-/// Longest time that is told apart: an hour.
+/// The largest value in the histograms: one hour. Longer times are clamped to it.
 const LONGEST_NS: u64 = 3_600_000_000_000;
-/// Lines of a `.hgrm` file for each halving of what is left.
+/// The number of lines in a `.hgrm` file for each halving of the distance to the 100th percentile.
 const TICKS_PER_HALF: u32 = 5;
 
 /// Show percentiles of entry intervals and client round trips
@@ -58,7 +58,8 @@ struct Times {
     last: Option<Timestamp>,
     between: Histogram<u64>,
     replied: Histogram<u64>,
-    /// Number and time of each session's commands of whose replies nothing is known.
+    /// For each session, the client sequence and time of the commands whose replies it has not
+    /// acknowledged yet.
     waiting: BTreeMap<u64, VecDeque<(u64, Timestamp)>>,
 }
 
@@ -77,7 +78,7 @@ fn latency(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Resu
         None => summary(out, args.source.json, &times)?,
     }
     if args.hgrm.is_some() {
-        // Nothing but the histogram is in that format.
+        // The `.hgrm` format has no place for problem reports.
         passed.problems.clear();
     }
     passed.say(out, args.source.json, reader)

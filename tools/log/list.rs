@@ -32,7 +32,7 @@ pub(crate) struct Listing {
     cursors: Cursors,
 }
 
-/// An entry, and what stands before it.
+/// An entry, with the state of the log before and after it.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) before: Predecessor,
@@ -40,24 +40,25 @@ pub(crate) struct Entry<'a> {
     pub(crate) after: Predecessor,
 }
 
-/// What is done with what is met. It returns whether an entry counted: one that is not wanted after all does not.
+/// Receives the entries and problems of a listing.
 pub(crate) trait Visit {
-    /// An entry that the selection wants.
+    /// Handles a selected entry. Returns false if the visitor filters it out, so that it does not
+    /// count towards `-n`.
     fn entry(&mut self, out: &mut dyn Write, entry: Entry<'_>) -> io::Result<bool>;
     /// A range that cannot be decoded.
     fn problem(&mut self, out: &mut dyn Write, problem: &Problem) -> io::Result<()>;
 }
 
-/// What was said of each entry and problem, and whether it counts.
+/// The output for each entry or problem, and whether it counts towards `-n`.
 type Pieces = VecDeque<(bool, Vec<u8>)>;
 
-/// How it went.
+/// The result of a listing.
 pub(crate) struct Listed {
-    /// Exit code, as far as problems decide it.
+    /// The exit code for the problems that were found.
     pub(crate) code: u8,
-    /// Entries that counted.
+    /// The number of entries that the visitor accepted.
     pub(crate) entries: u64,
-    /// Where it ended; none: it was not begun, or not at the end.
+    /// Where reading stopped. `None` if nothing was read.
     pub(crate) end: Option<End>,
 }
 
@@ -67,17 +68,16 @@ impl Listing {
         Self { selection, most, reverse: true, cursors: Cursors::default() }
     }
 
-    /// The same, padding included.
+    /// A copy that also selects padding.
     pub(crate) fn with_padding(&self) -> Self {
         Self { selection: self.selection.with_padding(), ..self.clone() }
     }
 
-    /// Which entries.
     pub(crate) fn selection(&self) -> &Selection {
         &self.selection
     }
 
-    /// Whether it goes through all of them in order, from no cursor and to none.
+    /// Whether the listing runs forwards, without a count limit or a cursor.
     pub(crate) fn is_plain(&self) -> bool {
         self.most.is_none() && !self.reverse && !self.cursors.are_used()
     }
@@ -114,7 +114,7 @@ impl Listing {
                 writeln!(out, "-- cursor: {cursor}")?;
             }
         }
-        // What the cursor vouches for has been handed on by then.
+        // Flush first, so that the saved cursor never gets ahead of the output.
         out.flush()?;
         self.cursors.keep(cursor)?;
         Ok(listed)
@@ -233,7 +233,8 @@ impl Listing {
     }
 }
 
-/// What stands before each segment that can be entered, lowest first.
+/// The predecessor of each segment that has a valid header and starts below the reader's limit, in
+/// log order.
 pub(crate) fn starts(reader: &LogReader) -> Vec<Predecessor> {
     let headers = reader.segments().iter().filter_map(|segment| segment.header.ok());
     let limit = reader.limit();

@@ -58,7 +58,8 @@ struct Place {
 }
 
 impl Place {
-    /// Whether something that ends at `end`, with this number and time, is told.
+    /// Whether an entry or snapshot with this end, sequence number and time is at or before the
+    /// chosen point.
     fn holds(&self, end: Position, sequence: u64, time: Timestamp) -> bool {
         self.position.is_none_or(|position| end.0 <= position)
             && self.sequence.is_none_or(|wanted| sequence <= wanted)
@@ -91,7 +92,7 @@ fn locations(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Re
         }
         Step::Frame(..) => Ok(ControlFlow::Break(())),
         Step::Problem(problem) => {
-            // What a damaged entry did is not known: what is shown is as of the last whole one.
+            // A damaged entry's effect is unknown, so show the state as of the last good entry.
             render::problem(out, args.source.json, problem)?;
             code = code.max(problem.what.code(false));
             Ok(ControlFlow::Break(()))
@@ -104,7 +105,8 @@ fn locations(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Re
     Ok(if is_empty { code.max(EXIT_FINDINGS) } else { code })
 }
 
-/// The table of the newest snapshot that can be used, behind which the reader stands then, or of nothing.
+/// Loads the table from the newest usable snapshot, and moves the reader to the entry after it.
+/// Without a snapshot, the table is empty.
 fn begin(args: &Args, reader: &mut LogReader) -> Result<Locations, Failure> {
     let (path, group, limit) = (args.source.path(), reader.group(), reader.limit());
     let disk = BesideDisk::new(path);

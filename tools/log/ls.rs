@@ -16,7 +16,7 @@ use quorate::types::Position;
 use crate::args::Source;
 use crate::render::{json_line, table};
 
-/// Folder of saved bytes in a data directory.
+/// The folder of a data directory that holds truncated log bytes.
 pub(crate) const QUARANTINE: &str = "quarantine";
 
 /// List the segment files and quarantined files of a log
@@ -70,14 +70,15 @@ fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> 
     Ok(code)
 }
 
-/// The keeper creates a file before it fills it. The log may have got there since it was looked at: then it is empty no more.
+/// Whether the segment allocator had created this file but not yet filled it. If the log has
+/// reached the file since it was listed, the file must have grown.
 fn is_being_made(file: &SegmentFile, written: Option<Position>) -> bool {
     let has_grown = || fs::metadata(&file.path).is_ok_and(|now| now.len() > 0);
     file.header == Err(HeaderError::Short { found: 0 })
         && written.is_some_and(|written| file.base >= written || has_grown())
 }
 
-/// Files of bytes that were cut from the log of this directory.
+/// The quarantine files of a data directory, which hold bytes that were truncated from its log.
 pub(crate) fn saved(data: &Path) -> Vec<SegmentFile> {
     let entries = fs::read_dir(data.join(QUARANTINE)).into_iter().flatten().flatten();
     let mut files: Vec<_> = entries
@@ -96,7 +97,7 @@ fn tier(file: &SegmentFile) -> &'static str {
     }
 }
 
-/// What is said of the header page where it cannot be read.
+/// Describes a segment header that cannot be decoded.
 fn state(error: &HeaderError) -> String {
     match error {
         HeaderError::Blank => "prepared".to_owned(),

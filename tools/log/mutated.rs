@@ -1,8 +1,8 @@
-//! Every verb on logs that something went over, as calls within one process: no panic, no hang, no write, and an exit code of
-//! the four.
+//! Runs the subcommands on randomly corrupted logs, all within one process. None may panic, hang,
+//! write to the log, or return an exit code above 3.
 //!
-//! `QUORATE_MUTATIONS=40000 cargo test --bin quorate-log mutated` goes through so many logs, about 30 calls each;
-//! `QUORATE_MUTATIONS_FROM` is the seed of the first one.
+//! `QUORATE_MUTATIONS=40000 cargo test --bin quorate-log mutated` tests that many logs, with about
+//! 30 calls each. `QUORATE_MUTATIONS_FROM` sets the first seed.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 use std::backtrace::Backtrace;
@@ -25,10 +25,10 @@ use quorate::stream::prng::Prng;
 use crate::Cli;
 use crate::log_files::{Folder, GENERATION, GROUP, Log, NINE, write_state};
 
-/// A call takes milliseconds; one that takes so long does not end.
+/// A call normally takes milliseconds, so one that takes this long counts as hung.
 const HANGS: Duration = Duration::from_secs(60);
 const ROUNDS: u64 = 4;
-/// Where the process that makes the calls says what went wrong.
+/// The environment variable that names the file to which the child process reports.
 const REPORT: &str = "QUORATE_MUTATIONS_REPORT";
 const SAVED: &str = "quarantine/00000001-0000000000000000-0000000000010000.qlog";
 
@@ -75,7 +75,7 @@ impl Draw {
     }
 }
 
-/// Changes a file as disks, people and other programs do.
+/// Corrupts a file's content in one random way.
 fn mutate(draw: &mut Draw, bytes: &mut Vec<u8>) {
     let whole = bytes.len();
     let (at, length) = (draw.below(whole), 1 + draw.below(300));
@@ -85,7 +85,7 @@ fn mutate(draw: &mut Draw, bytes: &mut Vec<u8>) {
         1 => bytes[at] ^= 1 << draw.below(8),
         2 => bytes[at..end].fill(0),
         3 => bytes[at..end].fill(0xFF),
-        // Numbers at their ends, where headers and frames have theirs.
+        // Write an extreme value at an aligned offset, where headers and frames keep their numbers.
         4 => {
             let value = [0, 1, u64::MAX, u64::MAX - 31, 1 << 63][draw.below(5)];
             let at = at / 8 * 8;
@@ -106,7 +106,8 @@ fn mutate(draw: &mut Draw, bytes: &mut Vec<u8>) {
     }
 }
 
-/// A data directory with all that a node leaves: two segments, its state, a snapshot, something that was cut, events.
+/// An intact data directory with two segments, a node state, a snapshot, a quarantine file and
+/// events.
 fn whole() -> (Folder, Vec<(String, Vec<u8>)>) {
     let (folder, mut made) = (Folder::new(), Log::with_commands(20));
     (21..=120).for_each(|number| made.command(2, number, &[b'0' + (number % 10) as u8; 700]));
@@ -170,7 +171,8 @@ fn no_mutation_of_a_log_makes_a_verb_panic_hang_or_write() {
     if let Ok(report) = std::env::var(REPORT) {
         return call_every_verb(fs::File::create(report).unwrap());
     }
-    // What verbs print is of no interest here: this test once more, in a process of its own, calls them.
+    // Run this test again in a child process, so that the output of the subcommands can be
+    // discarded.
     let folder = Folder::new();
     let report = folder.file("report");
     let ended = Command::new(std::env::current_exe().unwrap())
@@ -199,7 +201,8 @@ fn call_every_verb(mut report: fs::File) {
         while under_way.lock().unwrap().1.elapsed() < HANGS {
             std::thread::sleep(Duration::from_secs(1));
         }
-        // Only this thread would end with a panic, which says what is under way.
+        // Panic so that the hook reports the hung call. That would end only this thread, so exit
+        // afterwards.
         drop(std::panic::catch_unwind(|| panic!("it does not end")));
         std::process::exit(1);
     });
@@ -227,7 +230,8 @@ fn call_every_verb(mut report: fs::File) {
             fs::write(folder.0.join(name), bytes).unwrap();
         }
         for (number, words) in CALLS.iter().enumerate() {
-            // These take as long as all others together: a state has all of its memory from the start.
+            // These take as long as all the others together, because a service state allocates all
+            // its memory at the start.
             if ["replay", "tui"].contains(&words[0]) && seed % 16 > 0 {
                 continue;
             }

@@ -1,6 +1,8 @@
-//! Reading a long log on all cores: every segment starts with a header page that says what stands before it, so that pieces
-//! can be walked side by side. What comes out is what one walk gives, in its order: where a piece does not end as the next
-//! one begins, the rest is walked in one go.
+//! Reads a long log on several cores.
+//!
+//! Each segment header records the entry before the segment, so segments (*pieces*) can be read
+//! independently. The results and their order are those of a sequential walk. If a piece does not
+//! end where the next one begins, the rest of the log is read sequentially.
 
 use core::ops::ControlFlow;
 use core::time::Duration;
@@ -18,9 +20,9 @@ use crate::list::starts;
 use crate::problem::What;
 use crate::walk::{End, Step, Why, skim};
 
-/// Results of one worker that wait to be taken.
+/// The most results that one worker can have queued.
 const RESULTS_WAITING: usize = 2;
-/// Work that takes longer is worth a word, and how often it is said.
+/// The delay before the first progress line, and the interval between updates.
 const SAY_EVERY: Duration = Duration::from_millis(250);
 
 /// On how many cores.
@@ -39,7 +41,7 @@ impl Jobs {
     }
 }
 
-/// From behind what stands before it, up to where another one begins; the last one goes to the end.
+/// The part of the log from `start` to `next`. The last piece has no `next`, and runs to the end.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     start: Predecessor,
@@ -51,33 +53,34 @@ impl Piece {
         self.next.map(|next| next.position)
     }
 
-    /// Whether a walk of it ended where the next one begins, or further on: the pieces in between have left.
+    /// Whether the walk of this piece reached the next one. It may have ended further on, if
+    /// retention deleted the pieces in between.
     fn goes_on(&self, end: End) -> bool {
         end.why == Why::Enough && self.end().is_some_and(|next| next <= end.at.position)
     }
 }
 
-/// What is made of the pieces of a log.
+/// A computation that runs separately on each piece of a log.
 pub(crate) trait Pieces: Sync {
-    /// What comes of one piece.
+    /// The result for one piece.
     type Found: Send;
 
-    /// Nothing yet.
+    /// The initial result for a piece.
     fn empty(&self) -> Self::Found;
-    /// What is met, in order.
+    /// Handles the next frame or problem of a piece.
     fn step(&self, found: &mut Self::Found, step: Step<'_>) -> io::Result<ControlFlow<()>>;
-    /// Whether of the frames in these bytes only the last one need be met: see [`skim`].
+    /// Whether it is enough to visit the last of the frames in these bytes: see [`skim`].
     fn is_dull(&self, _position: Position, _bytes: &[u8]) -> bool {
         false
     }
-    /// After the last step, while the files are at hand.
+    /// Finishes a piece after its last step, with access to the reader.
     fn done(&self, found: &mut Self::Found, reader: &LogReader, end: End);
     /// Whether nothing is wanted from a piece that ends where `next` begins.
     fn may_skip(&self, next: &Predecessor) -> bool;
 }
 
-/// Walks a log from where the reader stands, and gives what comes of each piece to `take`, in order. `open` opens the log
-/// once more, for a worker.
+/// Walks a log from the reader's position, and passes the result of each piece to `take`, in order.
+/// `open` opens another reader for a worker.
 pub(crate) fn each<P: Pieces>(
     reader: &mut LogReader,
     jobs: Jobs,
@@ -101,7 +104,7 @@ pub(crate) fn each<P: Pieces>(
             Left::From(before) => reader.restart(before),
         }
     }
-    // Piece by piece as well, so that nothing grows with the log.
+    // The sequential walk also goes piece by piece, so that memory use does not grow with the log.
     loop {
         let start = reader.before();
         let above = |piece: &&Piece| piece.start.position > start.position;
@@ -116,14 +119,14 @@ pub(crate) fn each<P: Pieces>(
     }
 }
 
-/// The pieces from where the reader stands.
+/// Splits the log into pieces, from the reader's position on.
 fn plan<P: Pieces>(reader: &LogReader, pieces: &P) -> Vec<Piece> {
     let here = reader.before();
     let above = starts(reader).into_iter().filter(|start| start.position > here.position);
     let starts: Vec<_> = [here].into_iter().chain(above).collect();
     let next = starts.iter().skip(1).copied().map(Some).chain([None]);
     let all = starts.iter().zip(next).map(|(&start, next)| Piece { start, next });
-    // What may be skipped comes first: selections that name a place begin with it.
+    // Only leading pieces can be skipped: those before the start of the selected range.
     all.skip_while(|piece| piece.next.is_some_and(|next| pieces.may_skip(&next))).collect()
 }
 
@@ -139,7 +142,8 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
         |step| {
             let from = match step {
                 Step::Frame(before, ..) => before.position,
-                // It may leave faster than it is read. The next piece would name some of it once more.
+                // Retention may outrun the reader. Report the whole deleted range in this piece, so
+                // that the next one does not report part of it again.
                 Step::Problem(problem) if problem.what == What::Left => piece.start.position,
                 Step::Problem(problem) => problem.from,
             };
@@ -162,7 +166,7 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
     Ok((found, end))
 }
 
-/// What is left when the workers are done.
+/// The part of the log that remains to be read after the workers have finished.
 enum Left {
     Nothing(End),
     From(Predecessor),
@@ -196,7 +200,8 @@ fn side_by_side<P: Pieces>(
         }
         let mut before = plan[0].start;
         for (number, &piece) in plan.iter().enumerate() {
-            // Not as the last one ended: what its header page says is not what the frames say.
+            // Continue sequentially if a worker has failed, or if a segment's header disagrees with
+            // the end of the previous piece.
             let Ok(result) = results[number % jobs].recv() else { return Ok(Left::From(before)) };
             if piece.start != before {
                 return Ok(Left::From(before));
@@ -211,7 +216,7 @@ fn side_by_side<P: Pieces>(
     })
 }
 
-/// How far it is, on a terminal.
+/// A progress line on stderr, shown only on a terminal.
 struct Progress {
     begun: Instant,
     said: Instant,
@@ -243,7 +248,7 @@ impl Progress {
         let left = self.whole.saturating_sub(self.done) as f64 / rate;
         let percent = 100 * self.done / self.whole.max(1);
         let line = format!("\r{percent:3} %  {gibibytes:.2} GiB/s  {left:.0} s left \x1b[K");
-        // Nobody is left to be told when stderr is gone.
+        // A failure to write to stderr cannot be reported anywhere.
         let _ = io::stderr().write_all(line.as_bytes());
     }
 }

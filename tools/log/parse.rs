@@ -87,7 +87,8 @@ pub(crate) use units::size;
 
 /// A regular expression over bytes.
 pub(crate) fn pattern(text: &str) -> Result<Regex, String> {
-    // The parser's own message is several lines with a picture; its last line says what is wrong.
+    // The parser's message has several lines that point at the error. Only the last one gives the
+    // cause.
     let told = |error: regex::Error| error.to_string().lines().last().unwrap_or("").to_owned();
     RegexBuilder::new(text).size_limit(PATTERN_BYTES_MAX).build().map_err(told)
 }

@@ -1,5 +1,5 @@
-//! Going once through what a selection wants, oldest first, and saying behind the answer what could not be read: what all
-//! verbs that count have in common.
+//! One pass over the selected entries, oldest first, for the subcommands that print a summary.
+//! Unreadable ranges are reported after the summary.
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
@@ -15,17 +15,17 @@ use crate::render;
 use crate::select::Selection;
 use crate::walk::{End, Step, walk};
 
-/// How it went.
+/// The result of a pass.
 pub(crate) struct Passed {
     /// Where it ended.
     pub(crate) end: End,
-    /// Exit code, as far as problems decide it.
+    /// The exit code for the problems that were found.
     pub(crate) code: u8,
     /// Ranges that could not be decoded.
     pub(crate) problems: Vec<Problem>,
 }
 
-/// Gives every entry that is wanted to `visit`, with what stands before it.
+/// Passes each selected entry to `visit`, with its predecessor.
 pub(crate) fn pass(
     reader: &mut LogReader,
     selection: &Selection,
@@ -54,7 +54,8 @@ pub(crate) fn pass(
 }
 
 impl Passed {
-    /// Says what could not be decoded, and on stderr that there is more. Returns the exit code.
+    /// Prints the ranges that could not be decoded, and notes on stderr if uncommitted entries
+    /// follow. Returns the exit code.
     pub(crate) fn say(
         &self,
         out: &mut dyn Write,

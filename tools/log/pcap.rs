@@ -8,9 +8,9 @@ use quorate::journal::segment::reader::Found;
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Generation, GroupId, Leadership};
 
-/// Of a capture with times in nanoseconds.
+/// The magic number of a pcap file with nanosecond timestamps.
 const MAGIC: u32 = 0xA1B2_3C4D;
-/// Packets are IP packets.
+/// The link type for raw IP packets.
 const LINK_RAW: u32 = 101;
 /// Longest packet.
 const PACKET_BYTES_MAX: u32 = 65_535;
@@ -18,13 +18,13 @@ const PACKET_BYTES_MAX: u32 = 65_535;
 const PIECE_BYTES: usize = 32 * 1024;
 const IP_BYTES: usize = 20;
 const UDP_BYTES: usize = 8;
-/// Port of both ends: none that means something else.
+/// The source and destination port. It is not one of a well-known protocol.
 const PORT: u16 = 7450;
-/// Sender and receiver: addresses for documentation.
+/// The source and destination addresses, from the range reserved for documentation.
 const FROM: [u8; 4] = [192, 0, 2, 1];
 const TO: [u8; 4] = [192, 0, 2, 2];
 
-/// What stands before the first packet.
+/// Writes the pcap file header.
 pub(crate) fn begin(out: &mut dyn Write) -> io::Result<()> {
     let mut bytes = Vec::new();
     bytes.extend(MAGIC.to_le_bytes());
@@ -36,7 +36,7 @@ pub(crate) fn begin(out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&bytes)
 }
 
-/// One frame; of padding the header.
+/// Writes one frame as packets. For padding, it writes only the header.
 pub(crate) fn frame(
     out: &mut dyn Write,
     group: GroupId,

@@ -29,12 +29,12 @@ use crate::walk::{Step, walk};
 
 /// Name of a node's admin socket in its data directory, unless its configuration says otherwise.
 const SOCKET_NAME: &str = "admin.sock";
-/// How long an answer is left alone before it is asked for again.
+/// The interval between polls for a relayed answer.
 const PAUSE: Duration = Duration::from_millis(1);
 /// How long to wait for a relayed answer. The local node normally reports a timeout much sooner.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node that is asked by way of another.
+/// A remote member, which is queried through the local node.
 pub(crate) struct Peer {
     socket: PathBuf,
     pub(crate) node: u16,
@@ -51,34 +51,34 @@ pub(crate) fn others(data: &Path) -> io::Result<Vec<Peer>> {
     Ok(others.filter_map(number).map(|node| Peer::new(data, node)).collect())
 }
 
-/// What its log has at a position.
+/// What the remote log has at a position.
 enum There {
     Frame(FrameHeader),
-    /// Nothing that is committed.
+    /// No committed entry.
     Nothing,
-    /// Nothing any more: it begins here.
+    /// Retention has deleted the position. The log now begins here.
     Gone(Position),
 }
 
-/// How the two logs are to each other.
+/// Where the two logs diverge.
 enum Parting {
-    /// Nothing is in both.
+    /// They have no entry in common, so they cannot be compared.
     Apart,
-    /// At, or before, the first frame of which both know.
+    /// At or before the first position that both logs have.
     Below(Predecessor),
-    /// From behind this on, where the other one has this frame.
+    /// After this entry. The remote log continues with this frame.
     At(Predecessor, FrameHeader),
-    /// One of them ends here, or both do.
+    /// They are identical up to this entry, where at least one of them ends.
     Nowhere(Predecessor),
 }
 
 impl Peer {
-    /// Node `node`, asked by the one that runs in `data`.
+    /// The member `node`, queried through the node that runs in `data`.
     pub(crate) fn new(data: &Path, node: u16) -> Self {
         Self { socket: data.join(SOCKET_NAME), node }
     }
 
-    /// Says where the two logs part.
+    /// Prints where the two logs diverge.
     pub(crate) fn diff(
         &self,
         out: &mut dyn Write,
@@ -134,7 +134,8 @@ impl Peer {
         Ok(if word == "same" { EXIT_DONE } else { EXIT_FINDINGS })
     }
 
-    /// By bisection over the first frames of segments, and then over the frames of one.
+    /// Finds the divergence point by binary search: first over the segments' first frames, then
+    /// over the frames of one segment.
     fn compare(&self, reader: &mut LogReader) -> io::Result<Parting> {
         reader.keep_runs_packed();
         let mut starts = starts(reader);
@@ -156,7 +157,7 @@ impl Peer {
                 None => Parting::Apart,
             });
         }
-        // Of the next segment the first frame, too: it may be the one.
+        // Include the first frame of the next segment, which may be the first that differs.
         let next = starts.get(same).map(|next| next.position);
         let mut frames = Vec::new();
         reader.restart(start);
@@ -174,7 +175,7 @@ impl Peer {
         Ok(there.map_or(Parting::Nowhere(before), |there| Parting::At(before, there)))
     }
 
-    /// Whether it has committed this frame, and so all that is below.
+    /// Whether the remote member has committed this frame, and therefore everything before it.
     pub(crate) fn has(&self, position: Position, frame: &FrameHeader) -> io::Result<bool> {
         // Nodes do not report the flags, which the checksum covers.
         Ok(self.header(position)? == Some(FrameHeader { flags: 0, ..*frame }))
@@ -195,14 +196,14 @@ impl Peer {
         Ok(header(&answer["frame"]).map_or(There::Nothing, There::Frame))
     }
 
-    /// When this entry reached its stages there.
+    /// The remote member's per-stage latency sample for this entry.
     pub(crate) fn stages(&self, entry: &FrameHeader) -> io::Result<Map<String, Value>> {
         let (sequence, chain) = (entry.sequence(), entry.chain().0);
         let answer = self.relayed(&format!("stages {} {sequence} {chain}", self.node))?;
         Ok(answer.as_object().cloned().unwrap_or_default())
     }
 
-    /// What the other node answers.
+    /// Sends a request through the local node, and waits for the remote member's answer.
     fn relayed(&self, order: &str) -> io::Result<Value> {
         let asked = self.request(order)?;
         let deadline = Instant::now() + RELAY_TIMEOUT;
@@ -235,7 +236,7 @@ impl Peer {
     }
 }
 
-/// As the method of slices, where asking may fail.
+/// Like `slice::partition_point`, with a predicate that can fail.
 fn partition_point<T>(all: &[T], is_below: impl Fn(&T) -> io::Result<bool>) -> io::Result<usize> {
     let (mut low, mut high) = (0, all.len());
     while low < high {
@@ -249,7 +250,7 @@ fn partition_point<T>(all: &[T], is_below: impl Fn(&T) -> io::Result<bool>) -> i
     Ok(low)
 }
 
-/// A frame's header, of what a node says of it.
+/// Rebuilds a frame header from a node's JSON answer.
 fn header(frame: &Value) -> Option<FrameHeader> {
     let number = |key: &str| frame[key].as_u64();
     let small = |key: &str| number(key)?.try_into().ok();

@@ -14,39 +14,41 @@ use quorate::types::Position;
 /// A range of a log that could not be decoded.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Problem {
-    /// The file, as far as there is one.
+    /// The segment file, or its expected name if it is missing.
     pub(crate) file: String,
-    /// Where in it.
+    /// The byte offset in that file.
     pub(crate) offset: u64,
     /// First position that is not decoded.
     pub(crate) from: Position,
-    /// Where decoding goes on; none: nowhere.
+    /// The position at which decoding resumes. `None` if nothing after it can be decoded.
     pub(crate) to: Option<Position>,
-    /// What it is.
     pub(crate) what: What,
-    /// The rule that is broken, in words.
+    /// A description of the check that failed.
     pub(crate) rule: String,
 }
 
-/// What a problem is, by what was promised about its place.
+/// The kind of a problem, from least to most severe. It depends on whether the range had been
+/// synced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum What {
-    /// Bytes of padding that are not zero. No checksum covers them and no entry is the worse for it, but something wrote
-    /// there.
+    /// Padding contains non-zero bytes. No checksum covers them and no entry is affected, but
+    /// something wrote there.
     Stray,
-    /// A whole entry, which chains, of a kind that this version does not know.
+    /// A complete entry with a valid checksum, which only a newer version can decode.
     Newer,
-    /// Never promised: a write that a crash cut short. A start of the node cuts it.
+    /// A write that a crash interrupted before any sync. The node truncates it at its next start.
     Torn,
-    /// A sync was asked for and perhaps returned: a start of the node cuts it and comes back provisional.
+    /// Damage in a range whose sync had started and may have completed. At its next start the node
+    /// truncates it, and does not vote until it has caught up.
     Doubtful,
-    /// Entries that were read above the commit position, and that the node has cut since. Nothing is wrong with the log.
+    /// Uncommitted entries that were read, and that the node has truncated since. The log is
+    /// intact.
     Cut,
-    /// Retention took it from the beginning of the log before the reader got there. Nothing is wrong with the log.
+    /// Retention deleted the range before the reader got there. The log is intact.
     Left,
-    /// Promised, and not there.
+    /// The range was synced, but is absent.
     Missing,
-    /// Promised, and damaged.
+    /// The range was synced, but is corrupt.
     Damaged,
 }
 
@@ -64,18 +66,19 @@ impl What {
         }
     }
 
-    /// The exit code of a verb that decodes. `findings`: also what is no damage counts.
+    /// The exit code for this problem. With `findings`, harmless problems such as a torn tail also
+    /// give a non-zero code.
     pub(crate) fn code(self, findings: bool) -> u8 {
         match self {
             Self::Stray | Self::Newer | Self::Torn | Self::Doubtful if findings => EXIT_FINDINGS,
             Self::Stray | Self::Newer | Self::Torn | Self::Doubtful => EXIT_DONE,
-            Self::Cut | Self::Left => EXIT_FINDINGS, // the answer has too much, or a hole
+            Self::Cut | Self::Left => EXIT_FINDINGS, // the output has extra entries, or a gap
             Self::Missing | Self::Damaged => EXIT_FAILURE,
         }
     }
 }
 
-/// What the trouble is at a place that was synced.
+/// Classifies a read failure in a synced range as missing or damaged.
 pub(crate) fn lost(trouble: &ReadFailure) -> What {
     let absent = match &trouble.cause {
         Cause::Frame(FrameError::Unpublished) => true,
@@ -86,13 +89,14 @@ pub(crate) fn lost(trouble: &ReadFailure) -> What {
     if absent { What::Missing } else { What::Damaged }
 }
 
-/// Judges the place where a walk stopped. `resumes`: something behind it chains again.
+/// Classifies the failure at which a walk stopped. `resumes` means that valid frames follow it.
 pub(crate) fn judge(trouble: &ReadFailure, seal: Option<Seal>, resumes: bool) -> What {
     let promised = lost(trouble);
     match seal {
         Some(seal) if trouble.position < seal.certain.position => promised,
         Some(seal) if trouble.position < seal.claimed.position => What::Doubtful,
-        // Nobody says what was promised: a log that goes on behind it was whole once.
+        // No seal records how far the log was synced, but valid frames after the failure show that
+        // the range was once intact.
         None if resumes => promised,
         _ => What::Torn,
     }
@@ -126,7 +130,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A header page or a seal speaks of another predecessor than the frames do.
+/// Describes a segment header or seal whose recorded predecessor disagrees with the frames.
 pub(crate) fn contradiction(what: &str, says: Predecessor, frames: Predecessor) -> String {
     let show = |at: Predecessor| {
         format!("sequence {}, term {}, checksum {:08x}", at.sequence, at.term, at.chain.0)

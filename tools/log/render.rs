@@ -16,7 +16,7 @@ use crate::decode::{Commands, Fields, fields};
 use crate::problem::Problem;
 use crate::select::digits;
 
-/// What a terminal is told for colours: cyan, faint, red.
+/// ANSI colour codes: cyan, faint and red.
 const KIND_COLOUR: &str = "36";
 const KEY_COLOUR: &str = "2";
 const PROBLEM_COLOUR: &str = "31";
@@ -35,7 +35,7 @@ pub(crate) fn heading(out: &mut dyn Write, show: Commands<'_>) -> io::Result<()>
     )
 }
 
-/// What every entry has.
+/// The header fields that every entry has.
 pub(crate) fn head(found: &Found<'_>) -> [(&'static str, Value); 8] {
     let header = &found.header;
     [
@@ -87,7 +87,7 @@ pub(crate) fn entry(out: &mut dyn Write, show: Commands<'_>, found: &Found<'_>) 
     with_details(out, show, found, fields(found, show))
 }
 
-/// One entry of which this much is known besides its header.
+/// Prints an entry's header followed by `details`.
 pub(crate) fn with_details(
     out: &mut dyn Write,
     show: Commands<'_>,
@@ -116,7 +116,7 @@ pub(crate) fn with_details(
     if show.hexdump { hexdump(out, found.payload) } else { Ok(()) }
 }
 
-/// Bytes, sixteen to a line: where, in digits, and as text.
+/// Prints a hex dump with sixteen bytes per line: the offset, the hexadecimal digits and the text.
 pub(crate) fn hexdump(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     for (number, line) in bytes.chunks(HEXDUMP_BYTES).enumerate() {
         write!(out, "    {:08x} ", number * HEXDUMP_BYTES)?;
@@ -149,12 +149,13 @@ pub(crate) fn problem(out: &mut dyn Write, json: bool, problem: &Problem) -> io:
     writeln!(out, "{}", paint(PROBLEM_COLOUR, &format!("! {problem}")))
 }
 
-/// A time as people and programs read it, to the nanosecond, in UTC.
+/// Formats a time as RFC 3339 in UTC, with nanoseconds.
 pub(crate) fn time_text(time: Timestamp) -> String {
     Time::from_nanosecond(time.0.into()).map_or_else(|_| time.to_string(), |t| format!("{t:.9}"))
 }
 
-/// Columns under their headings: those of `left` start at the left, the others, numbers, end at the right.
+/// Prints a table whose first row holds the headings. The columns named in `left` are left-aligned,
+/// and the others are right-aligned.
 pub(crate) fn table(out: &mut dyn Write, rows: &[Vec<String>], left: &[&str]) -> io::Result<()> {
     let escaped = |row: &Vec<String>| row.iter().map(|cell| escape::text(cell).into()).collect();
     let rows: Vec<Vec<String>> = rows.iter().map(escaped).collect();

@@ -38,7 +38,7 @@ use crate::render::{self, json_line, plain, print_record, time_text};
 use crate::select::Stretch;
 use crate::walk::{Step, lowest, walk};
 
-/// Levels of a book that are shown when nothing else is asked.
+/// The default query for the `book` service.
 const BOOK_QUESTION: &str = "depth 5";
 
 /// Replay a log into a built-in service and query its past state
@@ -77,7 +77,7 @@ pub(crate) struct Args {
     most: Option<u64>,
 }
 
-/// How many times as fast as it happened; none: as fast as can be.
+/// The replay speed as a multiple of the original pace. `None` is as fast as possible.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Speed(Option<f64>);
 
@@ -162,7 +162,7 @@ fn play(
             Step::Problem(problem) => {
                 render::problem(out, json, problem)?;
                 code = code.max(problem.what.code(false));
-                // No state can be made of a log with a hole.
+                // A service's state cannot be rebuilt past a gap in the log.
                 let goes_on = player.is_none();
                 return Ok(if goes_on {
                     ControlFlow::Continue(())
@@ -199,22 +199,23 @@ fn play(
     Ok(code)
 }
 
-/// A state on its way through a log.
+/// A service state to which the log is being applied.
 struct Player {
     kind: ServiceKind,
     state: State<BuiltIn>,
-    /// What it began with.
+    /// The snapshot from which the replay started, if any.
     begun: Option<Stamp>,
-    /// Behind the last entry.
+    /// The end of the last applied entry.
     at: Predecessor,
-    /// Fingerprints that the node's own snapshots have, by position.
+    /// The state hashes of the node's snapshots, by position.
     known: BTreeMap<Position, u64>,
     compared: u64,
     differs: bool,
 }
 
 impl Player {
-    /// Takes the newest snapshot from which nothing that is wanted is missed, and goes behind it.
+    /// Restores the newest snapshot that skips no required entry, and moves the reader to the entry
+    /// after it.
     fn begin(
         args: &Args,
         kind: ServiceKind,
@@ -314,7 +315,7 @@ impl Player {
         }
     }
 
-    /// The state at the end, and what it answers.
+    /// Prints a summary of the final state, and its answers to the queries.
     fn tell(&self, out: &mut dyn Write, args: &Args) -> io::Result<()> {
         let begun = self.begun.as_ref().map(|stamp| stamp.before.sequence.0);
         let mut fields = vec![

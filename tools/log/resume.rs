@@ -1,14 +1,15 @@
-//! Where a log can be read on behind a place that cannot be read.
+//! Finds where reading can resume after a damaged range.
 //!
-//! Two things prove a predecessor again: the header page of a later segment, which names what stands before it; and a frame
-//! that chains to the checksum of the one in front of it, whatever that one looks like itself.
+//! There are two such points: a later segment, whose header records its predecessor, and a frame
+//! whose checksum follows from the checksum stored in the previous frame, even if that frame is
+//! damaged.
 
 use quorate::frame::Predecessor;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::proof::resume_in;
 use quorate::types::Position;
 
-/// What stands before the first frame behind `before` that is proven again, below `limit`.
+/// The predecessor of the first verifiable frame after `before` and below `limit`.
 pub(crate) fn resume(
     reader: &LogReader,
     before: Predecessor,

@@ -104,7 +104,8 @@ fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result
     let (mut leaving, mut bytes, mut stayed) = (0_u64, 0_u64, false);
     for segment in segments(reader) {
         let (base, length, held) = segment;
-        // One after the other: behind one that stays, all do. The newest is being written.
+        // Segments are deleted oldest first, so keeping one keeps all later ones. The newest is
+        // still being written.
         let pin = held.map_or(Some(Pin::Limits), |held| retention.pin(&held));
         let leaves = !stayed && pin.is_none();
         // Scripts match on the first text, which is the value in JSON.
@@ -140,7 +141,8 @@ fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result
     Ok(EXIT_DONE)
 }
 
-/// Durable segments, oldest first: base, bytes of the file, and when the next one was begun; none: there is none behind it.
+/// The segments on disk, oldest first: the base position, the file size, and when the next segment
+/// began. The last is `None` for the newest segment.
 fn segments(reader: &LogReader) -> Vec<(Position, u64, Option<SegmentHeld>)> {
     let starts = starts(reader);
     let durable = reader.segments().iter();

@@ -52,7 +52,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 pub(crate) struct Recorded {
     path: PathBuf,
     first: Schema,
-    /// Finding it takes a pass over the log, so that waits for a message that needs it.
+    /// Loaded only when a message needs it, because finding it takes a pass over the log.
     newest: OnceCell<Option<Schema>>,
 }
 

@@ -16,8 +16,8 @@ use zerocopy::FromBytes;
 use crate::parse::{kind, pattern, range, time};
 use crate::walk::start_at;
 
-/// Cluster time only grows along a log, and where it does not, that is what somebody may be looking for: so much of it on
-/// both sides of what was asked for is read, too.
+/// How much further to read on both sides of a selected time range. Timestamps should never
+/// decrease along a log, but if they do, those may be the entries that the user is looking for.
 const TIME_SLACK_NS: u64 = 60_000_000_000;
 
 /// One stretch of the log; what is left out does not bound it.
@@ -71,7 +71,7 @@ pub(crate) struct Selection {
 const SELECTION: &str = "Selection";
 
 impl Stretch {
-    /// Whether an entry that ends at `after` is in it.
+    /// Whether the range includes the entry `found`, which ends at `after`.
     pub(crate) fn holds(&self, found: &Found<'_>, after: Predecessor) -> bool {
         let header = &found.header;
         let overlaps = self
@@ -85,8 +85,8 @@ impl Stretch {
             && self.until.is_none_or(|until| header.timestamp() < until)
     }
 
-    /// Whether no entry behind `found` can be in it: positions, sequences and terms only grow, and so does cluster time,
-    /// give or take [`TIME_SLACK_NS`].
+    /// Whether the range excludes `found` and every later entry. Positions, sequence numbers and
+    /// terms never decrease, and timestamps are assumed to decrease by at most [`TIME_SLACK_NS`].
     pub(crate) fn is_over(&self, found: &Found<'_>) -> bool {
         let past = |range: &Option<Range<u64>>, value: u64| {
             range.as_ref().is_some_and(|range| value >= range.end)
@@ -99,13 +99,13 @@ impl Stretch {
             })
     }
 
-    /// Whether it ends before an entry.
+    /// Whether the range ends before this entry.
     pub(crate) fn ends_before(&self, found: &Found<'_>) -> bool {
         let past = self.until.is_some_and(|until| found.header.timestamp() >= until);
         past || self.is_over(found)
     }
 
-    /// Whether it goes at least up to a place, at which cluster time is this.
+    /// Whether the range extends at least to `at`, where the cluster time is `time`.
     pub(crate) fn reaches(&self, at: &Predecessor, time: Timestamp) -> bool {
         let goes_on = |range: &Option<Range<u64>>, value: u64| {
             range.as_ref().is_none_or(|range| value < range.end)
@@ -116,19 +116,20 @@ impl Stretch {
             && self.until.is_none_or(|until| time < until)
     }
 
-    /// Whether all of it stands above a place, at which cluster time is this.
+    /// Whether the whole range lies after `at`, where the cluster time is `time`.
     pub(crate) fn is_above(&self, at: &Predecessor, time: Timestamp) -> bool {
         self.is_under(at) || self.since.is_some_and(|since| time < since)
     }
 
-    /// Whether nothing of it ends at or below what stands before a segment.
+    /// Whether the whole range lies after `next`, so that everything up to there can be skipped.
     pub(crate) fn is_under(&self, next: &Predecessor) -> bool {
         self.position.as_ref().is_some_and(|range| next.position.0 <= range.start)
             || self.sequence.as_ref().is_some_and(|range| next.sequence.0 < range.start)
             || self.term.as_ref().is_some_and(|range| u64::from(next.term.0) < range.start)
     }
 
-    /// Goes to the segment in which it begins, as far as positions, sequences, terms or times say so.
+    /// Moves the reader to the segment in which the range begins, judging by its position, sequence
+    /// number and time bounds.
     pub(crate) fn start(&self, reader: &mut LogReader) {
         let position = self.position.as_ref().map(|range| Position(range.start));
         let sequence = self.sequence.as_ref().map(|range| Sequence(range.start));
@@ -165,7 +166,7 @@ impl Selection {
         Self { stretch, ..Self::default() }
     }
 
-    /// Entries of some kinds (none: of all) from one time to another.
+    /// Selects the entries of these kinds between two times. An empty `kinds` selects all kinds.
     pub(crate) fn between(
         since: Option<Timestamp>,
         until: Option<Timestamp>,
@@ -175,12 +176,12 @@ impl Selection {
         Self { stretch, kind: kinds.to_vec(), ..Self::default() }
     }
 
-    /// The same, padding included.
+    /// A copy that also selects padding.
     pub(crate) fn with_padding(&self) -> Self {
         Self { padding: true, ..self.clone() }
     }
 
-    /// Where they stand.
+    /// The selected range of the log.
     pub(crate) fn stretch(&self) -> &Stretch {
         &self.stretch
     }
@@ -264,7 +265,8 @@ pub(crate) fn client_sequence_of(found: &Found<'_>) -> Option<u64> {
     Some(prefix.client_sequence.get())
 }
 
-/// What an entry carries; of commands what their client sent.
+/// An entry's payload. For a command, it is only the bytes that the client sent, without the
+/// session prefix.
 #[inline(always)]
 pub(crate) fn own_bytes<'a>(found: &Found<'a>) -> &'a [u8] {
     match found.header.kind() {

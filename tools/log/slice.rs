@@ -47,12 +47,12 @@ pub(crate) struct Args {
     stretch: Stretch,
 }
 
-/// What is copied.
+/// The range to copy.
 struct Piece {
-    /// What stands before it, and the generation there.
+    /// The predecessor of its first entry.
     before: Predecessor,
     generation: Generation,
-    /// Behind its last entry.
+    /// The end of its last entry.
     end: Predecessor,
 }
 
@@ -98,7 +98,7 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
     passed.say(out, args.source.json, reader)
 }
 
-/// The first and the last entry of the stretch, and what is wrong in between.
+/// Finds the bounds of the selected range, and the problems within it.
 fn find(args: &Args, reader: &mut LogReader) -> io::Result<(Option<Piece>, Passed)> {
     let selection = Selection::within(args.stretch.clone());
     let mut range = None;
@@ -126,7 +126,8 @@ fn go_to_frame(reader: &mut LogReader, before: Predecessor) -> io::Result<Predec
     Ok(reader.before())
 }
 
-/// The generation before an entry: that of its segment, or of the last leadership that begins between the two.
+/// The generation in force at `position`: that of the segment's header, or of the last term that
+/// starts between the header and `position`.
 fn generation_at(reader: &mut LogReader, position: Position) -> io::Result<Generation> {
     start_at(reader, |start| start.position <= position);
     let mut generation = header_generation(reader);
@@ -144,14 +145,15 @@ fn generation_at(reader: &mut LogReader, position: Position) -> io::Result<Gener
     Ok(generation)
 }
 
-/// Writes it under another name, which it has until all of it is on the disk and was read back.
+/// Writes the slice under a temporary name, and renames it once it is synced and has been read
+/// back.
 fn write(path: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
     let new = PathBuf::from(new);
     let written = copy(&new, reader, piece).and_then(|()| fs::rename(&new, path));
     if written.is_err() {
-        // Half a file is worth nothing, and its space may be what is missing.
+        // A partial file is useless, and the disk may be full.
         let _ = fs::remove_file(&new);
     }
     written
@@ -176,7 +178,7 @@ fn copy(path: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
         let wanted = segment_end.min(to).since(at).min(PIECE_BYTES) as usize;
         let read = reader.bytes_at(at, &mut buffer[..wanted])?;
         let bytes = &buffer[..read];
-        // What is zero, or not there, is a hole in the file.
+        // Leave a hole in the file for bytes that are zero or missing.
         if bytes.iter().any(|&byte| byte != 0) {
             file.seek(SeekFrom::Start(SEGMENT_HEADER_BYTES as u64 + at.since(from)))?;
             file.write_all(bytes)?;
@@ -188,7 +190,7 @@ fn copy(path: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
     reads_back(path, piece)
 }
 
-/// A log that lives may have let go, or cut, what was being copied.
+/// Verifies the copy, because a running node may have deleted or truncated the range meanwhile.
 fn reads_back(path: &Path, piece: &Piece) -> io::Result<()> {
     let mut reader = LogReader::open(path, EVERYTHING).map_err(io::Error::other)?;
     let end = walk(&mut reader, |_| Ok(ControlFlow::Continue(())))?;

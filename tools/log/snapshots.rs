@@ -76,7 +76,8 @@ pub(crate) fn positions(path: &Path) -> Result<Vec<Position>, Failure> {
     })
 }
 
-/// Names and stamps of the snapshots beside a log. Deep: of those of which every block is good.
+/// The name and stamp of each snapshot in a directory, or its error. With `deep`, every block is
+/// verified too.
 fn read_all(
     path: &Path,
     reader: &LogReader,
@@ -94,7 +95,7 @@ fn read_all(
     Ok(positions(path)?.into_iter().map(read).collect())
 }
 
-/// What `verify --deep` says of the snapshots beside a log, of which it reads every block.
+/// Verifies every block of the snapshots and prints the result, for `verify --deep`.
 pub(crate) fn verify_all(
     out: &mut dyn Write,
     source: &Source,

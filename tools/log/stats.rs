@@ -24,7 +24,7 @@ use crate::render::{self, table, time_text};
 use crate::select::{Selection, session_of};
 use crate::walk::{End, Step};
 
-/// Sessions that are named, busiest first.
+/// How many of the busiest sessions are listed.
 const SESSIONS_SHOWN: usize = 5;
 
 /// Count entries and bytes by kind, term and session
@@ -46,9 +46,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     args.source.read(|out, reader| stats(out, args, reader))
 }
 
-/// What was counted.
 struct Stats {
-    /// Frames and bytes by kind, as they lie in the log.
+    /// The number of frames and their stored bytes, by kind.
     kinds: BTreeMap<Kind, (u64, u64)>,
     /// Entries by term.
     terms: BTreeMap<u32, u64>,
@@ -56,7 +55,7 @@ struct Stats {
     sessions: BTreeMap<u64, u64>,
     opened: u64,
     closed: u64,
-    /// Bytes of commands.
+    /// The distribution of command sizes, in bytes.
     sizes: Histogram<u64>,
     first: Option<Timestamp>,
     last: Option<Timestamp>,
@@ -70,7 +69,7 @@ impl Stats {
             sessions: BTreeMap::new(),
             opened: 0,
             closed: 0,
-            // Sizes from 1 (an empty command counts as 1) with three digits.
+            // Record sizes with three significant digits.
             sizes: Histogram::new_with_bounds(1, FRAME_BYTES_MAX as u64, 3).expect("in bounds"),
             first: None,
             last: None,
@@ -104,7 +103,7 @@ impl Stats {
         }
     }
 
-    /// What was counted elsewhere, too.
+    /// Merges the counts of another piece of the log.
     fn add(&mut self, more: Self) {
         for (kind, (frames, bytes)) in more.kinds {
             let here = self.kinds.entry(kind).or_default();
@@ -118,7 +117,6 @@ impl Stats {
         }
         self.opened += more.opened;
         self.closed += more.closed;
-        // Of the same bounds.
         self.sizes.add(more.sizes).expect("the same bounds");
         self.first = self.first.into_iter().chain(more.first).min();
         self.last = self.last.max(more.last);
@@ -139,7 +137,7 @@ impl Stats {
         }
     }
 
-    /// Entries a second between the first and the last; none for a log of one moment.
+    /// Entries per second between the first and the last. `None` if all have the same timestamp.
     fn rate(&self) -> Option<f64> {
         (self.seconds() > 0.0).then(|| (self.entries() - 1) as f64 / self.seconds())
     }
@@ -228,7 +226,7 @@ impl Stats {
 /// Counts what a selection wants.
 struct Counting<'a>(&'a Selection);
 
-/// What was counted, problems, and the exit code that they earn.
+/// The counts, the problems, and the exit code for those problems.
 type Counted = (Stats, Vec<Problem>, u8);
 
 impl Pieces for Counting<'_> {

@@ -33,7 +33,7 @@ pub(crate) struct Args {
 /// A leadership, as far as its entries are in the log.
 struct Leadership {
     term: u32,
-    /// None: its start is not in the log, or not among what was selected.
+    /// `None` if the term's first entry is not in the log, or was not selected.
     start: Option<TermStart>,
     position: u64,
     sequences: (u64, u64),

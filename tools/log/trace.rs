@@ -64,10 +64,10 @@ pub(crate) struct Args {
     also: Vec<PathBuf>,
 }
 
-/// One thing that happened to it.
+/// One step in the life of the traced command.
 struct Event {
     what: &'static str,
-    /// Cluster time; none: it is a fact without a time.
+    /// The cluster time, or `None` for a fact that has no time.
     time: Option<Timestamp>,
     detail: Value,
 }
@@ -144,7 +144,7 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Read
     Ok(Some(events))
 }
 
-/// Goes to the command, and behind it.
+/// Finds the command, and leaves the reader just after it.
 fn command(args: &Args, reader: &mut LogReader) -> Result<Option<Command>, ReadFailure> {
     let Some((session, number)) = args.session.zip(args.client_sequence) else {
         let target = Target::Sequence(Sequence(args.sequence.unwrap_or(0)));
@@ -172,7 +172,7 @@ fn of(found: &Found<'_>) -> Option<Command> {
     Some(Command { position, end: position.plus(header.span()), header, prefix })
 }
 
-/// The end of a log is an answer, not a trouble.
+/// Maps an error that may just be the end of the log to `None`.
 fn ends<T>(result: Result<T, ReadFailure>) -> Result<Option<T>, ReadFailure> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -188,12 +188,12 @@ fn entry(reader: &mut LogReader, target: Target) -> Result<Option<Found<'_>>, Re
     Ok(ends(reader.next_frame())?.flatten())
 }
 
-/// What its session did next: until it said that it has the reply, or ended.
+/// The later events of the command's session, until it acknowledges the reply or closes.
 fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
     let session = command.prefix.session.get();
     let number = command.prefix.client_sequence.get();
     let mut events = Vec::new();
-    // A walk does not fail but by what it calls.
+    // A walk fails only if its visitor does, and this one never fails.
     let _ = walk(reader, |step| {
         let Step::Frame(_, found, _) = step else { return Ok(ControlFlow::Continue(())) };
         if session_of(&found) != Some(session) {
@@ -227,7 +227,7 @@ fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
     events
 }
 
-/// What the node says of everything up to there.
+/// Whether the command is committed, durable and covered by a snapshot on this node.
 fn facts(args: &Args, reader: &LogReader, command: &Command) -> Vec<Event> {
     let mut events = Vec::new();
     let mut fact = |what, yes: bool, detail| {
@@ -252,7 +252,7 @@ fn facts(args: &Args, reader: &LogReader, command: &Command) -> Vec<Event> {
     events
 }
 
-/// What other nodes say of it.
+/// Asks each other member whether it has committed the command, and for its stage latencies.
 fn elsewhere(args: &Args, command: &Command, frame: &Command) -> Vec<Event> {
     let others = match others(args.source.path()) {
         Ok(others) => others,
@@ -275,12 +275,13 @@ fn elsewhere(args: &Args, command: &Command, frame: &Command) -> Vec<Event> {
     others.into_iter().flat_map(events).collect()
 }
 
-/// What the page of a node tells of the command's stages.
+/// The command's stage latencies in a node's counters page.
 fn of_page(page: &SharedReader, command: &FrameHeader) -> Map<String, Value> {
     told(page.layout(), &page.values(), command.sequence(), command.chain())
 }
 
-/// The same as an event, of this node or of whom `whose` names. None: there is no page.
+/// Turns stage latencies into an event. `whose` names the node or directory, and is empty for the
+/// local node. `told` is `None` if they could not be read.
 fn stages(whose: &[(&str, Value)], told: Option<Map<String, Value>>) -> Event {
     let told = told.unwrap_or_default();
     let what = match (told.contains_key(TIME_KEY), whose) {

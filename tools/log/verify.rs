@@ -60,7 +60,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return Err(Failure::failed(why).at(args.source.path()));
     }
     let reader = args.source.open()?;
-    // Above the commit position a running node is still writing; a dead one is looked at to the end.
+    // A running node is still writing above the commit position. A stopped node's log is checked to
+    // its end.
     let uncommitted = args.source.options().uncommitted || !reader.is_live();
     let has_hot = reader.tier().is_some() && args.source.options().tiers == Tiers::Both;
     let mut passes = vec![("durable files", Tiers::Durable)];
@@ -90,11 +91,11 @@ struct Found {
     problems: Vec<Problem>,
     entries: u64,
     bytes: u64,
-    /// Padding whose body is to be looked at.
+    /// The position and length of each padding frame whose body must be checked.
     padding: Vec<(Position, u64)>,
-    /// Nothing is said about places below it that was not looked at.
+    /// The next position that a segment header or seal describes. Earlier ones have been checked.
     next_mark: Position,
-    /// What is counted ends here, unless a problem came since.
+    /// The end of the entries counted so far. `None` at the start and after a problem.
     counted: Option<Predecessor>,
 }
 
@@ -168,7 +169,7 @@ fn verify(
     problems.extend(lost_seals(reader));
     problems.extend(lost_start(args.source.path(), reader, first.position));
     problems.sort_by_key(|problem| problem.from);
-    // What has left, or was cut, is no part of the log any more.
+    // A range that was deleted or truncated during the read is no longer part of the log.
     let wrong = problems.iter().filter(|problem| !matches!(problem.what, What::Left | What::Cut));
     let code = wrong.map(|problem| problem.what.code(true)).max().unwrap_or(EXIT_DONE);
     for problem in &problems {
@@ -226,8 +227,8 @@ fn stopped(end: End) -> Value {
     }
 }
 
-/// Bytes of a padding frame's body from the first to the last that is not zero: no checksum covers them. What is not
-/// there, or cannot be read, says nothing.
+/// Reports the range from the first to the last non-zero byte in a padding frame's body, which no
+/// checksum covers. Missing or unreadable bytes are ignored.
 fn stray(reader: &LogReader, padding: Position, span: u64) -> Option<Problem> {
     let (from, to) = (padding.plus(FRAME_HEADER_BYTES as u64), padding.plus(span));
     let mut bytes = vec![0; (1 << 20).min(to.since(from) as usize)];
@@ -255,7 +256,8 @@ fn stray(reader: &LogReader, padding: Position, span: u64) -> Option<Problem> {
     })
 }
 
-/// What header pages and seals say about what stands before a position, and which file says so.
+/// The predecessors that segment headers and seals record, by position. Each comes with its file,
+/// the kind of record and its offset.
 struct Marks(BTreeMap<Position, Vec<(String, &'static str, u64, Predecessor)>>);
 
 impl Marks {
@@ -277,13 +279,13 @@ impl Marks {
         Self(marks)
     }
 
-    /// The first place above `position` about which something is said.
+    /// The first position after `position` that has a mark.
     fn above(&self, position: Position) -> Position {
         let above = (Bound::Excluded(position), Bound::Unbounded);
         self.0.range(above).next().map_or(Position(u64::MAX), |(&at, _)| at)
     }
 
-    /// What is said about `before` and is not so.
+    /// Returns a problem for each mark at this position that disagrees with `before`.
     fn contradicted(&self, before: Predecessor) -> Vec<Problem> {
         let said = self.0.get(&before.position).into_iter().flatten();
         let wrong = said.filter(|(.., at)| *at != before);
@@ -299,12 +301,13 @@ impl Marks {
     }
 }
 
-/// Header pages that cannot be read. Above the end of the log a prepared or torn one means nothing, and neither does it above
-/// what a node that runs has written to its disk by now.
+/// Reports segment headers that cannot be decoded. A blank or torn header is normal after the end
+/// of the log, and after the position that a running node has written to disk.
 fn bad_headers(reader: &mut LogReader, end: End) -> Vec<Problem> {
     let written = reader.shared().map(|shared| shared.durable().position());
     if reader.segments().iter().any(|segment| segment.header.is_err()) {
-        // What was prepared when the files were looked at has been entered since, if the log has got there.
+        // List the files again, because the log may since have reached a segment that was still
+        // blank.
         let _ = reader.refresh();
     }
     let bad = reader.segments().iter().filter_map(|segment| Some((segment, segment.header.err()?)));

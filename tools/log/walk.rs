@@ -1,4 +1,4 @@
-//! Walks a log from where its reader stands to its end, around whatever is wrong in between.
+//! Walks a log from the reader's position to its end, reporting and skipping damaged ranges.
 
 use core::ops::ControlFlow;
 use std::io;
@@ -29,23 +29,24 @@ pub(crate) enum Step<'a> {
 /// Where a walk ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct End {
-    /// What stands before whatever comes next.
+    /// The predecessor of the next frame.
     pub(crate) at: Predecessor,
     pub(crate) why: Why,
 }
 
-/// See [`End`].
+/// Why a walk ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Why {
     /// The limit of reading: the commit position.
     Limit,
-    /// Nothing is behind it.
+    /// The log ends here.
     Nothing,
-    /// What is behind it cannot be decoded.
+    /// Nothing after this point can be decoded.
     Undecodable,
-    /// The node has cut entries that were visited. The walk stands where they may have begun, and can go on from there.
+    /// The node has truncated entries that were already visited. The reader has moved back to the
+    /// earliest position that may be affected, and can continue from there.
     Cut,
-    /// The visitor had enough.
+    /// The visitor stopped the walk.
     Enough,
 }
 
@@ -57,8 +58,8 @@ pub(crate) fn walk(
     skim(reader, |_, _| false, visit)
 }
 
-/// As [`walk`]. Where `is_dull` says so of the bytes at a position, their frames are judged like all, but only the last good
-/// one is visited. Padding is always the last.
+/// Like [`walk`], but if `is_dull` returns true for a buffer of frames, only its last valid frame
+/// is visited. The others are still verified. Padding is always the last frame of a buffer.
 pub(crate) fn skim(
     reader: &mut LogReader,
     is_dull: impl Fn(Position, &[u8]) -> bool,
@@ -85,7 +86,8 @@ pub(crate) fn skim(
             Ok(None) => None,
             Err(trouble) => Some(trouble),
         };
-        // Beside a node that runs nothing is called wrong by files as they were a while ago.
+        // If the node is running, the file list may be stale. Refresh it and retry once before
+        // reporting a problem.
         if trouble.is_some() && tried.replace(before) != Some(before) && reader.is_live() {
             let _ = reader.refresh();
             continue;
@@ -119,7 +121,7 @@ pub(crate) fn skim(
     }
 }
 
-/// The frames that were read with the last one.
+/// Visits the frames that are already in the read buffer.
 #[inline(never)]
 fn held(
     mut frames: HeldFrames<'_>,
@@ -141,10 +143,11 @@ fn held(
     Ok(ControlFlow::Continue(()))
 }
 
-/// What was read above the commit position, if the log no longer leads to where the reader is. It stands before all that then.
+/// Detects that the node has truncated uncommitted entries that were already read. If so, moves the
+/// reader back to before them.
 fn cut(reader: &mut LogReader, is_stuck: bool) -> Option<Problem> {
     let (before, from) = (reader.before(), reader.unsettled()?);
-    // A node that starts says 0 until it knows better.
+    // A starting node publishes 0 until it has recovered its log.
     let verified = reader.shared()?.verified().position();
     let is_shorter = (from.max(Position(1))..before.position).contains(&verified);
     if !is_stuck && !is_shorter {
@@ -161,7 +164,8 @@ fn cut(reader: &mut LogReader, is_stuck: bool) -> Option<Problem> {
     Some(between(reader, settled?.position, before.position, What::Cut, rule))
 }
 
-/// All that has left from `from` on, if retention has overtaken the reader, and what stands before the log now.
+/// If retention has overtaken the reader, returns the deleted range from `from` on, and the
+/// predecessor of the log's new start.
 fn left(reader: &mut LogReader, from: Position) -> Option<(Problem, Predecessor)> {
     if !reader.has_left(from) {
         return None;
@@ -173,7 +177,7 @@ fn left(reader: &mut LogReader, from: Position) -> Option<(Problem, Predecessor)
     (first.position > from).then_some((problem, first))
 }
 
-/// A range whose bytes are no longer where they were.
+/// A problem for a range that was deleted or truncated.
 fn between(reader: &LogReader, from: Position, to: Position, what: What, rule: &str) -> Problem {
     let base = from.segment_base(reader.segment_bytes());
     let offset = SEGMENT_HEADER_BYTES as u64 + from.since(base);
@@ -201,12 +205,14 @@ pub(crate) fn newer(
     (follows && chains()).then_some(header)
 }
 
-/// What is wrong where a reader met trouble, for whoever goes no further. None: the log ends there, torn or not.
+/// Describes a read failure for a caller that stops there. `None` if it is just the end of the log,
+/// torn or not.
 pub(crate) fn damage(reader: &mut LogReader, trouble: &ReadFailure) -> Option<Problem> {
     if let Some((problem, _)) = left(reader, trouble.position) {
         return Some(problem);
     }
-    // A reader that was opened for one place knows few of the files. What it cannot see now, it says of what it knows.
+    // A reader from `open_for` knows only a few of the files, so list them all. If that fails, use
+    // the known ones.
     let _ = reader.refresh();
     if simply_ends(reader, trouble) {
         return None;
@@ -216,7 +222,8 @@ pub(crate) fn damage(reader: &mut LogReader, trouble: &ReadFailure) -> Option<Pr
     Some(describe(reader, trouble, resumed)).filter(|problem| problem.what > What::Torn)
 }
 
-/// Nothing is published at the end of a log, nothing is behind it, and nobody promised that there would be.
+/// Whether a read failure is just the end of the log: no frame or other data follows, and nothing
+/// records that the log was ever longer.
 fn simply_ends(reader: &LogReader, trouble: &ReadFailure) -> bool {
     let at = trouble.position;
     let promised = reader.seal().is_some_and(|seal| at < seal.claimed.position);
@@ -254,7 +261,8 @@ fn describe(reader: &LogReader, trouble: &ReadFailure, resumed: Option<Predecess
         || (segment_name(base), 0),
         |(path, offset)| (path.display().to_string(), offset),
     );
-    // A single file's seal speaks of the time when the log ended in it: above that, its own frames are the only witness.
+    // A single file's seal dates from when the log ended in that file. Past the sealed position,
+    // only its frames show how far the log went.
     let seal = reader.seal().filter(|seal| {
         reader.segments().len() > 1 || from < seal.claimed.position || resumed.is_none()
     });
@@ -266,7 +274,7 @@ fn describe(reader: &LogReader, trouble: &ReadFailure, resumed: Option<Predecess
     Problem { file, offset, from, to: resumed.map(|resumed| resumed.position), what, rule }
 }
 
-/// Goes to where a walk for everything at or above `lowest` starts: the segment that holds it.
+/// Moves the reader to the last segment whose predecessor satisfies `lowest`.
 pub(crate) fn start_at(reader: &mut LogReader, lowest: impl Fn(&Predecessor) -> bool) {
     let starts = reader.segments().iter().filter_map(|segment| segment.header.ok());
     let limit = reader.limit();
@@ -279,7 +287,7 @@ pub(crate) fn start_at(reader: &mut LogReader, lowest: impl Fn(&Predecessor) -> 
     }
 }
 
-/// The lowest position that there is.
+/// The position at which the log starts.
 pub(crate) fn lowest(reader: &LogReader) -> Position {
     let starts = reader.segments().iter().filter_map(|segment| segment.header.ok());
     starts.map(|header| header.before.position).min().unwrap_or(reader.before().position)

@@ -1,7 +1,7 @@
-//! What is looked at, and what each key does to it: no terminal, no clock.
+//! The browser's state and key handling, independent of any terminal or clock.
 //!
-//! The log is read a segment at a time around the place that is looked at, one piece in each [`Browser::step`], so that a key
-//! is heard however rare the entries are that a filter lets pass.
+//! The log is loaded around the selected entry, at most one segment per [`Browser::step`]. Keys
+//! therefore stay responsive even if a filter matches very few entries.
 
 use core::ops::ControlFlow;
 use std::io;
@@ -24,15 +24,16 @@ use crate::parse::{number, pattern, time};
 use crate::problem::{Problem, What};
 use crate::walk::{Step, Why, walk};
 
-/// Entries that are kept at hand; the far ones are let go, and read again when they are looked at.
+/// The most list items kept in memory. Distant ones are dropped, and read again when needed.
 const ITEMS_MAX: usize = 1 << 20;
-/// So much before a place that is gone to is read at once: a whole segment takes seconds beside a node that runs.
+/// How far before the target of a jump reading starts. Reading the whole segment would take seconds
+/// next to a running node.
 const NEAR_BYTES: u64 = 1 << 20;
 
 /// One line of the list.
 #[derive(Clone)]
 pub(super) enum Item {
-    /// The entry behind this.
+    /// The entry that follows this predecessor.
     Entry(Predecessor),
     Problem(Box<Problem>),
 }
@@ -49,7 +50,7 @@ pub(super) enum Prompt {
 /// What fills the screen.
 pub(super) enum Screen {
     List,
-    /// One entry, all of it, from this line on.
+    /// The details of one entry, scrolled to line `from`.
     Entry {
         lines: Vec<String>,
         from: usize,
@@ -66,17 +67,17 @@ pub(super) struct Browser<'a> {
     items_max: usize,
     near_bytes: u64,
     pub(super) selected: usize,
-    /// First line that is seen.
+    /// The index of the first visible item.
     pub(super) top: usize,
-    /// Lines that are seen.
+    /// The number of visible lines.
     height: usize,
-    /// From where the log is at hand.
+    /// The start of the loaded part of the log.
     low: Position,
-    /// Up to where the log is at hand.
+    /// The end of the loaded part of the log.
     high: Predecessor,
-    /// Lines that are still to be gone, down or up.
+    /// The lines that the selection still has to move. Negative values move it up.
     going: isize,
-    /// Go to the first entry from here on, when it is at hand.
+    /// Select the first entry at or after this position, once it is loaded.
     seeking: Option<Position>,
     pub(super) follow: bool,
     pub(super) filter: Option<(String, Regex)>,
@@ -87,7 +88,7 @@ pub(super) struct Browser<'a> {
 }
 
 impl<'a> Browser<'a> {
-    /// At the end of the log.
+    /// Creates a browser that starts at the end of the log.
     pub(super) fn new(reader: LogReader, path: String, show: Commands<'a>) -> Self {
         let high = reader.before();
         let mut browser = Self {
@@ -115,13 +116,13 @@ impl<'a> Browser<'a> {
         browser
     }
 
-    /// How many lines of the list are seen.
+    /// Sets the number of visible lines.
     pub(super) fn resize(&mut self, height: usize) {
         self.height = height.max(1);
         self.settle();
     }
 
-    /// Reads one more piece of the log, if one is needed. False: nothing is to be done.
+    /// Reads one more piece of the log, if one is needed. Returns false if there was nothing to do.
     pub(super) fn step(&mut self) -> io::Result<bool> {
         if let Some(position) = self.seeking {
             let place = self.items.partition_point(|item| place_of(item) < position);
@@ -140,7 +141,7 @@ impl<'a> Browser<'a> {
         if wanted + 1 >= self.items.len() && self.going >= 0 && self.read_on()? {
             return Ok(true);
         }
-        // A list that is shorter than the screen, and whose beginning may not be all there is.
+        // If the list does not fill the screen, load earlier entries.
         if self.items.len() < self.height && self.read_back()? {
             return Ok(true);
         }
@@ -151,7 +152,7 @@ impl<'a> Browser<'a> {
         Ok(moved)
     }
 
-    /// Looks whether the log has grown; whoever follows goes with it.
+    /// Checks whether the log has grown. In follow mode, moves the selection to its end.
     pub(super) fn refresh(&mut self) {
         if let Err(error) = self.reader.keep_up() {
             self.message = error.to_string();
@@ -161,7 +162,7 @@ impl<'a> Browser<'a> {
         }
     }
 
-    /// Keeps what is selected in sight.
+    /// Scrolls so that the selected item is visible.
     fn settle(&mut self) {
         let last = self.items.len().saturating_sub(self.height);
         self.top = self
@@ -171,7 +172,8 @@ impl<'a> Browser<'a> {
             .max((self.selected + 1).saturating_sub(self.height));
     }
 
-    /// Starts anew a little before a position; where that place cannot be read, with the segment that holds it.
+    /// Reloads the list from shortly before `position`, or from the start of its segment if that
+    /// point is unreadable.
     fn go_to(&mut self, position: Position) {
         let starts = starts(&self.reader);
         let below = starts.iter().rfind(|start| start.position <= position);
@@ -186,7 +188,7 @@ impl<'a> Browser<'a> {
         self.seeking = Some(position);
     }
 
-    /// Reads what lies before, a segment of it. False: nothing does.
+    /// Loads up to one segment before the loaded part. Returns false at the start of the log.
     fn read_back(&mut self) -> io::Result<bool> {
         let below = starts(&self.reader);
         let Some(&start) = below.iter().rfind(|start| start.position < self.low) else {
@@ -198,7 +200,7 @@ impl<'a> Browser<'a> {
         self.items = items;
         self.low = start.position;
         if self.items.len() > self.items_max && self.selected < self.items_max / 2 {
-            // What is let go is read again from there.
+            // Drop the newest items. They are read again from `high` when needed.
             if let Item::Entry(before) = self.items[self.items_max] {
                 self.items.truncate(self.items_max);
                 self.high = before;
@@ -207,7 +209,7 @@ impl<'a> Browser<'a> {
         Ok(true)
     }
 
-    /// Reads on to the next segment. False: the log ends.
+    /// Loads entries up to the start of the next segment. Returns false at the end of the log.
     fn read_on(&mut self) -> io::Result<bool> {
         let above = starts(&self.reader);
         let next = above.iter().find(|start| start.position > self.high.position);
@@ -224,7 +226,8 @@ impl<'a> Browser<'a> {
             return Ok(true);
         }
         let grown = end.position > before.position;
-        // Behind what cannot be read there may be nothing: it is met again then, and is known.
+        // If the log ends in an unreadable range, every call finds that problem again. List it only
+        // once.
         if grown || self.items.last().map(place_of) != Some(before.position) {
             self.items.extend(items);
         }
@@ -233,7 +236,7 @@ impl<'a> Browser<'a> {
         Ok(grown)
     }
 
-    /// Whoever follows a log for days does not keep all of it.
+    /// Drops the oldest items, so that memory stays bounded while following a log.
     fn let_go_behind(&mut self) {
         if self.items.len() <= self.items_max {
             return;
@@ -243,14 +246,15 @@ impl<'a> Browser<'a> {
         if far > 0 {
             self.items.drain(..far);
             self.low = place_of(&self.items[0]);
-            // Of the way that is still to be gone, this part has been.
+            // Dropped items after the selection count as lines already moved.
             self.going -= far.saturating_sub(self.selected).cast_signed();
             self.selected = self.selected.saturating_sub(far);
             self.top = self.top.saturating_sub(far);
         }
     }
 
-    /// The entries that pass the filter from behind `before` on, up to a position; and where reading went to.
+    /// Reads the entries between `before` and `until` that match the filter. Also returns where
+    /// reading stopped.
     fn read(
         &mut self,
         before: Predecessor,
@@ -282,18 +286,20 @@ impl<'a> Browser<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        // Behind a problem reading goes on where the log does.
+        // Unless the walk stopped at `until`, use its own end, which accounts for skipped damage.
         let reached = if end.why == Why::Enough { reached } else { end.at };
         Ok((items, reached))
     }
 
-    /// An entry of the list, as it is in the log now.
+    /// Reads a listed entry from the log again, and passes it to `act`. `None` if it cannot be
+    /// read.
     fn with_entry<T>(
         &mut self,
         before: Predecessor,
         act: impl FnOnce(&Found<'_>) -> T,
     ) -> Option<T> {
-        // The lines of a screen follow each other, and are read at once.
+        // Visible entries are usually consecutive, so avoid a restart that would discard the read
+        // buffer.
         if self.reader.before() != before {
             self.reader.restart(before);
         }
@@ -301,7 +307,7 @@ impl<'a> Browser<'a> {
         self.reader.next_frame().ok().flatten().map(|found| act(&found))
     }
 
-    /// The lines of the list that are seen.
+    /// The visible lines of the list.
     pub(super) fn lines(&mut self) -> Vec<Line> {
         let last = self.items.len().min(self.top + self.height);
         let seen = self.items.get(self.top..last).unwrap_or_default().to_vec();
@@ -313,7 +319,7 @@ impl<'a> Browser<'a> {
         seen.iter().map(|item| line(item).unwrap_or_else(Line::gone)).collect()
     }
 
-    /// What a key does.
+    /// Handles a key press.
     pub(super) fn key(&mut self, key: KeyEvent) {
         self.message.clear();
         if key.modifiers.contains(KeyModifiers::CONTROL) && key.code == KeyCode::Char('c') {
@@ -339,7 +345,7 @@ impl<'a> Browser<'a> {
             _ => 0,
         };
         if going != 0 {
-            // A hand on the list ends the following, and whatever was being looked for.
+            // Moving the selection ends follow mode, and cancels a pending jump.
             (self.going, self.follow, self.seeking) = (going, false, None);
             return;
         }
@@ -359,7 +365,7 @@ impl<'a> Browser<'a> {
         }
     }
 
-    /// Shows all of what is selected.
+    /// Opens the detail screen for the selected item.
     fn open(&mut self) {
         let lines = match self.items.get(self.selected).cloned() {
             None => return,
@@ -373,7 +379,7 @@ impl<'a> Browser<'a> {
                     .with_entry(before, |found| whole(&mut text, show, found, place, &mut ignored));
                 match shown {
                     Some(Ok(())) => {
-                        // A line of bytes fits 80 columns without its margin.
+                        // Without its indentation, a line of the hex dump fits in 80 columns.
                         let text = String::from_utf8_lossy(&text);
                         text.lines().map(|line| line.trim_start().to_owned()).collect()
                     }
@@ -408,7 +414,7 @@ impl<'a> Browser<'a> {
         self.prompt = Some((prompt, text));
     }
 
-    /// Does what was typed.
+    /// Applies the text that was entered at a prompt.
     fn enter(&mut self, prompt: Prompt, text: &str) {
         self.follow = false;
         let wrong = |what: &str| format!("{}: {what}", escape::quoted(text));
@@ -427,7 +433,7 @@ impl<'a> Browser<'a> {
                     return;
                 };
                 if prompt == Prompt::Sequence {
-                    // What cannot be read on the way is shown in its place.
+                    // Ignore a seek error. The list shows the unreadable range as a problem.
                     let _ = self.reader.seek_sequence(Sequence(number));
                     self.go_to(self.reader.before().position);
                 } else {

@@ -31,11 +31,11 @@ use crate::args::Source;
 use crate::dump::Look;
 use crate::render::json_line;
 
-/// How long the end of a log is left alone before it is looked at again.
+/// The interval between checks for new entries.
 const REFRESH: Duration = Duration::from_millis(500);
-/// While much is to be read, the screen says so after this long, and shows what there is.
+/// The interval between redraws during a long read.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
-/// How long the screen has to end by itself, once it is to.
+/// How long the main loop gets to exit by itself after it is told to stop.
 const FAREWELL: Duration = Duration::from_secs(1);
 
 /// Browse, filter and follow a log interactively
@@ -122,7 +122,8 @@ browse(&mut browser).map(|()| EXIT_DONE).map_err(Failure::failed)
 })
 }
 
-/// On the terminal, which is left as it was, also after a panic or a signal.
+/// Runs the browser on the terminal, and restores the terminal afterwards, even after a panic or a
+/// signal.
 fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGTERM] {
@@ -130,7 +131,8 @@ fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     }
     let stopped = Arc::clone(&stop);
     thread::spawn(move || end_with_terminal(&stopped));
-    // For raw keys and the hook for panics. Its own cells are not used, and so it gets none.
+    // Use ratatui's terminal only to set up raw mode and the panic hook. It draws nothing, so its
+    // viewport is empty.
     let no_cells = TerminalOptions { viewport: Viewport::Fixed(Rect::ZERO) };
     drop(ratatui::try_init_with_options(no_cells)?);
     execute!(io::stdout(), EnterAlternateScreen)?;
@@ -139,8 +141,8 @@ fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     ended
 }
 
-/// Ends the process when it is to end and does not: what waits for keys never comes back from a terminal that is gone, as after
-/// an ssh connection that broke, and takes a whole CPU for it.
+/// Exits the process if the main loop does not stop by itself. When the terminal is gone, as after
+/// a broken SSH connection, polling for keys never returns and uses a whole CPU.
 fn end_with_terminal(stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) && window_size().is_ok() {
         thread::sleep(REFRESH);
@@ -160,7 +162,7 @@ fn serve(browser: &mut Browser<'_>, stop: &AtomicBool) -> io::Result<()> {
         let (columns, lines) = ratatui::crossterm::terminal::size()?;
         let area = Rect::new(0, 0, columns, lines);
         view::fit(browser, area);
-        // A key goes before what is still to be read, and before a screen that it would change.
+        // A pending key press takes priority over further reading and over redrawing.
         let begun = Instant::now();
         let mut is_busy = browser.step()?;
         while is_busy && begun.elapsed() < SHOW_EVERY && !event::poll(Duration::ZERO)? {

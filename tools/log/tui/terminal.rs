@@ -1,5 +1,5 @@
-//! A terminal that is drawn on line by line. ratatui's own clears and compares whole screens at once, for a fifth of a
-//! millisecond, which a node on the same CPU would wait for.
+//! Draws on the terminal line by line. The terminal type of ratatui clears and compares whole
+//! screens at once, which would delay a node on the same CPU by 0.2 ms.
 
 use std::io::{self, Write};
 
@@ -9,11 +9,11 @@ use ratatui::layout::Rect;
 
 use quorate::io::process::background;
 
-/// It has no cursor until it is dropped.
+/// A terminal whose cursor is hidden until this value is dropped.
 pub(super) struct Terminal<W: Write> {
     backend: CrosstermBackend<GivesWay<W>>,
     area: Rect,
-    /// The lines that stand on it.
+    /// The lines that are currently displayed.
     shown: Vec<Buffer>,
 }
 
@@ -24,7 +24,7 @@ impl<W: Write> Terminal<W> {
         Ok(Self { backend, area: Rect::ZERO, shown: Vec::new() })
     }
 
-    /// Writes the cells that differ from those on it. `lines` are those of `area`, from the top down.
+    /// Writes the cells that have changed. `lines` are the lines of `area`, from top to bottom.
     pub(super) fn show(
         &mut self,
         area: Rect,
@@ -52,7 +52,7 @@ impl<W: Write> Terminal<W> {
 
 impl<W: Write> Drop for Terminal<W> {
     fn drop(&mut self) {
-        // It may be gone.
+        // The terminal may be gone, so ignore an error.
         let _ = self.backend.show_cursor();
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
     use ratatui::style::Style;
 
-    /// What is written to a terminal that gets these screens in turn, each of 8 columns and more.
+    /// Returns the output for drawing these screens in turn. Each is a width and two lines of text.
     fn written(screens: &[(u16, [&str; 2])]) -> String {
         let mut out = Vec::new();
         let mut terminal = Terminal::new(&mut out).unwrap();

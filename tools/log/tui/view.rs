@@ -1,4 +1,4 @@
-//! The browser as cells of a screen, whatever its size.
+//! Renders the browser into screen cells, for any terminal size.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -19,7 +19,7 @@ use crate::decode::{Commands, fields};
 use crate::problem::Problem;
 use crate::render::{pair, time_text};
 
-/// Lines that are not the list's: title, heading, and what can be done.
+/// The lines outside the list: the title, the column headings and the key hints.
 pub(super) const FRAME_LINES: u16 = 3;
 pub(super) const GONE: &str = "the entry was truncated or deleted by retention";
 const KEYS: &str = "q quit  ? help  arrows move  enter details  / filter  s seq  t time  f follow";
@@ -67,7 +67,7 @@ impl Line {
 
 fn details(found: &Found<'_>, show: Commands<'_>) -> String {
     let mut fields = fields(found, show);
-    // What a command says comes first: the line may end before the rest.
+    // Put the command first, because the line may be cut off.
     fields.sort_by_key(|(key, _)| !matches!(*key, "command" | "commands"));
     let words = fields.into_iter().map(|(key, value)| match (key, value) {
         ("command", Value::String(text)) => text,
@@ -76,7 +76,7 @@ fn details(found: &Found<'_>, show: Commands<'_>) -> String {
     escape::text(&words.collect::<Vec<_>>().join(" ")).into_owned()
 }
 
-/// What a filter looks at.
+/// The text of an entry against which the filter is matched.
 pub(super) fn text(found: &Found<'_>, show: Commands<'_>) -> String {
     let kind = found.header.kind().map_or("unknown", Kind::name);
     format!("{kind} {}", details(found, show))
@@ -86,13 +86,13 @@ fn style(colour_of: Color) -> Style {
     if colour() { Style::new().fg(colour_of) } else { Style::new() }
 }
 
-/// Tells the browser how much of it is seen.
+/// Sets the browser's list height for a screen of this size.
 pub(super) fn fit(browser: &mut Browser<'_>, area: Rect) {
     browser.resize(area.height.saturating_sub(FRAME_LINES).into());
 }
 
-/// All lines of the screen as cells, from the top down. Each is made when it is asked for: a whole screen takes too long for a
-/// node on the same CPU to wait for.
+/// The lines of the screen as cells, from top to bottom. Each is rendered lazily, because rendering
+/// a whole screen at once would delay a node on the same CPU.
 pub(super) fn cells(browser: &mut Browser<'_>, area: Rect) -> impl Iterator<Item = Buffer> + use<> {
     area.rows().zip(rows(browser, area)).map(|(line, row)| {
         background::give_way();
