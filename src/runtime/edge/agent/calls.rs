@@ -10,13 +10,13 @@ use crate::types::Nanos;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CalledBy {
-    /// A module; those who run it know the call by this number.
+    /// A local module, with the supervisor's number for the call.
     Module(u64),
-    /// A client on that connection, which calls it so.
+    /// A client, with its connection and its own ID for the call.
     Client(LinkId, CallId),
 }
 
-/// The calls of an edge.
+/// The edge's outgoing calls that are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct EdgeCalls {
     calls: Calls<ModuleCall>,
@@ -24,7 +24,7 @@ pub(crate) struct EdgeCalls {
 }
 
 impl EdgeCalls {
-    /// Somebody wants this. Returns what he is told if that cannot be.
+    /// Queues a call. Returns a refusal for the caller if too many calls are in progress.
     pub(crate) fn ask(
         &mut self,
         now: Nanos,
@@ -41,7 +41,7 @@ impl EdgeCalls {
         None
     }
 
-    /// The link is up, to a node in that leadership.
+    /// The edge has connected to the leader of this term.
     pub(crate) fn connected(&mut self, leadership: Instance) {
         self.calls.connected(leadership);
     }
@@ -50,12 +50,12 @@ impl EdgeCalls {
         self.calls.broken();
     }
 
-    /// What is to be sent next.
+    /// The next request to send to the leader.
     pub(crate) fn send(&mut self) -> Option<Request<ModuleCall>> {
         self.calls.send()
     }
 
-    /// The group has answered.
+    /// Takes a response from the leader. Returns the caller and the outcome of its call.
     pub(crate) fn answered(
         &mut self,
         answer: Response<TaskReport>,
@@ -64,7 +64,7 @@ impl EdgeCalls {
         Some((self.callers.remove(&id)?, end))
     }
 
-    /// The next one whose time is over.
+    /// Removes and returns the next call that has timed out.
     pub(crate) fn expired(&mut self, now: Nanos) -> Option<(CalledBy, End<TaskReport>)> {
         let (id, end) = self.calls.expired(now)?;
         Some((self.callers.remove(&id)?, end))

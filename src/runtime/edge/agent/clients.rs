@@ -26,17 +26,17 @@ use crate::runtime::edge::supervisor::response;
 use crate::runtime::edge::supervisor::{Answer, SupervisorCommand};
 use crate::types::Nanos;
 
-/// Numbers of what clients want of modules; what the group wants has lower ones.
+/// Tasks from clients are numbered from here. Tasks from the leader have lower numbers.
 const FIRST_NUMBER: u64 = 1 << 63;
-/// Shortest time between two lines about clients that are refused, ns.
+/// The shortest time between two messages about rejected clients, in nanoseconds.
 const REFUSED_NS: u64 = 10 * Nanos::SECOND;
 
-/// The clients of an edge.
+/// The edge's client listener, and the client requests in progress.
 pub(super) struct Clients {
     listener: ListenerHandle,
     at: SocketAddr,
     next: u64,
-    /// What modules here are doing for them.
+    /// The requests that local modules are running, by task number.
     open: BTreeMap<u64, Open>,
     refused_at: Option<Nanos>,
 }
@@ -45,13 +45,13 @@ pub(super) struct Clients {
 struct Open {
     link: LinkId,
     id: CallId,
-    /// With what the edge was in charge then.
+    /// The edge's authority when the request started.
     charge: Ownership,
     until: Nanos,
 }
 
 impl Clients {
-    /// Serves them, if that is wanted: on a thread of its own.
+    /// Starts the listener thread, if the edge is configured to serve clients.
     pub(super) fn open(
         options: &EdgeOptions,
         secret: &LocationSecret,
@@ -75,7 +75,7 @@ impl Clients {
         Ok(Some((thread, Self { listener: link, at, next, open, refused_at })))
     }
 
-    /// What finds no room is for a client that waits, and says later that it does not know.
+    /// Drops the command if the queue is full. The client then times out with an unknown outcome.
     fn order(&self, order: ListenerCommand) {
         self.listener.order(order);
     }
@@ -85,7 +85,7 @@ impl Clients {
     }
 }
 
-/// The module of this id, as it is called from elsewhere.
+/// Converts a request that names a module by ID into a call by system, name and index.
 fn call_of(records: &[Record], ask: &Ask) -> Option<ModuleCall> {
     let found = records.iter().find_map(|record| match record.body() {
         Some(Body::Module(module)) if record.head().id == ask.target => Some(module),
@@ -97,7 +97,7 @@ fn call_of(records: &[Record], ask: &Ask) -> Option<ModuleCall> {
 }
 
 impl EdgeAgent<'_> {
-    /// Tells the group where clients are served.
+    /// Sends the leader the address at which this edge serves clients.
     pub(super) fn tell_place(&mut self, now: Nanos) {
         let Some(place) = self.clients.as_ref().map(|clients| clients.at.to_string()) else {
             return;
@@ -110,7 +110,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// The edge has a new secret: it shows that one, and keeps no client that the old one vouched for.
+    /// Switches the listener to a new secret, and disconnects the clients that the old one signed.
     pub(super) fn renew_listener(&self) {
         if let Ok(server) = pinned_server(&self.secret) {
             self.order(ListenerCommand::Renew(Arc::new(server)));
@@ -118,7 +118,7 @@ impl EdgeAgent<'_> {
         self.order(ListenerCommand::Keys(self.options.location, vec![self.secret.public()]));
     }
 
-    /// Takes what clients want, and ends what takes too long.
+    /// Ends the requests that have timed out, and handles the listener's events.
     pub(super) fn poll_clients(&mut self, now: Nanos) {
         let Some(clients) = &mut self.clients else { return };
         while let Some((number, late)) =
@@ -154,7 +154,7 @@ impl EdgeAgent<'_> {
                         self.change_from_client(now, link, *change);
                     }
                 }
-                // An edge connects to its group.
+                // Edges must connect to the cluster, not to another edge.
                 ListenerEvent::Connected(link, ..) => self.order(ListenerCommand::Turn(link)),
                 ListenerEvent::Word(..)
                 | ListenerEvent::Answer(..)
@@ -173,7 +173,8 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// Whether a client was revoked since it was let in. Then it is told so.
+    /// Rejects the request if the client has been revoked since it connected. Returns whether it
+    /// did.
     fn turns_out(&self, link: LinkId, id: CallId, name: &RecordId) -> bool {
         let revoked = self.records.revokes(name);
         if revoked {
@@ -214,14 +215,14 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// With what the edge is in charge, if it is.
+    /// The edge's fencing token and the time since it heard the leader, if it owns the location.
     pub(super) fn charge(&self, now: Nanos) -> Option<Ownership> {
         let token =
             if self.supervisor.is_some() { self.driven.1 } else { self.agent.site().drives() };
         Some(Ownership { token: token?, age_ms: self.agent.silent_ns(now) / Nanos::MILLISECOND })
     }
 
-    /// A client wants a module to be otherwise. It is at once, and the group hears of it.
+    /// Applies a client's change to a module at once, and queues the change for the cluster.
     fn change_from_client(&mut self, now: Nanos, link: LinkId, change: Change) {
         let id = change.order;
         let Some(right) = self.charge(now) else { return self.point(now, link, id) };
@@ -236,7 +237,7 @@ impl EdgeAgent<'_> {
         self.order(ListenerCommand::Answer(link, Response { id, result: Some(reported) }));
     }
 
-    /// Takes what the group says of a change that was made here. False: it is of something else.
+    /// Handles the leader's verdict on a queued change. Returns false for any other response.
     pub(super) fn take_judgement(&mut self, answer: &Response<TaskReport>) -> bool {
         let Some(TaskReport { end, .. }) = &answer.result else { return false };
         let taken = matches!(end, TaskEnd::Done(_));
@@ -244,7 +245,7 @@ impl EdgeAgent<'_> {
             Ok(None) => return false,
             Ok(Some(change)) => change,
             Err(error) => {
-                // It is told again after the next start, which changes nothing more.
+                // The change is sent again after the next start, which is harmless.
                 (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
                 return true;
             }
@@ -259,7 +260,7 @@ impl EdgeAgent<'_> {
         true
     }
 
-    /// Says where the group is, and whether it can be asked.
+    /// Redirects a client to the cluster, and says whether the edge is connected to it.
     fn point(&self, now: Nanos, link: LinkId, id: CallId) {
         let silent_ms = self.agent.silent_ns(now) / Nanos::MILLISECOND;
         let is_there = self.agent.is_linked();
@@ -268,7 +269,7 @@ impl EdgeAgent<'_> {
         self.order(ListenerCommand::Point(link, Pointer { id, why, place }));
     }
 
-    /// Has a module here do it.
+    /// Passes a client's request to a local module.
     fn have_done(
         &mut self,
         now: Nanos,
@@ -296,12 +297,12 @@ impl EdgeAgent<'_> {
         Ok(())
     }
 
-    /// Tells a client what came of what it wants. False: that number is none of theirs.
+    /// Sends a task's result to its client. Returns false if the task did not come from a client.
     pub(super) fn answer_client(&mut self, number: u64, end: &Answer) -> bool {
         let Some(clients) = self.clients.as_mut().filter(|_| number >= FIRST_NUMBER) else {
             return false;
         };
-        // One that took too long was answered.
+        // A request that has timed out was already answered.
         if let Some(Open { link, id, charge, .. }) = clients.open.remove(&number) {
             let end = Option::from(end.clone());
             let reported = |end| End::Answered(TaskReport { end, charge: Some(charge) });

@@ -13,7 +13,7 @@ use crate::runtime::edge::api::fields::ledger_in;
 use crate::runtime::security::key_file::replace;
 use crate::types::Nanos;
 
-/// In the edge's folder: the record as the log has one, in hexadecimal digits, and its checksum.
+/// The ledger file in the edge's data directory: a log record in hexadecimal, and its checksum.
 const NAME: &str = "edge.ledger";
 
 fn text(record: &Record) -> String {
@@ -25,7 +25,7 @@ fn parse(found: &str) -> Option<LedgerRecord> {
     ledger_in(&record).copied().filter(|_| text(&record) == found)
 }
 
-/// What is written down. Nothing is decided by it, so an edge starts without, too.
+/// Reads the saved ledger, or starts a new one. No decision depends on it, so it may be missing.
 pub(super) fn read_ledger(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Ledger {
     let path = options.data_dir.join(NAME);
     let found = fs::read_to_string(&path);
@@ -37,13 +37,14 @@ pub(super) fn read_ledger(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> 
 }
 
 impl EdgeAgent<'_> {
-    /// The modules run with this token, or are about to.
+    /// Records in the ledger that the modules run with this token, or are about to.
     pub(super) fn note(&mut self, now: Nanos, token: Option<Token>) {
         if !self.ledger.acts(wall_time(), token) {
             return;
         }
         let path = self.options.data_dir.join(NAME);
-        // That it acts by itself is in its state by now: the devices do not wait for a disk that has no room for the times.
+        // The state file already records that the edge acts alone. The ledger only adds the times,
+        // so a failure to save it must not hold up the modules.
         if let Err(error) =
             replace(&path.with_extension("new"), &path, &text(&self.ledger_record()))
         {

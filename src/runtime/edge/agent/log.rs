@@ -17,15 +17,15 @@ use crate::journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER};
 use crate::link::Wake;
 use crate::types::{Chain, Nanos, Position};
 
-/// Folder of the copy, in that of the edge.
+/// The directory of the copy, inside the edge's data directory.
 const LOG_FOLDER: &str = "log";
-/// What does not chain is asked for again after so long.
+/// The delay before a rejected chunk is requested again.
 const AGAIN: Duration = Duration::from_secs(1);
-/// After an error of the host the copy is opened anew after so many sleeps.
+/// After an I/O error, the writer sleeps this many times before it reopens the copy.
 const RETRY_SLEEPS: u32 = 100;
-/// Longest sleep: the end of the edge is looked for as often.
+/// The longest sleep, and so the longest delay in noticing that the edge has stopped.
 const SLEEP: Duration = Duration::from_millis(100);
-/// Bytes written between two syncs, at most.
+/// The copy is synced after this many bytes.
 const SYNC_BYTES: u64 = 1024 * 1024;
 
 /// Limits for an edge's copy of the cluster's log.
@@ -37,41 +37,41 @@ pub struct LogKeeping {
     pub bytes_per_second: u64,
 }
 
-/// What is here.
+/// The extent of the local copy.
 #[derive(Clone, Copy, Default)]
 struct Copied {
-    /// The last entry; none: nothing is here.
+    /// The end of the last complete entry, and its checksum. `None` if the copy is empty.
     last: Option<(Position, Chain)>,
-    /// Up to where bytes have come.
+    /// The position up to which bytes have been received.
     come: Position,
 }
 
-/// From the thread that writes.
+/// A progress report from the writer thread.
 struct Written {
-    /// None: the disk does not say.
+    /// `None` after an I/O error.
     copied: Option<Copied>,
-    /// Another piece cannot just follow: whether the group has the same log is to be seen anew.
+    /// The copy must be compared with the leader's log before another chunk is appended.
     is_doubtful: bool,
     reported: Option<String>,
 }
 
-/// The main thread's side.
+/// Requests chunks from the leader, and passes them to the writer thread.
 pub(super) struct LogFetcher {
     copier: Copier,
     pieces: Sender<LogPiece>,
     written: Receiver<Written>,
     copied: Option<Copied>,
-    /// A piece is being written.
+    /// The writer thread is busy with a chunk.
     writes: bool,
-    /// The leader at the other end of the link has the same log.
+    /// The copy is known to match the log of the connected leader.
     is_same: bool,
-    /// Where the group's log ended when the last piece was sent, and whether it was told that all of it is here.
+    /// The end of the leader's log when it sent the last chunk.
     end: Position,
     reported: bool,
 }
 
 impl LogFetcher {
-    /// None: no copy is wanted.
+    /// Starts the writer thread. Returns `None` if the copy is disabled.
     pub(super) fn open(
         folder: &Path,
         keeping: LogKeeping,
@@ -100,7 +100,7 @@ impl LogFetcher {
         Ok(Some((thread, desk)))
     }
 
-    /// Takes what has been written; returns what people want to know.
+    /// Takes the writer's reports, and returns the messages for the operator.
     fn hear(&mut self) -> Vec<String> {
         let mut texts = Vec::new();
         while let Ok(Written { copied, is_doubtful, reported }) = self.written.try_recv() {
@@ -115,7 +115,7 @@ impl LogFetcher {
         texts
     }
 
-    /// What to ask for now.
+    /// The next request to the leader, if one is due.
     fn ask(&mut self, now: Nanos) -> Option<LogWant> {
         let Copied { last, come } = self.copied.filter(|_| !self.writes)?;
         let here = match last {
@@ -128,7 +128,7 @@ impl LogFetcher {
 }
 
 impl EdgeAgent<'_> {
-    /// Keeps the copy of the log going.
+    /// Prints the writer's messages, and requests the next chunk if that is due.
     pub(super) fn copy_log(&mut self, now: Nanos) {
         let Some(log) = &mut self.log else { return };
         for text in log.hear() {
@@ -142,13 +142,13 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// When the next piece may be asked for, if nothing else has to happen first.
+    /// When the next chunk may be requested. Never, while disconnected or waiting for the writer.
     pub(super) fn next_piece_at(&self) -> Nanos {
         let asks = |log: &&LogFetcher| self.link.is_some() && log.copied.is_some() && !log.writes;
         self.log.as_ref().filter(asks).map_or(Nanos(u64::MAX), |log| log.copier.deadline())
     }
 
-    /// There is a new link.
+    /// Call this after connecting, so that the copy is compared with the new leader's log.
     pub(super) fn copy_anew(&mut self, now: Nanos) {
         if let Some(log) = &mut self.log {
             log.copier.connected(now);
@@ -156,7 +156,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// A piece has come.
+    /// Passes a received chunk to the writer thread.
     pub(super) fn take_piece(&mut self, now: Nanos, piece: LogPiece) {
         let Some(log) = &mut self.log else { return };
         let end = piece.from.plus(piece.bytes.len() as u64);
@@ -164,7 +164,7 @@ impl EdgeAgent<'_> {
         log.copier.came(now, piece.bytes.len(), is_last);
         (log.end, log.is_same) = (piece.end, true);
         log.reported &= !piece.begins;
-        // What was asked for twice comes twice: the second is passed over.
+        // A repeated request can bring a chunk twice. It is dropped if the queue is full.
         log.writes |= log.pieces.try_send(piece).is_ok();
     }
 }
@@ -190,7 +190,7 @@ impl Writer {
                 Err(error) => error.to_string(),
             };
             let text = format!("cannot copy the cluster's log: {error}");
-            // Once, however long it lasts.
+            // Report a persistent error only once.
             let news = (text != reported).then(|| text.clone());
             reported = text;
             self.tell(Written { copied: None, is_doubtful: true, reported: news });
@@ -202,7 +202,7 @@ impl Writer {
         }
     }
 
-    /// Writes what comes, until the edge ends.
+    /// Writes the received chunks until the edge stops.
     fn copy(&self, disk: FileDisk) -> io::Result<()> {
         let mut copy = LogCopy::open(disk, self.keep)?;
         let mut synced = copy.come();
@@ -234,7 +234,7 @@ impl Writer {
                 synced = copy.come();
             }
             if is_doubtful {
-                thread::sleep(AGAIN); // it would come again at once
+                thread::sleep(AGAIN); // or the same bad chunk would arrive again at once
             }
             self.tell(Written { copied: Some(copied(&copy)), is_doubtful, reported });
         }
@@ -242,7 +242,7 @@ impl Writer {
     }
 
     fn tell(&self, written: Written) {
-        // Where the edge has ended nobody waits for it.
+        // Nobody reads the report if the edge has stopped.
         let _ = self.news.send_timeout(written, AGAIN);
         self.owner.wake();
     }

@@ -54,15 +54,15 @@ use crate::runtime::security::certificates::Trust;
 use crate::stream::prng::Prng;
 use crate::types::{Nanos, NodeId};
 
-/// Longest sleep: the order to stop is looked for as often, ns.
+/// The longest sleep, and so the longest delay in noticing the stop flag, in nanoseconds.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
-/// In its folder: its token, and what its modules say.
+/// The subdirectory of the data directory that holds the token file and the modules' logs.
 const MODULES_FOLDER: &str = "modules";
-/// How long it waits for its modules when it is to end, ns; then they are killed.
+/// How long a stopping edge waits for its modules before they are killed, in nanoseconds.
 const LEAVE_NS: u64 = 60 * Nanos::SECOND;
-/// What is told who wants something of modules where there are none.
+/// The error for a module request when this edge runs no modules.
 const NO_MODULES: &str = "this edge runs no modules; start it with --drivers";
-/// Nodes have the numbers below.
+/// Connections to nodes use the node ID as their poll token, so this one cannot collide.
 const WAKER: PollToken = PollToken(usize::MAX);
 
 /// Settings for [`run_edge`].
@@ -106,26 +106,26 @@ struct EdgeAgent<'a> {
     life: u64,
     random: Prng,
     poll: Poll,
-    /// The link to the group's leader.
+    /// The connection to the leader.
     link: Option<(NodeId, EdgeConnection)>,
-    /// While there is none, and when those that are under way have failed.
+    /// The connection attempts in progress.
     attempts: Vec<Attempt>,
     give_up: Option<Nanos>,
     refused: Option<NodeId>,
-    /// Nodes of which it was told that they are not believed.
+    /// The nodes whose failed verification has already been reported.
     doubted: HashSet<NodeId>,
     dial_report: DialReport,
     records: EdgeRecords,
     ledger: Ledger,
     supervisor: Option<SupervisorHandle>,
-    /// Number of the last order to the modules, and with what they are to run.
+    /// The number of the last command to the supervisor, and the token in it.
     driven: (u64, Option<Token>),
     tasks: EdgeTasks,
     calls: EdgeCalls,
     clients: Option<Clients>,
-    /// The copy of the group's log.
+    /// `None` if the edge keeps no copy of the cluster's log.
     log: Option<LogFetcher>,
-    /// It ends when its modules have stopped, for this reason; by then at the latest.
+    /// Set while the edge shuts down: its result, and the deadline for its modules to stop.
     leaves: Option<(Result<(), String>, Nanos)>,
     tell: &'a mut dyn FnMut(&str),
 }
@@ -206,7 +206,8 @@ pub fn run_edge_with_nodes(
     let end = process.run();
     drop(process);
     ended.store(true, Ordering::Release);
-    // If it panicked the process that runs the modules has lost its owner, and ended all of them.
+    // If this thread has panicked, the supervisor process has seen its input close, and has killed
+    // the modules.
     runner.map(JoinHandle::join);
     listener.map(JoinHandle::join);
     writer.map(JoinHandle::join);
@@ -275,7 +276,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// It is to end, and its modules before it.
+    /// Starts to shut down. The modules are stopped first.
     fn leave(&mut self, now: Nanos, why: Result<(), String>) {
         if self.leaves.is_none() {
             self.leaves = Some((why, now.plus(LEAVE_NS)));
@@ -283,7 +284,8 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// The modules are to run with this token, or to stop: at once, if somebody else may start them soon and asks nobody.
+    /// Runs the modules with this token, or stops them if it is `None`. With `hurry` they stop at
+    /// once, because the other side may start its own without waiting for this one.
     fn drive(&mut self, token: Option<Token>, hurry: bool) {
         let Some(supervisor) = &self.supervisor else { return self.agent.drives(token) };
         let (number, driven) = &mut self.driven;
@@ -292,12 +294,12 @@ impl EdgeAgent<'_> {
         want.hurry = hurry;
         supervisor.order(SupervisorCommand::Want(want));
         if token.is_some() {
-            // From now on they may act.
+            // From now on the modules may act on their devices.
             self.agent.drives(token);
         }
     }
 
-    /// What is known of the modules has changed.
+    /// Passes changed module records to the supervisor, if the modules are running.
     fn drive_anew(&mut self) {
         if self.driven.1.is_some() && self.leaves.is_none() {
             self.drive(self.driven.1, false);
@@ -341,7 +343,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// Sends what modules and clients want of modules elsewhere, and ends what takes too long.
+    /// Ends the calls that have timed out, and sends queued calls and module changes to the leader.
     fn look_at_calls(&mut self, now: Nanos) {
         while let Some((by, end)) = self.calls.expired(now) {
             self.answer_caller(by, end);
@@ -361,7 +363,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// Tells a module or a client what came of its call.
+    /// Sends the outcome of a call to the module or client that made it.
     fn answer_caller(&self, by: CalledBy, end: End<TaskReport>) {
         match (by, &self.supervisor, &self.clients) {
             (CalledBy::Module(number), Some(supervisor), _) => {
@@ -387,14 +389,14 @@ impl EdgeAgent<'_> {
                 self.calls.broken();
             }
             AgentOutput::Write(record) => {
-                // Without it no effect may follow: an edge that cannot write ends.
+                // The edge may act only on a durable record, so it exits if the write fails.
                 write_state(&self.options.data_dir, self.life, Some(record))
                     .map_err(|error| format!("{}: {error}", self.options.data_dir.display()))?;
                 self.agent.written(SystemClock.now());
             }
             AgentOutput::Drive(token) => {
                 (self.tell)(&charge_text(token));
-                // While it leaves it takes nothing on.
+                // An edge that is shutting down starts no modules.
                 if token.is_none() || self.leaves.is_none() {
                     self.note(now, token.or(self.agent.site().drives()));
                     self.drive(token, token.is_none() && !self.agent.is_linked());
@@ -415,7 +417,7 @@ impl EdgeAgent<'_> {
         Ok(())
     }
 
-    /// Its files may have been replaced. Where one cannot be read just now, what it had is as good as it was.
+    /// Reloads the trust and secret files. If one cannot be read, its last content stays in use.
     fn read_keys(&mut self) {
         if let Ok(trust) = Trust::read(&self.options.trust) {
             self.trust = trust;
@@ -429,7 +431,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// Takes what the leader has said.
+    /// Handles the frames that the leader has sent.
     fn listen(&mut self, now: Nanos) {
         while let Some((_, line)) = &mut self.link {
             match line.flush().and_then(|()| line.hear()) {
@@ -451,7 +453,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// A module here is to do something.
+    /// Handles a task from the leader for a local module.
     fn take_task(&mut self, now: Nanos, asker: u64, request: &Request<Task>) {
         let charge = match (&self.supervisor, self.charge(now)) {
             (Some(_), Some(charge)) => Ok(charge),
@@ -466,7 +468,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// A module says what came of a task, of the group's or of a client's.
+    /// Passes a task's result to the client or the leader that requested it.
     fn take_answer(&mut self, now: Nanos, number: u64, end: Answer) {
         if !self.answer_client(number, &end) {
             let answer = self.tasks.done(number, end.into());
@@ -474,7 +476,7 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// Says what came of a task. Without a link the group asks again.
+    /// Sends a task's result to the leader. If the connection is down, the leader asks again later.
     fn answer(&mut self, now: Nanos, answer: Option<Response<TaskReport>>) {
         if let (Some((_, line)), Some(answer)) = (&mut self.link, answer)
             && let Err(error) = line.say(&EdgeFrame::Answer(answer))
@@ -483,12 +485,12 @@ impl EdgeAgent<'_> {
         }
     }
 
-    /// The group tells what it knows of the location.
+    /// Takes one of the location's records from the leader.
     fn learn(&mut self, record: &Record) {
         match self.records.take(&self.options.data_dir, record) {
             Ok(true) => self.drive_anew(),
             Ok(false) => {}
-            // It goes on with them, and lacks them when it starts again.
+            // The records stay in memory, but will be missing after a restart.
             Err(error) => {
                 (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
             }
@@ -518,7 +520,7 @@ impl EdgeAgent<'_> {
         self.try_on(now);
     }
 
-    /// Goes on with the attempts: the first node that lets it in leads the group.
+    /// Advances the connection attempts. The first node that accepts the edge is the leader.
     fn try_on(&mut self, now: Nanos) {
         let Some(give_up) = self.give_up else { return };
         let (location, life) = (self.options.location, self.life);

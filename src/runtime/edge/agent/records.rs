@@ -14,18 +14,17 @@ use crate::runtime::edge::api::fields as location_fields;
 use crate::runtime::edge::api::fields::{FieldError, clients_in, fields_of};
 use crate::types::Sequence;
 
-/// The file of the records, and that of the changes.
 const RECORDS_NAME: &str = "edge.records";
 const CHANGES_NAME: &str = "edge.changes";
 
-/// The records, those that are on their way, and the changes.
+/// The location's records, and the queue of local changes to them.
 #[derive(Debug, Default)]
 pub(crate) struct EdgeRecords {
-    /// As the group has them.
+    /// The records as the leader sent them.
     reported: Vec<Record>,
-    /// The same with the changes.
+    /// The same records with the queued changes applied.
     known: Vec<Record>,
-    /// So many belong together, and have come so far.
+    /// A list that is being received: its announced length, and the records so far.
     coming: Option<(usize, Vec<Record>)>,
     changes: Journal<Change>,
 }
@@ -47,7 +46,7 @@ fn is_about(change: &Change, record: &Record) -> bool {
     (record.kind(), record.head().id) == (Some(RecordKind::Module), change.target)
 }
 
-/// What a change makes of the records.
+/// Applies a change to its module's record.
 pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<(), ChangeError> {
     let kind = RecordKind::Module;
     let record = records.iter_mut().find(|record| is_about(change, record));
@@ -63,8 +62,9 @@ pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<
 }
 
 impl EdgeRecords {
-    /// What was known last. Records that are damaged are as good as none: the group tells them again. Nobody tells changes again:
-    /// then the file is kept beside, and `tell` is told.
+    /// Loads the records and the queued changes. A damaged record file counts as empty, because the
+    /// leader sends the records again. Changes cannot be recovered, so their file is renamed and
+    /// the loss is reported.
     pub(crate) fn read(folder: &Path, tell: &mut dyn FnMut(&str)) -> io::Result<Self> {
         let reported = read(&folder.join(RECORDS_NAME))?.unwrap_or_default().into_iter();
         let reported = reported.filter_map(|frame| match frame {
@@ -95,7 +95,7 @@ impl EdgeRecords {
         &self.known
     }
 
-    /// Whether a client of that name may ask no more.
+    /// Whether the client of this name has been revoked.
     pub(crate) fn revokes(&self, name: &RecordId) -> bool {
         clients_in(&self.known).is_some_and(|clients| clients.revoked().any(|one| one == name))
     }
@@ -103,17 +103,17 @@ impl EdgeRecords {
     fn renew(&mut self) {
         self.known.clone_from(&self.reported);
         for change in self.changes.all() {
-            // One that no longer fits the group refuses too.
+            // Skip a change that no longer applies. The cluster will reject it too.
             let _ = change_records(&mut self.known, change);
         }
     }
 
-    /// So many follow.
+    /// Starts to receive a list of `count` records.
     pub(crate) fn begin(&mut self, count: usize) {
         self.coming = Some((count, Vec::with_capacity(count)));
     }
 
-    /// One has come. Returns whether that was the last one, and all of them are on the disk.
+    /// Adds a received record. Returns true once the list is complete and saved.
     pub(crate) fn take(&mut self, folder: &Path, record: &Record) -> io::Result<bool> {
         let Some((count, coming)) = &mut self.coming else { return Ok(false) };
         coming.push(*record);
@@ -127,10 +127,10 @@ impl EdgeRecords {
         Ok(true)
     }
 
-    /// A client wants a module to be otherwise: it is from now on, and the group will hear of it.
+    /// Applies a client's change to a module, and queues it durably for the cluster.
     ///
     /// # Errors
-    /// Why it is not.
+    /// The change is invalid, the queue is full, or it cannot be saved.
     pub(crate) fn change(&mut self, folder: &Path, mut change: Change) -> Result<(), ChangeError> {
         let before = self.known.iter().find(|record| is_about(&change, record));
         change.base = before.map_or(0, |record| record.head().order.get());
@@ -146,17 +146,18 @@ impl EdgeRecords {
         Ok(())
     }
 
-    /// There is a new link to the group.
+    /// Call this after connecting to a leader, so that unanswered changes are sent again.
     pub(crate) const fn connected(&mut self) {
         self.changes.connected();
     }
 
-    /// What the group is to hear now.
+    /// The next change to send to the leader.
     pub(crate) fn send(&mut self) -> Option<Change> {
         self.changes.send().cloned()
     }
 
-    /// The group has judged the change of this order. None: there is none, or it was judged before.
+    /// Removes and returns a change that the cluster has accepted or rejected. Returns `None` if it
+    /// is not queued.
     pub(crate) fn judged(
         &mut self,
         folder: &Path,
@@ -172,7 +173,7 @@ impl EdgeRecords {
         if !taken {
             self.renew();
         } else if !self.reported.iter().any(has_it) {
-            // The group tells it in a moment: until then it stays as it is.
+            // Keep the change in effect until the leader sends the updated record.
             let _ = change_records(&mut self.reported, &change);
             self.write_reported(folder)?;
         }
@@ -191,7 +192,8 @@ impl EdgeRecords {
     }
 }
 
-/// Frames as they go over the link, and their checksum. None: the file is damaged; where there is none, nothing was written.
+/// Reads a file of wire frames and a checksum. Returns `None` if it is damaged. A missing file
+/// counts as empty.
 fn read(path: &Path) -> io::Result<Option<Vec<EdgeFrame>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(parse(&bytes)),
@@ -273,7 +275,7 @@ mod tests {
         let id = Text::new("screen").expect("short");
         let ordered = Ordered { order: 5, ..Ordered::default() };
         let module = Record::new(id, ordered, &Body::Module(&module)).expect("a record");
-        // Another kind of the same id is something else.
+        // A record of another kind may have the same ID.
         let system = SystemRecord {
             name: Text::new("Screen").expect("short"),
             ..SystemRecord::new_zeroed()

@@ -8,10 +8,11 @@ use crate::edge::{Epoch, Profile, Side, SiteRecord};
 use crate::frame::crc::crc32c;
 use crate::runtime::security::key_file::replace;
 
-/// What the edge has written down, in its folder.
+/// The state file in the edge's data directory.
 const STATE_NAME: &str = "edge.state";
 
-/// The last life, and what was agreed to; the second is none where there is nothing, or it is damaged.
+/// Reads the last process instance number and the ownership record. A missing or damaged file gives
+/// 0 and `None`.
 pub(super) fn read_state(folder: &Path) -> io::Result<(u64, Option<SiteRecord>)> {
     match fs::read_to_string(folder.join(STATE_NAME)) {
         Ok(text) => Ok(parse_state(&text).unwrap_or_default()),

@@ -8,27 +8,28 @@ use crate::edge::{
 };
 use crate::runtime::edge::supervisor::{CANCELLED, SupervisorCommand};
 
-/// The tasks of an edge.
+/// The leader's tasks at this edge, and their results.
 #[derive(Debug)]
 pub(crate) struct EdgeTasks {
     life: Instance,
-    /// The leadership that asks, and what it was answered.
+    /// Identifies the leader term that sent the tasks.
     asker: u64,
     served: Served<TaskReport>,
-    /// What is being done: its number at the modules, the asker's, and with what the edge was in charge then.
+    /// The running tasks by the supervisor's number, each with the leader's ID for it and the
+    /// edge's authority when it started.
     open: BTreeMap<u64, (CallId, Ownership)>,
     next: u64,
 }
 
-/// What is to be done about one.
+/// What to do with a received task.
 pub(crate) enum Dispatch {
-    /// Have it done.
+    /// Send this command to the supervisor.
     Order(SupervisorCommand),
-    /// Answer this.
+    /// Send this response to the leader.
     Say(Response<TaskReport>),
-    /// It is being done.
+    /// Do nothing, because the task is still running.
     Wait,
-    /// Whoever asks breaks the rules.
+    /// Close the connection, because the request violates the protocol.
     Void,
 }
 
@@ -37,7 +38,8 @@ impl EdgeTasks {
         Self { life, asker: 0, served: Served::new(life), open: BTreeMap::new(), next: 1 }
     }
 
-    /// A task has come. `charge`: with what the edge is in charge, or why no module can take one now.
+    /// Handles a task. `charge` is the edge's authority, or the reason why no module can run a
+    /// task.
     pub(crate) fn take(
         &mut self,
         asker: u64,
@@ -45,7 +47,7 @@ impl EdgeTasks {
         charge: Result<Ownership, &str>,
     ) -> Dispatch {
         if asker != self.asker {
-            // What the last one asked is still done, and nobody hears of it.
+            // The previous leader's tasks keep running, but their results are dropped.
             (self.asker, self.served) = (asker, Served::new(self.life));
             self.open.clear();
         }
@@ -75,7 +77,8 @@ impl EdgeTasks {
         Dispatch::Order(SupervisorCommand::task(0, number, &request.body))
     }
 
-    /// A module has answered; None: it has ended before. Returns what is to be said.
+    /// Records a task's result, and returns the response for the leader. `end` is `None` if the
+    /// module exited without answering.
     pub(crate) fn done(
         &mut self,
         number: u64,

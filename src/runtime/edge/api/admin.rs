@@ -94,7 +94,7 @@ impl LocationCaller {
     /// The node rejects the query or does not respond.
     pub fn find(&self, kind: &str, id: &str) -> Result<Value, LocationError> {
         if id.contains(char::is_whitespace) {
-            return Ok(Value::Null); // no id has any
+            return Ok(Value::Null); // no ID contains whitespace
         }
         Ok(self.locations(&format!("{kind} {id}"))?["record"].take())
     }

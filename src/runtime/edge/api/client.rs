@@ -28,11 +28,11 @@ use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::names::{Family, MemberAddresses};
 use crate::types::{Nanos, NodeId};
 
-/// While the sides hand over, or elect somebody, they are asked this often.
+/// The retry interval during a handoff or an election.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Whoever is asked ends what takes too long; the client waits so much longer to hear that, ns.
+/// The server times a request out. The client waits this many nanoseconds longer for that answer.
 const GRACE_NS: u64 = 2 * Nanos::SECOND;
-/// What stands where a side is: an edge has no number.
+/// A placeholder for connection attempts to the edge, which has no node ID.
 const EDGE: NodeId = NodeId(0);
 
 const fn not_done(why: String) -> ClientEnd {
@@ -50,11 +50,11 @@ fn unknown(why: &str) -> RequestEnd {
 /// [`make_client`](crate::runtime::make_client).
 pub struct LocationClient {
     file: ClientFile,
-    /// How the edge is dialled.
+    /// The TLS configuration for connections to the edge.
     edge: Arc<ClientConfig>,
     pass_on: bool,
     poll: Poll,
-    /// To whom it is connected.
+    /// The open connection, and the side that it leads to.
     line: Option<(Side, EdgeConnection)>,
     asked: CallId,
 }
@@ -66,14 +66,15 @@ impl fmt::Debug for LocationClient {
     }
 }
 
-/// What a side said.
+/// The result of asking one side.
 enum Reply {
     Ended(ClientEnd),
-    /// The other one is in charge, and there.
+    /// The other side owns the location, and has this address.
     There(String),
-    /// It is not in charge, and cannot ask the other one, which was there; for so long, ms.
+    /// This side is not the owner, and cannot reach the other. Holds the other side's last address,
+    /// and how many milliseconds it has been silent.
     Offline(String, u64),
-    /// It cannot be reached.
+    /// This side is unreachable, for this reason.
     Nothing(String),
 }
 
@@ -132,8 +133,9 @@ impl LocationClient {
         })
     }
 
-    /// Asks one side, and then where it is pointed. `frame` says what is wanted, by a number for it, how long it may take in ms,
-    /// and whether it is to be passed on; and by which number it is answered.
+    /// Sends a request to one side, and follows redirects. `frame` builds the request from a call
+    /// ID, the remaining milliseconds and the forwarding flag. It also returns the ID that the
+    /// response will have.
     fn want(
         &mut self,
         within: Duration,
@@ -184,7 +186,7 @@ impl LocationClient {
         }
     }
 
-    /// What a side says that is cut off, with where the other one is.
+    /// The message for a side that is not the owner and cannot reach the other side.
     fn offline(&self, side: Side, place: &str, silent_ms: u64) -> String {
         let other = if place.is_empty() { self.file.places.of(side.other()) } else { place.into() };
         let [side, there] = [side, side.other()].map(who);
@@ -208,7 +210,7 @@ impl LocationClient {
                     self.line = Some((side, line));
                     return said;
                 }
-                // That node leads no more, and has not taken it.
+                // The node is no longer the leader and did not accept the request, so retry.
                 Ok(None) if now() < until => {}
                 Ok(None) => return nothing("is electing a leader".into()),
                 Err(error) => {
@@ -220,10 +222,11 @@ impl LocationClient {
         }
     }
 
-    /// The connection to that side: the one that is there, if it is still good, or a new one. None: it does not answer.
+    /// Returns the open connection to `side` if it still works, or else a new one. Returns `None`
+    /// if that side does not answer.
     ///
     /// # Errors
-    /// It does not let this client in.
+    /// That side rejects the client's credentials.
     fn connected(&mut self, side: Side, until: Nanos) -> Result<Option<EdgeConnection>, String> {
         if let Some((to, mut line)) = self.line.take()
             && to == side
@@ -234,7 +237,7 @@ impl LocationClient {
         let give_up = until.min(now().plus(SILENCE_NS));
         loop {
             match self.dial(side, give_up) {
-                // A group that just elects somebody.
+                // The cluster may be electing a leader.
                 ConnectResult::Elsewhere if now() < give_up => sleep(PAUSE),
                 ConnectResult::Elsewhere | ConnectResult::Nobody => return Ok(None),
                 ConnectResult::In(line) => return Ok(Some(*line)),
@@ -247,7 +250,7 @@ impl LocationClient {
         }
     }
 
-    /// Dials all places of a side at once.
+    /// Connects to all addresses of a side in parallel.
     fn dial(&mut self, side: Side, give_up: Nanos) -> ConnectResult {
         let mut attempts = match side {
             Side::Master => {
@@ -281,7 +284,7 @@ impl LocationClient {
         dialled
     }
 
-    /// Who this is, proven on that connection.
+    /// The client's hello, signed for this connection.
     fn greeting(&self, line: &EdgeConnection) -> Option<EdgeFrame> {
         let hello = self.file.hello;
         let challenge = line.challenge(&hello.location, hello.until_s)?;
@@ -290,10 +293,10 @@ impl LocationClient {
     }
 }
 
-/// What came of dialling a side.
+/// The result of connecting to one side.
 enum ConnectResult {
     In(Box<EdgeConnection>),
-    /// Somebody answers, and cannot serve clients now.
+    /// A peer answered, but cannot serve clients now.
     Elsewhere,
     Refused,
     Nobody,
@@ -310,14 +313,14 @@ fn now() -> Nanos {
     SystemClock.now()
 }
 
-/// Sleeps until something comes, or until then.
+/// Sleeps until a socket is ready, or until the deadline.
 fn wait(poll: &mut Poll, events: &mut Events, until: Nanos) {
     let sleep = until.since(now()).max(Nanos::MILLISECOND);
-    // What the poll could not do it is asked again.
+    // After a failed poll, the caller's loop tries again.
     let _ = poll.poll(events, Some(Duration::from_nanos(sleep)));
 }
 
-/// Whether a connection that was not used for a while is still good. What came too late for its request is forgotten.
+/// Whether an idle connection still works. Discards late responses to earlier requests.
 fn is_up(line: &mut EdgeConnection) -> bool {
     loop {
         match line.hear() {
@@ -328,7 +331,8 @@ fn is_up(line: &mut EdgeConnection) -> bool {
     }
 }
 
-/// Says what is wanted, and waits for what comes of it. None: it was not taken, for that node does not lead.
+/// Sends a request and waits for its reply. Returns `None` if the node did not accept it because it
+/// is not the leader.
 fn exchange(
     poll: &mut Poll,
     line: &mut EdgeConnection,
@@ -350,7 +354,7 @@ fn exchange(
                 }));
             }
             Some(EdgeFrame::Turned(_)) => return Ok(None),
-            // What came of another one, too late.
+            // A late response to an earlier request.
             Some(_) => continue,
             None => {}
         }

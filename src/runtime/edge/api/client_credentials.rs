@@ -40,7 +40,7 @@ pub struct ClientOptions {
     pub nodes: Vec<(NodeId, SocketAddr)>,
 }
 
-/// What the file says.
+/// The keys of a client's TOML file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClientFileFields {
@@ -50,26 +50,27 @@ struct ClientFileFields {
     changes: bool,
     edge: SocketAddr,
     nodes: String,
-    /// The client's own secret, the key of the location's, and what that one signed.
+    /// The client's own secret. `key` is the location's public key, and `voucher` is the location's
+    /// signature of the client's details.
     secret: String,
     key: String,
     voucher: String,
-    /// The authorities of the group.
+    /// The cluster's CA certificates.
     trust: String,
 }
 
-/// A client, as its file describes it.
+/// A loaded credentials file.
 pub(crate) struct ClientFile {
     pub(crate) hello: ClientHello,
     pub(crate) secret: LocationSecret,
-    /// By which the edge is known, and the nodes.
+    /// The location's public key, which authenticates the edge.
     pub(crate) key: [u8; 32],
     pub(crate) trust: Trust,
     pub(crate) places: Addresses,
     last: PathBuf,
 }
 
-/// Where both sides are, and which one was in charge last.
+/// The addresses of both sides, and the side that last owned the location.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Addresses {
     pub(crate) edge: SocketAddr,
@@ -77,7 +78,7 @@ pub(crate) struct Addresses {
     pub(crate) first: Side,
 }
 
-/// Nodes as they are written: `0=10.0.0.1:7500,1=10.0.0.2:7500`.
+/// Formats a node list as `0=10.0.0.1:7500,1=10.0.0.2:7500`.
 pub(crate) fn nodes_text(nodes: &[(NodeId, impl Display)]) -> String {
     nodes.iter().map(|(node, at)| format!("{node}={at}")).collect::<Vec<_>>().join(",")
 }
@@ -149,7 +150,8 @@ pub fn make_client_with_nodes(
 }
 
 impl ClientFile {
-    /// Reads it, and where the client was pointed last. An error never says what is in it.
+    /// Reads the credentials, and the last known owner from `FILE.last`. Errors never quote
+    /// secrets.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.to_string())?;
         let wrong = |what: &str| format!("{}: {what}", path.display());
@@ -175,26 +177,26 @@ impl ClientFile {
             ClientHello { location, name, until_s, changes, key: secret.public(), voucher, proof };
         let last = beside(path, ".last");
         let mut places = Addresses { edge: text.edge, nodes, first: Side::Edge };
-        // It only saves a question: a client starts whatever is the matter with it.
+        // This file only saves a redirect, so any problem with it is ignored.
         if let Ok(text) = fs::read(&last) {
             places.take(&String::from_utf8_lossy(&text));
         }
         Ok(Self { hello, secret, key, trust, places, last })
     }
 
-    /// That side is in charge, and there; where it is not said where, it is where it was. The next start begins with that.
+    /// Saves that `side` owns the location, for the next start. An empty `place` keeps its address.
     pub(crate) fn pointed(&mut self, side: Side, place: &str) {
         let before = self.places.clone();
         self.places.take(&format!("{} {place}", name_of(side)));
         if self.places != before {
             let text = format!("{}\n", self.places.text());
-            // Where nothing can be written the next start asks the wrong side first.
+            // If this fails, the next start only asks the wrong side first.
             let _ = replace(&beside(&self.last, ".new"), &self.last, &text);
         }
     }
 }
 
-/// The file with this behind its name.
+/// Appends `ending` to the file name.
 fn beside(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
@@ -209,7 +211,7 @@ const fn name_of(side: Side) -> &'static str {
 }
 
 impl Addresses {
-    /// What is no place changes none.
+    /// Applies a line of the form `SIDE ADDRESS`. An invalid address is ignored.
     fn take(&mut self, text: &str) {
         let (side, place) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         if side == name_of(Side::Edge) {
@@ -232,7 +234,7 @@ impl Addresses {
         format!("{} {}", name_of(self.first), self.of(self.first))
     }
 
-    /// Where a side is, for people.
+    /// The addresses of a side, as text.
     pub(crate) fn of(&self, side: Side) -> String {
         match side {
             Side::Edge => self.edge.to_string(),

@@ -22,12 +22,12 @@ use crate::types::Nanos;
 
 /// Values of `neither_has_control`, indexed by their stored number.
 pub(super) const NEITHER: [&str; 2] = ["edge", "master"];
-/// How long an edge is silent before the group takes over, unless the location says otherwise, ms.
+/// The default time for which an edge may be silent before the cluster takes over.
 const TIMEOUT_MS_DEFAULT: u32 = 20_000;
-/// Such times, ms.
+/// The valid values of that timeout.
 const TIMEOUT_MS: RangeInclusive<u32> = 10_000..=24 * 3_600_000;
 
-/// Levels of objects and arrays in a module's settings, at most.
+/// The deepest nesting of objects and arrays in a module's settings.
 const SETTINGS_DEPTH_MAX: usize = 16;
 
 /// Why the fields of a command do not make a record.
@@ -82,10 +82,10 @@ impl FieldError {
     }
 }
 
-/// The record `id` with `set` changed in it, or in a new one.
+/// Applies the fields in `set` to the record `id`, or to a new record.
 ///
 /// # Errors
-/// What is wrong with which field.
+/// A field is unknown or invalid.
 pub(crate) fn record(
     kind: RecordKind,
     id: RecordId,
@@ -161,7 +161,7 @@ fn new_module(id: RecordId) -> ModuleRecord {
     ModuleRecord { name, index, stage, ..ModuleRecord::new_zeroed() }
 }
 
-/// Until it has a name people call it by its id.
+/// The default name of a record is its ID.
 fn named<const N: usize>(id: RecordId) -> Text<N> {
     Text::new(id.as_str()).unwrap_or_default()
 }
@@ -273,7 +273,7 @@ fn flag(key: &str, value: &Value) -> Result<u8, FieldError> {
         .ok_or_else(|| FieldError::Type(key.into(), "true or false", value.clone()))
 }
 
-/// The place of a word among those that are allowed.
+/// The index of the value in `names`.
 fn one_of(key: &str, value: &Value, names: &[&str]) -> Result<u8, FieldError> {
     let words = words(key, value)?;
     let place = names.iter().position(|name| *name == words);
@@ -316,7 +316,7 @@ fn verifier(words: &str) -> Result<[u8; 32], FieldError> {
     Ok(bytes)
 }
 
-/// A list takes the place of the one before, as a whole.
+/// Replaces the whole list.
 fn fill<T: FromZeros + Copy, const N: usize>(
     list: &mut [T; N],
     key: &str,
@@ -362,14 +362,14 @@ fn address<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, FieldErr
     if good { Ok(address) } else { Err(FieldError::text(key, "HOST:PORT or a URI", words)) }
 }
 
-/// What a host calls one of its programs; empty: none.
+/// Parses a driver name. An empty name means no driver.
 fn driver(key: &str, value: &Value) -> Result<RecordId, FieldError> {
     let driver: RecordId = text(key, value)?;
     let good = driver.is_empty() || is_id(&driver);
     good.then_some(driver).ok_or_else(|| FieldError::NotAnId(key.into(), value.clone()))
 }
 
-/// All of a window or nothing of it, and one that comes.
+/// Validates the restore window. Without a start it is cleared, and its zone defaults to UTC.
 fn check_window(record: &mut LocationRecord) -> Result<(), FieldError> {
     if record.window_start.is_empty() {
         (record.window_zone, record.window_length) = (Text::default(), 0.into());
@@ -393,7 +393,7 @@ fn window(record: &LocationRecord) -> Option<Result<Window, FieldError>> {
     (!start.is_empty()).then(|| of(Window::new(start, zone, length, Timestamp::now())))
 }
 
-/// What is saved, and perhaps not meant.
+/// Warnings about values that are valid but probably unintended.
 pub(crate) fn warnings(record: &Record) -> Vec<String> {
     let Some(Body::Location(location)) = record.body() else { return Vec::new() };
     let mut warnings = Vec::new();
@@ -417,7 +417,7 @@ pub(crate) fn warnings(record: &Record) -> Vec<String> {
 
 const _: () = assert!(TIMEOUT_MIN_NS == *TIMEOUT_MS.start() as u64 * Nanos::MILLISECOND);
 
-/// What a record says, if it is a ledger.
+/// The body of a ledger record. `None` for any other kind.
 pub(crate) fn ledger_in(record: &Record) -> Option<&LedgerRecord> {
     match record.body() {
         Some(Body::Ledger(ledger)) => Some(ledger),
@@ -425,7 +425,7 @@ pub(crate) fn ledger_in(record: &Record) -> Option<&LedgerRecord> {
     }
 }
 
-/// What is known of the clients of a location, if these are its records.
+/// Finds the clients record among a location's records.
 pub(crate) fn clients_in<'a>(
     records: impl IntoIterator<Item = &'a Record>,
 ) -> Option<&'a ClientsRecord> {
@@ -435,7 +435,8 @@ pub(crate) fn clients_in<'a>(
     })
 }
 
-/// What of a module is to be otherwise. It stays in its system: another one may be somebody else's.
+/// The fields that a change sets. It may not set the system, because another system may belong to
+/// another location.
 pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, FieldError> {
     let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
     let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));

@@ -12,16 +12,16 @@ use crate::runtime::edge::net::secret::bytes;
 use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::security::key_file::{read_secret, write_secret};
 
-/// What a file of one begins with.
+/// The first word of a key file.
 const HEAD: &str = "quorate-guard-key-1";
-/// Whose it is, where it is not of one location.
+/// Replaces the location ID in the file of the cluster key.
 const ALL: &str = "*";
 
 /// An HMAC-SHA256 key for the guard protocol: either the cluster key or one location's key. `Debug`
 /// does not show the secret.
 #[derive(Clone)]
 pub struct GuardKey {
-    /// None: of all locations.
+    /// `None` for the cluster key.
     location: Option<RecordId>,
     secret: [u8; 32],
 }

@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// A stream of which everything together may take so long: many short waits are no way around it.
+/// A stream with one deadline for all reads and writes, so that a slow peer cannot extend it.
 struct DeadlineStream<'a> {
     stream: &'a TcpStream,
     until: Instant,

@@ -22,13 +22,13 @@ use crate::io::disk::files::Held;
 use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::security::key_file::replace;
 
-/// Who is listened to at once, at most.
+/// The most connections that are served at once.
 const CALLERS_MAX: usize = 256;
 /// How long a caller may be silent.
 const SILENCE: Duration = Duration::from_secs(60);
-/// How long a question may take to come, once it has begun, and its answer to leave.
+/// The time limit for receiving a question and sending its answer, from the first byte on.
 const FRAME_TIME: Duration = Duration::from_secs(3);
-/// How often it is looked whether it is to stop.
+/// How often the stop flag is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Settings for [`run_guard`].
@@ -82,14 +82,14 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
                     post.callers.fetch_add(1, Ordering::Relaxed);
                     let (post, stop) = (&post, &options.stop);
                     scope.spawn(move || {
-                        // Whoever asks sees that nobody answers, and why is between the two.
+                        // An error closes the connection, which the caller sees.
                         let _ = post.serve(&stream, stop, tell);
                         post.callers.fetch_sub(1, Ordering::Relaxed);
                     });
                 }
-                // Too many: it is turned away.
+                // There are too many connections, so this one is closed.
                 Ok(_) => {}
-                // Nobody is there, or there are no descriptors; others may come later.
+                // No connection is waiting, or the process is out of file descriptors.
                 Err(_) => std::thread::sleep(LOOK_INTERVAL),
             }
         }
@@ -128,14 +128,14 @@ impl GuardServer {
         Ok(())
     }
 
-    /// What is answered is on the disk first: an error is no answer.
+    /// Saves a new highest token before it answers. If that fails, no answer is sent.
     fn answer(
         &self,
         question: GuardQuestion,
         tell: &(dyn Fn(&str) + Sync),
     ) -> io::Result<GuardAnswer> {
         let now = SystemClock.now();
-        // Nothing panics while it is held; and if it did, what is there is what was written down.
+        // The state changes only after it is saved, so it is valid even if the lock is poisoned.
         let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = guard.clone();
         let outcome = match question {
@@ -158,10 +158,10 @@ impl GuardServer {
     }
 }
 
-/// Questions on one connection, at most: whoever has more comes again.
+/// The most questions on one connection. After that the caller must reconnect.
 const QUESTIONS_MAX: usize = 4096;
 
-/// Waits until something comes. False: it is over.
+/// Waits for input. Returns false if the peer closes or stays silent, or the guard must stop.
 fn wait(stream: &TcpStream, stop: &AtomicBool) -> io::Result<bool> {
     let until = Instant::now() + SILENCE;
     stream.set_read_timeout(Some(LOOK_INTERVAL))?;
@@ -175,7 +175,8 @@ fn wait(stream: &TcpStream, stop: &AtomicBool) -> io::Result<bool> {
     Ok(false)
 }
 
-/// The highest token that came. A file that is damaged is an error: a guard that forgot lets everything pass.
+/// Reads the highest token. A damaged file is an error, because a guard without its state would
+/// accept any token.
 fn read_state(path: &Path) -> Result<Option<Token>, String> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
@@ -214,7 +215,7 @@ mod tests {
         Token { epoch: Epoch(epoch), claim, incarnation: 1 }
     }
 
-    /// Runs a guard, and `body` with where it listens.
+    /// Runs a guard, and calls `body` with its address.
     fn with_guard(state: &Path, key: &GuardKey, body: impl FnOnce(SocketAddr)) {
         let stop = Arc::new(AtomicBool::new(false));
         let options = GuardOptions {

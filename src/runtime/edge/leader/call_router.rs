@@ -26,7 +26,7 @@ impl LocationHandler {
         }
     }
 
-    /// One at an edge does. False: the edge breaks the rules.
+    /// Handles a call from an edge. Returns false if the edge has violated the protocol.
     pub(crate) fn call_from_edge(
         &mut self,
         now: Nanos,
@@ -57,7 +57,7 @@ impl LocationHandler {
             return self.tasks.called.push((caller, End::Answered(TaskReport::untaken(why))));
         };
         let is_own = |of: RecordId| self.location_of(&target) == Some(of);
-        // A location may have its own modules do whatever they can.
+        // A call within one location is not subject to the check for foreign calls.
         let act = match caller {
             Caller::Edge(location, _) if is_own(location) => Act::Exec,
             _ => Act::Call,
@@ -73,7 +73,7 @@ impl LocationHandler {
         }
     }
 
-    /// A client of a location wants something of a module there.
+    /// Runs a client's request on a module of its location, or redirects the client to the edge.
     pub(crate) fn ask_from_client(&mut self, now: Nanos, link: LinkId, asked: ClientRequest) {
         let ClientRequest { location, name, ask } = asked;
         if self.is_revoked(&location, &name) {
@@ -103,7 +103,7 @@ impl LocationHandler {
         self.order(ListenerCommand::Point(link, Pointer { id, why, place }));
     }
 
-    /// Tells those who called what came of it.
+    /// Sends the outcomes of finished calls to their callers.
     pub(crate) fn answer_callers(&mut self) {
         for (caller, end) in std::mem::take(&mut self.tasks.called) {
             match caller {
@@ -129,7 +129,7 @@ impl LocationHandler {
         }
     }
 
-    /// What does not reach it is asked again.
+    /// If the response is lost, the edge repeats its request.
     fn answer_edge(&self, location: &RecordId, answer: Response<TaskReport>) {
         let link = self.tasks.links.iter().find(|(_, of)| *of == location).map(|(link, _)| *link);
         if let (Some(link), Some(listener)) = (link, &self.listener) {

@@ -12,7 +12,7 @@ use crate::runtime::edge::api::fields::clients_in;
 use crate::runtime::edge::net::secret::random_id;
 use crate::types::Nanos;
 
-/// What the log has not taken after so long is ordered again, ns.
+/// An address that has not committed after this time is proposed again, in nanoseconds.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
 /// The author of these log entries. It is stored in the log, so it must not change.
 const WHO: &str = "its edge";
@@ -23,26 +23,27 @@ impl LocationHandler {
         clients_in([&found.record])
     }
 
-    /// Whether a client of that name may ask no more.
+    /// Whether the client of this name has been revoked.
     pub(crate) fn is_revoked(&self, location: &RecordId, name: &RecordId) -> bool {
         self.clients_of(location).is_some_and(|clients| clients.revoked().any(|one| one == name))
     }
 
-    /// An edge says where it serves clients.
+    /// Records the address at which an edge serves clients.
     pub(crate) fn serves_clients(&mut self, link: LinkId, place: &str) {
         if let (Some(location), Ok(place)) = (self.tasks.links.get(&link), place.parse()) {
             self.served.insert(*location, (place, Nanos(0)));
         }
     }
 
-    /// Where the edge of a location serves clients, for people; empty: it never said so.
+    /// The address at which a location's edge serves clients. Empty if it has never reported one.
     pub(crate) fn place_for_clients(&self, location: &RecordId) -> String {
         let reported = self.served.get(location).map(|(place, _)| *place);
         let place = reported.or_else(|| self.clients_of(location)?.edge());
         place.map_or_else(String::new, |place| place.to_string())
     }
 
-    /// The next order by which the log is to have such a place; what it has is forgotten here.
+    /// The next command that logs an edge's address. Forgets the addresses that the log already
+    /// has.
     fn next_place(&mut self, now: Nanos) -> Option<Value> {
         let known = &self.known;
         let kept = |id: &RecordId| known.find(RecordKind::Clients, id);

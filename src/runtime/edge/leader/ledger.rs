@@ -10,10 +10,11 @@ use crate::runtime::edge::api::fields::ledger_in;
 use crate::session::Locations;
 use crate::types::{Nanos, Timestamp};
 
-/// What the log has not taken after so long is ordered again, ns.
+/// A ledger that has not committed after this time is proposed again, in nanoseconds.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
 
-/// The entry by which the log would have this ledger, if it has another one; it goes with its location.
+/// The record that brings the logged ledger up to date, if it differs. If the location has been
+/// removed, the record removes its ledger.
 fn entry(known: &Locations, id: RecordId, ledger: &Ledger) -> Option<Record> {
     let kept = known.find(RecordKind::Ledger, &id);
     let after = kept.map(|kept| kept.sequence).unwrap_or_default();
@@ -28,14 +29,14 @@ fn entry(known: &Locations, id: RecordId, ledger: &Ledger) -> Option<Record> {
 }
 
 impl LocationHandler {
-    /// The ledger of a location, to be changed.
+    /// The ledger of a location. It is loaded from the applied records on first use.
     pub(crate) fn ledger(&mut self, id: RecordId) -> &mut Ledger {
         let logged = || ledger_in(&self.known.find(RecordKind::Ledger, &id)?.record).copied();
         let new = || (Ledger::new(Side::Master, logged()), Nanos(0));
         &mut self.ledgers.entry(id).or_insert_with(new).0
     }
 
-    /// Notes with what the group acts now. Returns the next entry that the log lacks.
+    /// Records which locations the cluster runs alone now. Returns the next record to propose.
     pub(crate) fn look_at_ledgers(&mut self, now: Nanos, time: Timestamp) -> Option<Record> {
         if !self.masters.leads() {
             self.ledgers.clear();

@@ -13,8 +13,8 @@ use crate::runtime::telemetry::event_sink::EventSink;
 use crate::session::Locations;
 use crate::types::Nanos;
 
-/// All that the group knows of a location: itself, its clients, its systems, and their modules.
-/// An empty `id` selects the systems that have no location.
+/// All records of a location: its own, and those of its clients, systems and modules. An empty `id`
+/// selects the systems that have no location.
 fn records_of(known: &Locations, id: &RecordId) -> Vec<Record> {
     let own: Vec<_> = if id.is_empty() {
         unassigned::systems(known).map(|kept| kept.record).collect()
@@ -45,7 +45,7 @@ fn old_edge_text(location: &RecordId) -> String {
 }
 
 impl LocationHandler {
-    /// The ID of the location at a place; empty for the systems that have no location.
+    /// The ID of the location in a slot of the record table. Empty for the systems that have none.
     fn location_at(&self, place: usize) -> Option<RecordId> {
         if place == unassigned::PLACE {
             return Some(RecordId::default());
@@ -67,7 +67,8 @@ impl LocationHandler {
         self.drive(now, place, token);
     }
 
-    /// The modules of a place are to run with this token, or to stop.
+    /// Runs the modules of the location in slot `place` with this token, or stops them if it is
+    /// `None`.
     pub(crate) fn drive(&mut self, now: Nanos, place: usize, token: Option<Token>) {
         let Some(supervisor) = &self.supervisor else {
             return self.masters.drives(now, place, token);
@@ -76,7 +77,7 @@ impl LocationHandler {
         let (number, driven) = &mut self.driven;
         let id = match (driven.get(&place), here, token) {
             (_, Some(id), Some(_)) => id,
-            // What is to stop is what runs, whatever has come to this place since.
+            // Stop the location that is running, even if another record has taken its slot.
             (Some(before), _, None) => RecordId::new(&before.location).unwrap_or_default(),
             _ => return self.masters.drives(now, place, None),
         };
@@ -87,12 +88,12 @@ impl LocationHandler {
         supervisor.order(SupervisorCommand::Want(want.clone()));
         driven.insert(place, want);
         if token.is_some() {
-            // From now on they may act.
+            // From now on the modules may act on their devices.
             self.masters.drives(now, place, token);
         }
     }
 
-    /// This node is to end: its modules end at once, for another one will lead.
+    /// Stops all modules at once when this node shuts down, because another node will lead.
     pub(crate) fn leave(&mut self, now: Nanos) {
         self.masters.resign();
         self.unassigned_token = None;
@@ -104,7 +105,7 @@ impl LocationHandler {
         }
     }
 
-    /// That the modules of a place do not run though the group is in charge of it, if that is so.
+    /// A warning if the location has modules but this node has no supervisor to run them.
     fn lacks_drivers(&self, place: usize) -> Option<String> {
         let id = self.location_at(place)?;
         let modules = want(place, 0, id, None, &records_of(&self.known, &id)).modules.len();
@@ -119,7 +120,7 @@ impl LocationHandler {
             .then(|| format!("{problem}; set edge.drivers on this node"))
     }
 
-    /// The guards of a place are to speak for an edge that is silent.
+    /// Asks a location's guards to fence its edge, if that has been silent for them too.
     pub(crate) fn ask_guards(&self, place: usize, epoch: Epoch, silence_ns: u64) {
         let kept = self.known.at(place);
         if let (Some(supervisor), Some(kept)) = (&self.supervisor, kept)
@@ -137,7 +138,7 @@ impl LocationHandler {
         }
     }
 
-    /// Takes what comes from the modules; returns what people want to know.
+    /// Handles the supervisor's events, and returns its messages for the operator.
     pub(crate) fn poll_supervisor(&mut self, now: Nanos) -> Vec<String> {
         let mut texts = Vec::new();
         while let Some(news) =
@@ -169,7 +170,7 @@ impl LocationHandler {
         texts
     }
 
-    /// Locations, systems or modules were changed: whoever runs modules hears of theirs.
+    /// Passes changed records to the connected edges and to the local supervisor.
     pub(crate) fn spread(&mut self, now: Nanos, events: &mut EventSink) {
         for (link, id) in self.masters.linked().collect::<Vec<_>>() {
             self.tell_edge(link, &id, events);
@@ -189,7 +190,7 @@ impl LocationHandler {
         }
     }
 
-    /// Tells an edge all that is known of its location, if that is news.
+    /// Sends an edge its location's records, if they have changed since they were last sent.
     pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId, events: &mut EventSink) {
         let records = records_of(&self.known, id);
         let before = self.reported.get(&link);

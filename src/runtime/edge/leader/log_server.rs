@@ -18,12 +18,12 @@ use crate::runtime::catch_up_rate::{Pace, read_range};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerSender};
 use crate::types::{GroupId, Position};
 
-/// Questions that wait, at most: each edge has one. What finds no room is asked again.
+/// The most queued requests. Each edge has one at a time, and repeats it if it is dropped.
 const QUEUE: usize = 64;
-/// Longest sleep: the end of the node is looked for as often.
+/// The longest sleep, and so the longest delay in noticing that the node has stopped.
 const SLEEP: Duration = Duration::from_millis(100);
 
-/// Who reads it.
+/// The thread that reads log chunks for edges.
 pub(crate) struct LogServer<D: Disk> {
     disk: D,
     group: GroupId,
@@ -36,7 +36,7 @@ pub(crate) struct LogServer<D: Disk> {
 }
 
 impl<D: Disk> LogServer<D> {
-    /// All edges together get at most so many bytes in a second, besides what the log grows by.
+    /// `bytes_per_second` limits all edges together. The log's growth does not count towards it.
     pub(crate) fn new(
         disk: D,
         (group, segment_bytes, bytes_per_second): (GroupId, u64, u64),
@@ -60,7 +60,7 @@ impl<D: Disk> LogServer<D> {
                 continue;
             }
             let Ok((link, want)) = self.wants.recv_timeout(SLEEP) else { continue };
-            // What the disk does not give now is asked for again.
+            // After a read error, the edge repeats its request.
             if let Ok(piece) = self.piece(&want) {
                 self.pace.spend(SystemClock.now(), link, piece.bytes.len() as u64);
                 self.listener.order(ListenerCommand::Log(link, Box::new(piece)));
@@ -74,14 +74,15 @@ impl<D: Disk> LogServer<D> {
         let end = committed.min(source.durable);
         let from = match want.here {
             Here::Piece(at) => at,
-            // All that an edge has was committed: where it is not, or otherwise, the group has gone on with another log.
+            // An edge copies only committed entries. If its last one is uncommitted or different
+            // here, the cluster's history has changed, so the copy starts again.
             Here::Entry(at, _) if at > committed => return self.beginning(end),
             Here::Entry(at, _) if at > end => return Err(io::ErrorKind::WouldBlock.into()),
             Here::Entry(at, chain) => {
                 let files = LogFiles::new(&self.disk, self.segment_bytes);
                 match files.look_at(self.group, at)? {
                     Presence::Entry(before) if before.chain == chain => at,
-                    // It is damaged: that will be repaired, or another leader knows.
+                    // The local log is damaged. The edge retries until a repair or a new leader.
                     Presence::Unknown if first_segment(&self.disk)? <= Some(at) => {
                         return Err(io::ErrorKind::InvalidData.into());
                     }
@@ -104,7 +105,7 @@ impl<D: Disk> LogServer<D> {
         }
     }
 
-    /// The log as far as it is here begins with that segment.
+    /// The start of the oldest segment on this node, with which an edge begins a new copy.
     fn beginning(&self, end: Position) -> io::Result<LogPiece> {
         let base = first_segment(&self.disk)?.ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = vec![0; LOG_START_BYTES];

@@ -461,7 +461,7 @@ mod tests {
         }
     }
 
-    /// As many locations as fit have as many tasks open as each may have.
+    /// Fills the leader's task table, with each location at its own limit.
     #[test]
     fn a_leader_keeps_so_many_tasks_and_takes_others_when_those_are_forgotten() {
         let mut handler = Fixture(LocationHandler::of(Locations::default()), 0);
@@ -488,7 +488,7 @@ mod tests {
         for number in 1..=TASKS_MAX {
             assert!(ask(&mut handler, 0, number).is_ok(), "{number}");
         }
-        // Nobody takes them, and that is known for a minute after their time.
+        // The tasks expire unanswered, and their results are then kept for a minute.
         for (second, has_room) in [(0, false), (2, false), (61, false), (63, true)] {
             handler.look_at_tasks(Nanos(second * Nanos::SECOND));
             let answer = ask(&mut handler, second, TASKS_MAX + 1);

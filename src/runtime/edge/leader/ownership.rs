@@ -20,12 +20,12 @@ use crate::runtime::security::certificates::Credentials;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Leadership, Nanos};
 
-/// Shortest time between two looks at windows: each costs a search in time, ns.
+/// The shortest time between two checks of a restore window, which are costly, in nanoseconds.
 const WINDOW_NS: u64 = 200 * Nanos::MILLISECOND;
-/// Shortest time between two lines about edges that are refused, ns.
+/// The shortest time between two events about rejected edges, in nanoseconds.
 const REFUSED_NS: u64 = 10 * Nanos::SECOND;
 
-/// The same in words.
+/// Describes a location's owner for an event.
 fn charge_text(kept: &Kept) -> String {
     let Assigned { record, by, sequence, .. } = &kept.assigned;
     let who = match (record.owner, record.alone) {
@@ -40,7 +40,7 @@ fn charge_text(kept: &Kept) -> String {
 }
 
 impl LocationHandler {
-    /// This node leads, and knows what was before.
+    /// Starts a term as leader. All earlier records must have been applied.
     fn lead(&mut self, waits_start: Nanos, leadership: Leadership) {
         self.led_at = waits_start;
         self.masters.lead(leadership);
@@ -50,21 +50,21 @@ impl LocationHandler {
         let ledgers =
             self.known.all().filter(|kept| kept.record.kind() == Some(RecordKind::Ledger));
         for id in ledgers.map(|kept| kept.record.head().id).collect::<Vec<_>>() {
-            self.ledger(id); // the leader before may have left it open
+            self.ledger(id); // the previous leader may have left a period open
         }
     }
 
-    /// Somebody has changed this, or removed it.
+    /// Handles a record that has been changed or removed.
     pub(crate) fn edited(&mut self, now: Nanos, kept: &Kept) {
         if matches!(kept.record.kind(), Some(RecordKind::Location | RecordKind::Secret)) {
             let id = kept.record.head().id;
             self.order(ListenerCommand::Keys(id, self.keys_of(&id)));
             self.look_at_window(now, &id);
-            self.ledger(id); // it goes with its location
+            self.ledger(id); // so that it is removed with its location
         }
     }
 
-    /// What checks the secret of a location, and the next one if there is one.
+    /// The public keys of a location: the current one and, during a rotation, the next one.
     fn keys_of(&self, id: &RecordId) -> Vec<[u8; 32]> {
         let key = |kind| match self.known.find(kind, id)?.record.body()? {
             Body::Location(location) => Some(location.verifier),
@@ -74,14 +74,14 @@ impl LocationHandler {
         [RecordKind::Location, RecordKind::Secret].into_iter().filter_map(key).collect()
     }
 
-    /// New connections of edges are shown these certificates.
+    /// Uses these certificates for new connections from edges.
     pub(crate) fn renew(&self, credentials: &Credentials) {
         if let Some(listener) = &self.listener {
             listener.order(ListenerCommand::Renew(Arc::clone(&credentials.edges)));
         }
     }
 
-    /// An edge is told something; one that cannot be is given up.
+    /// Sends a message to an edge. If it cannot be queued, the connection counts as broken.
     fn say(&mut self, now: Nanos, link: LinkId, word: HandoffMessage) {
         let said = self
             .listener
@@ -111,7 +111,8 @@ impl LocationHandler {
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
                     {
-                        // Nobody has looked while the edge was away, and its greeting comes next.
+                        // The window is not checked while the edge is away, and its first message
+                        // is next.
                         self.look_at_window(now, &id);
                         self.record_release(link, level);
                         self.tell_edge(link, &id, events);
@@ -154,14 +155,14 @@ impl LocationHandler {
         }
     }
 
-    /// What finds no room is of an edge that waits, and comes again.
+    /// Drops the command if the queue is full. The peer then times out and tries again.
     pub(crate) fn order(&self, order: ListenerCommand) {
         if let Some(listener) = &self.listener {
             listener.order(order);
         }
     }
 
-    /// Looks whether the next location whose edge is connected is within its window.
+    /// Checks the restore window of one location whose edge is connected. The locations take turns.
     fn look_at_windows(&mut self, now: Nanos) {
         if !self.masters.leads() || now.since(self.window.1) < WINDOW_NS {
             return;
@@ -202,7 +203,7 @@ impl LocationHandler {
         })
     }
 
-    /// An operator wants something of who has a location.
+    /// Handles an operator's request to change a location's ownership.
     pub(crate) fn want(
         &mut self,
         now: Nanos,
@@ -260,7 +261,7 @@ impl LocationHandler {
         while let Some(output) = self.masters.poll() {
             match output {
                 LocationsOutput::Log(record) => {
-                    // What finds no room is said again.
+                    // If the core drops the record, the state machine emits it again.
                     core.propose(&record);
                 }
                 LocationsOutput::Drive(place, token) => {
@@ -281,7 +282,8 @@ impl LocationHandler {
                 }
             }
         }
-        // Behind who is in charge, which is in a hurry. What finds no room is ordered again.
+        // Ledgers come last, because ownership records are more urgent. A dropped ledger is
+        // proposed again.
         if let Some(record) = self.look_at_ledgers(now, wall_time()) {
             core.propose(&record);
         }
@@ -295,7 +297,7 @@ pub(crate) fn location(kept: &Kept) -> Option<&LocationRecord> {
     }
 }
 
-/// Whether it is the time in which an edge gets its location back.
+/// Whether the location's restore window, in which the edge gets it back, is open now.
 fn is_open(location: &LocationRecord) -> bool {
     let length = SignedDuration::from_secs(location.window_length.get().into());
     let [start, zone] = [location.window_start.as_str(), location.window_zone.as_str()];
@@ -303,7 +305,7 @@ fn is_open(location: &LocationRecord) -> bool {
     Window::new(start, zone, length, now).is_ok_and(|window| window.has_time(now))
 }
 
-/// The side that a wish names.
+/// Parses the action of an ownership command.
 pub(crate) fn request_of(word: &str) -> Option<LocationRequest> {
     Some(match word {
         "take-over" => LocationRequest::Give(Side::Master),

@@ -16,17 +16,18 @@ use crate::runtime::edge::supervisor::{DesiredState, SupervisorHandle};
 use crate::session::Locations;
 use crate::types::{Nanos, Position};
 
-/// What the group knows of its locations, as far as this node applied its log.
+/// The locations as of this node's applied log, and the leader's state for serving them.
 #[derive(Debug)]
 pub(crate) struct LocationHandler {
     pub(crate) known: Locations,
-    /// While this node leads: who is in charge of them.
+    /// The ownership state machines. They are active only while this node leads.
     pub(crate) masters: ClusterLocations,
-    /// Where their edges connect, if they can.
+    /// The edge listener, if one is configured.
     pub(crate) listener: Option<ListenerHandle>,
-    /// What runs their modules, if this node does.
+    /// The module supervisor, if this node has one.
     pub(crate) supervisor: Option<SupervisorHandle>,
-    /// The number of the last order to it, and with what each place was last to run.
+    /// The number of the last command to the supervisor, and the last desired state of each
+    /// location.
     pub(crate) driven: (u64, BTreeMap<usize, DesiredState>),
     /// Whether a system without a location has a module with a driver.
     pub(crate) has_unassigned: bool,
@@ -34,25 +35,24 @@ pub(crate) struct LocationHandler {
     pub(crate) unassigned_token: Option<Token>,
     /// The connected edges that run an older release.
     pub(crate) old_edges: BTreeMap<LinkId, OldEdge>,
-    /// What modules are to do.
     pub(crate) tasks: Tasks,
-    /// When each side was in charge by itself.
+    /// The periods in which each side acted alone.
     pub(crate) ledgers: Ledgers,
-    /// Since its start this node has led, or followed somebody: the group is not just starting.
+    /// This node has led or followed since it started, so the cluster is not just starting.
     pub(crate) booted: bool,
-    /// When this node began to lead last.
+    /// When this node last became the leader.
     pub(crate) led_at: Nanos,
-    /// What clients of locations want otherwise.
+    /// Module changes from location clients that have not committed yet.
     pub(crate) changes: Vec<PendingChange>,
-    /// Where edges serve clients, until the log has it; and when it is ordered next.
+    /// The edges' client addresses that the log lacks, each with the time of its next proposal.
     pub(crate) served: BTreeMap<RecordId, (SocketAddr, Nanos)>,
-    /// What each edge was told last of its location.
+    /// The records that were last sent to each edge.
     pub(crate) reported: HashMap<LinkId, Vec<Record>>,
-    /// How far each edge's copy of the log was, and the log then.
+    /// The end of each edge's log copy, and the end of the leader's log at that time.
     pub(crate) copied: HashMap<LinkId, [Position; 2]>,
-    /// When it was told last that somebody was refused there.
+    /// When a rejected peer was last reported.
     pub(crate) refused_at: Nanos,
-    /// The location whose window was looked at last, and when.
+    /// The location whose restore window was checked last, and when.
     pub(crate) window: (usize, Nanos),
 }
 
@@ -85,56 +85,56 @@ pub(crate) struct OldEdge {
     pub(crate) is_reported: bool,
 }
 
-/// A change that is under way.
+/// A module change that has not committed yet.
 #[derive(Debug)]
 pub(crate) struct PendingChange {
     pub(crate) link: LinkId,
     pub(crate) location: RecordId,
     pub(crate) change: Change,
-    /// When it is looked again what came of it.
+    /// When to check its result again.
     pub(crate) next: Nanos,
 }
 
-/// Those that may differ from what the log has, and when each may be ordered next.
+/// The ledgers that may differ from the logged ones, each with the time of its next proposal.
 pub(crate) type Ledgers = BTreeMap<RecordId, (Ledger, Nanos)>;
 
-/// The tasks of this leadership.
+/// The module tasks of this leader's term.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
-    /// By the number that whoever asked has drawn.
+    /// The tasks, by the random number that their requester chose.
     pub(crate) asked: BTreeMap<u64, TrackedTask>,
-    /// What edges are asked, and what this is called there.
+    /// For each location, the tasks sent to its edge, and a map between call IDs and task numbers.
     pub(crate) calls: BTreeMap<RecordId, (Calls<Task>, BTreeMap<u64, u64>)>,
     pub(crate) links: BTreeMap<LinkId, RecordId>,
-    /// Tasks that modules want of others; and what came of those, to be told.
+    /// The caller of each task that was started for a module or a location client.
     pub(crate) callers: HashMap<u64, Caller>,
     pub(crate) called: Vec<(Caller, End<TaskReport>)>,
-    /// What edges, each in its life, want of modules elsewhere.
+    /// For each location, its edge's process instance and the calls received from it.
     pub(crate) served: BTreeMap<RecordId, (Instance, Served<TaskReport>)>,
-    /// When it is looked next which are too late.
+    /// When to check for expired tasks next.
     pub(crate) look_at: Nanos,
 }
 
 #[derive(Debug)]
 pub(crate) struct TrackedTask {
-    /// It is known what came of it.
+    /// The result, once the task has ended.
     pub(crate) end: Option<Value>,
-    /// Until then it is to be done; or that is known.
+    /// The task's deadline or, once it has ended, the time at which its result is dropped.
     pub(crate) until: Nanos,
-    /// It is done on this node, which was in charge with that.
+    /// This node's authority, if the task runs here.
     pub(crate) here: Option<Ownership>,
     /// The module, or the location.
     pub(crate) target: RecordId,
-    /// How long that is known, ns.
+    /// How long the result is kept.
     pub(crate) kept_ns: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
-    /// A module on this node; what runs it knows the call by this number.
+    /// A module on this node, with the supervisor's number for the call.
     Here(u64),
-    /// One at the edge of this location, or a client there.
+    /// A module or a client at the edge of this location.
     Edge(RecordId, CallId),
-    /// A client on that connection, which calls it so.
+    /// A client, with its connection and its own ID for the call.
     Client(LinkId, CallId),
 }

@@ -11,7 +11,7 @@ use crate::runtime::telemetry::event_sink::EventSink;
 use crate::session::Locations;
 use crate::types::Nanos;
 
-/// Their place in the supervisor, which is beyond every place of the record table.
+/// Their slot in the supervisor, which is beyond every slot of the record table.
 pub(super) const PLACE: usize = LOCATION_RECORDS_MAX;
 
 /// The systems that have no location.

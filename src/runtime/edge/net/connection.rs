@@ -10,9 +10,9 @@ use crate::frame::locations::RecordId;
 use crate::limits::LOCATION_RECORDS_MAX;
 use crate::runtime::environment::tls::TlsStream;
 
-/// Bytes that wait to go out, at most: all records that a location can have, and more than what is said meanwhile.
+/// The most unsent bytes: enough for all records of a location, and for other frames meanwhile.
 const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_MAX;
-/// What the secret of a location signs is drawn from the keys of the connection under this name.
+/// The TLS exporter label from which the challenge is derived.
 const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 
 /// The ALPN name that an edge offers if it can read module records with settings. Older nodes
@@ -51,16 +51,17 @@ impl EdgeConnection {
         }
     }
 
-    /// What an edge signs to be let in: another connection, location or life has another one. None: the connection is not up yet.
+    /// The challenge that a peer signs to authenticate. It is bound to this connection, the
+    /// location and the process instance. Returns `None` until the TLS handshake is complete.
     pub(crate) fn challenge(&self, location: &RecordId, life: u64) -> Option<[u8; 32]> {
         let context = [location.as_str().as_bytes(), &[0], &life.to_le_bytes()].concat();
         self.stream.exported(LABEL, &context)
     }
 
-    /// Sends a frame, as soon as the socket takes it.
+    /// Queues a frame, and sends as much as the socket accepts.
     ///
     /// # Errors
-    /// The connection is of no use any more.
+    /// The connection is broken, or too many bytes are unsent.
     pub(crate) fn say(&mut self, frame: &EdgeFrame) -> io::Result<()> {
         if self.output.len() > WAITING_BYTES_MAX {
             return Err(ErrorKind::TimedOut.into());
@@ -69,10 +70,10 @@ impl EdgeConnection {
         self.flush()
     }
 
-    /// Sends what waits, as far as the socket takes it.
+    /// Sends queued bytes until the socket would block.
     ///
     /// # Errors
-    /// The connection is of no use any more.
+    /// The connection is broken.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {
@@ -84,10 +85,10 @@ impl EdgeConnection {
         Ok(())
     }
 
-    /// The next frame that came. None: there is none yet.
+    /// Returns the next frame, or `None` if none is complete yet.
     ///
     /// # Errors
-    /// The connection is of no use any more, or the other side sends something else.
+    /// The connection is broken, or the peer has sent an invalid frame.
     pub(crate) fn hear(&mut self) -> io::Result<Option<EdgeFrame>> {
         loop {
             let read = EdgeFrame::read(&self.input);

@@ -15,24 +15,25 @@ use crate::runtime::environment::tls::{TlsFault, TlsStream};
 use crate::runtime::security::certificates::Trust;
 use crate::types::NodeId;
 
-/// What has come of one so far.
+/// The state of a connection attempt.
 pub(crate) enum Handshake {
-    /// Nothing.
+    /// The handshake is in progress.
     Waits,
-    /// It is let in, by who is in that life.
+    /// The peer has accepted the connection. Holds the leader's term or the edge's process
+    /// instance.
     In(Instance),
-    /// Not by this one now.
+    /// The peer cannot serve this connection now, for example because it is not the leader.
     Elsewhere,
-    /// It never will be: there is no such location, or the proof is wrong.
+    /// The peer has rejected the credentials: the location is unknown, or the proof is wrong.
     Refused,
-    /// Its certificate is not good, or it says what cannot be: why.
+    /// The peer's certificate or data is invalid. Holds the cause.
     Doubtful(String),
     /// The peer is unreachable, or closed the connection. Holds the cause.
     Gone(String),
 }
 
 pub(crate) struct Attempt {
-    /// At which node; its number is that of the connection in the poll too.
+    /// The node that is dialled. Its ID is also the connection's poll token.
     pub(crate) node: NodeId,
     pub(crate) line: EdgeConnection,
     greeted: bool,
@@ -64,12 +65,12 @@ impl Attempt {
         Self::begin(poll, at.0, at.1, tls.map_err(io::Error::other)?)
     }
 
-    /// One at each of these nodes.
+    /// Dials each of these nodes, and skips those for which that fails at once.
     pub(crate) fn at_all(poll: &Poll, trust: &Trust, nodes: &[(NodeId, SocketAddr)]) -> Vec<Self> {
         nodes.iter().filter_map(|at| Self::at_node(poll, trust, *at).ok()).collect()
     }
 
-    /// Goes on with it. `greeting` says who dials, once the connection has keys.
+    /// Advances the handshake. `greeting` builds the hello, once TLS has agreed on keys.
     pub(crate) fn step(
         &mut self,
         greeting: impl FnOnce(&EdgeConnection) -> Option<EdgeFrame>,

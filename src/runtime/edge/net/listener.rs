@@ -35,100 +35,101 @@ use crate::types::{Nanos, Position};
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
-/// Connections have the numbers from here on.
+/// The first poll token for connections.
 const FIRST_LINK: u64 = 2;
-/// Longest sleep: the end of the node is looked for as often, ns.
+/// The longest sleep, and so the longest delay in noticing a shutdown, in nanoseconds.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
-/// Who has not proven yet that it is an edge, at most: whoever comes then is turned away.
+/// The most connections that have not authenticated yet. Further ones are closed.
 const UNAUTHENTICATED_MAX: usize = 64;
-/// Clients at once: whoever comes then is turned away.
+/// The most clients that are connected at once. Further ones are turned away.
 const CLIENTS_MAX: usize = 256;
-/// A client that waits for something says each second that it lives. One that says nothing for so long is forgotten, ns.
+/// A client that is silent for this many nanoseconds is disconnected. A client that waits for a
+/// response sends a heartbeat every second.
 const CLIENT_SILENCE_NS: u64 = 10 * Nanos::SECOND;
-/// How often it is told how far an edge's copy of the log is, at most, ns.
+/// The shortest time between two progress reports of an edge's log copy, in nanoseconds.
 const COPIED_NS: u64 = Nanos::SECOND;
-/// Orders and news that wait, at most.
+/// The capacity of the command queue and of the event queue.
 const QUEUE: usize = 4096;
 
 /// Why a peer was rejected, for the log.
 pub(crate) const REJECTION_REASON: &str =
     "invalid proof, unknown location, or expired or revoked client";
 
-/// To the control thread.
+/// An event for the control thread or the edge agent.
 #[derive(Clone, Debug)]
 pub(crate) enum ListenerEvent {
-    /// Somebody says to be the edge of this location, or its client of that name.
+    /// A peer claims to be the edge of this location or, with a name, one of its clients.
     Knocks(LinkId, RecordId, Option<RecordId>),
     /// The edge is authenticated. The numbers are its process instance and its feature level.
     Connected(LinkId, RecordId, u64, u64),
-    /// Somebody says to be the edge of a location, or a client, and proves nothing.
+    /// A peer has failed to authenticate. The text says what it claimed to be.
     Refused(IpAddr, RecordId, &'static str),
-    /// It says something.
+    /// An edge has sent a message of the ownership protocol.
     Word(LinkId, HandoffMessage),
-    /// It says what came of a task.
+    /// An edge has sent the result of a task.
     Answer(LinkId, Response<TaskReport>),
-    /// A module there, or a client, calls one that runs elsewhere.
+    /// A module or a client at an edge calls a module that runs elsewhere.
     Call(LinkId, Box<Request<ModuleCall>>),
-    /// It serves clients there.
+    /// An edge serves clients at this address.
     Served(LinkId, String),
-    /// A client wants something.
+    /// A client has sent a request.
     Ask(LinkId, Box<ClientRequest>),
-    /// A client of this location wants a module to be otherwise; none: the edge on this link says so.
+    /// A module change from a client of this location or, with `None`, from an edge's queue.
     Change(LinkId, Option<RecordId>, Box<Change>),
-    /// Its copy of the group's log ends there, and that log then ended there.
+    /// The end of an edge's log copy, and the end of the leader's log at that time.
     Copied(LinkId, [Position; 2]),
-    /// When it was in charge by itself.
+    /// An edge reports the periods in which it acted alone.
     Ledger(LinkId, Box<LedgerRecord>),
-    /// It is gone.
+    /// The connection has closed.
     Broken(LinkId),
 }
 
-/// What a client wants.
+/// A request from an authenticated client.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientRequest {
-    /// It is one of this location.
+    /// The client's location.
     pub(crate) location: RecordId,
-    /// It is called so.
+    /// The client's name.
     pub(crate) name: RecordId,
     pub(crate) ask: Ask,
 }
 
-/// From the control thread.
+/// A command from the control thread or the edge agent.
 #[derive(Clone, Debug)]
 pub(crate) enum ListenerCommand {
-    /// Who knocks is let in, in this leadership, if it has signed with the secret behind one of these keys; there are none where
-    /// there is no such location.
+    /// Accepts the peer into this term if its proof matches one of these public keys. The list is
+    /// empty for an unknown location or a revoked client.
     Judge(LinkId, Vec<[u8; 32]>, Instance),
-    /// This location has these keys now: who was let in by another one leaves.
+    /// Sets a location's public keys, and disconnects the peers that authenticated with another.
     Keys(RecordId, Vec<[u8; 32]>),
-    /// This node does not lead.
+    /// Tells the peer to try elsewhere, because this node is not the leader, and disconnects it.
     Turn(LinkId),
     Say(LinkId, HandoffMessage),
-    /// All that the group knows of its location.
+    /// Sends an edge all records of its location.
     Tell(LinkId, Vec<Record>),
-    /// It is to do this, wanted in that leadership.
+    /// Sends an edge a task from the leader of this term.
     Task(LinkId, u64, Box<Request<Task>>),
-    /// What came of a call of a module there, or of what a client wants.
+    /// Sends the result of an edge's call or of a client's request.
     Answer(LinkId, Response<TaskReport>),
-    /// A client is to ask elsewhere.
+    /// Redirects a client to the other side.
     Point(LinkId, Pointer),
-    /// A piece of the log that it wants.
+    /// Sends an edge the log chunk that it requested.
     Log(LinkId, Box<LogPiece>),
     Close(LinkId),
-    /// New connections are made so from now on.
+    /// Uses this TLS configuration for new connections.
     Renew(Arc<ServerConfig>),
 }
 
-/// Connections that were ended since the start, by why.
+/// The connections that the listener has rejected since it started, by reason.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    /// No such location, a wrong or replayed proof, a client that is revoked or over.
+    /// An unknown location, a wrong or replayed proof, or a revoked or expired client.
     unproven: AtomicU64,
-    /// No TLS, no frame, or none that it may send.
+    /// Invalid TLS, a malformed frame, or a frame that the peer may not send.
     garbage: AtomicU64,
-    /// It did not say in time who it is.
+    /// The peer did not authenticate in time.
     silent: AtomicU64,
-    /// Too many others have not said it yet.
+    /// Too many other connections had not authenticated yet.
     crowded: AtomicU64,
 }
 
@@ -145,7 +146,7 @@ fn count(refusals: &AtomicU64) {
     refusals.fetch_add(1, Ordering::Relaxed);
 }
 
-/// The control thread's side.
+/// The listener's channels, for the control thread or the edge agent.
 #[derive(Debug)]
 pub(crate) struct ListenerHandle {
     pub(crate) news: Receiver<ListenerEvent>,
@@ -160,7 +161,7 @@ impl ListenerHandle {
     }
 }
 
-/// Takes orders from any thread.
+/// Sends commands to the listener from any thread.
 #[derive(Clone, Debug)]
 pub(crate) struct ListenerSender {
     orders: Sender<ListenerCommand>,
@@ -168,27 +169,28 @@ pub(crate) struct ListenerSender {
 }
 
 impl ListenerSender {
-    /// False: it has no room, and whom it was for is lost.
+    /// Queues a command. Returns false if it was dropped, for example because the queue is full.
     pub(crate) fn order(&self, order: ListenerCommand) -> bool {
         let taken = self.orders.try_send(order).is_ok();
-        // The only error is a full eventfd counter: then it is awake already.
+        // This fails only if the eventfd counter is full, and then the listener is already awake.
         let _ = self.waker.wake();
         taken
     }
 }
 
 enum State {
-    /// Since then nobody knows who it is.
+    /// The peer connected at this time, and has not sent its hello yet.
     Unidentified(Nanos),
-    /// It has said who it is, and signed that.
+    /// The peer has sent its hello, whose signature of this challenge has yet to be checked.
     Identified(Nanos, PeerHello, [u8; 32]),
-    /// It is the edge of a location; when it was told last how far its copy of the log is.
+    /// An authenticated edge, with the time at which the progress of its log copy was last
+    /// reported.
     Edge(Nanos),
-    /// It is this client, and was heard last then.
+    /// An authenticated client, with the time of its last frame.
     Client(Nanos, Box<ClientHello>),
 }
 
-/// Who somebody says to be.
+/// The identity that a peer claims.
 #[derive(Clone, Debug)]
 enum PeerHello {
     Edge(EdgeHello),
@@ -203,7 +205,7 @@ impl PeerHello {
         }
     }
 
-    /// What it is called, if it is a client.
+    /// The client's name. `None` for an edge.
     fn client(&self) -> Option<RecordId> {
         match self {
             Self::Edge(_) => None,
@@ -211,7 +213,7 @@ impl PeerHello {
         }
     }
 
-    /// Whether it has proven that, to who knows the key of the location.
+    /// Verifies the peer's proof against the location's public key.
     fn is_proven(&self, key: &[u8; 32], challenge: &[u8; 32]) -> bool {
         match self {
             Self::Edge(edge_hello) => {
@@ -231,12 +233,12 @@ struct Peer {
     line: EdgeConnection,
     from: IpAddr,
     state: State,
-    /// To which location it was let in, by which key.
+    /// The location and the public key with which the peer authenticated.
     proven: Option<(RecordId, [u8; 32])>,
 }
 
 impl Peer {
-    /// Takes what it says. An error: it may not say that.
+    /// Handles a frame from the peer. Fails if the peer may not send it in its state.
     fn hear(
         &mut self,
         now: Nanos,
@@ -260,7 +262,7 @@ impl Peer {
             ),
             (EdgeFrame::Want(want), State::Edge(_)) => {
                 if let Some(log) = log {
-                    let _ = log.try_send((link, want)); // what finds no room is asked again
+                    let _ = log.try_send((link, want)); // a dropped request is repeated
                 }
                 return Ok(None);
             }
@@ -278,7 +280,7 @@ impl Peer {
                 if !hello.changes {
                     let reported = TaskReport::untaken("this client may not change modules");
                     let answer = Response { id: change.order, result: Some(reported) };
-                    // If it does not hear that its connection is broken.
+                    // This fails only if the connection is broken.
                     let _ = self.line.say(&EdgeFrame::Answer(answer));
                     return Ok(None);
                 }
@@ -315,15 +317,15 @@ pub(crate) struct EdgeListener {
     control: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
     refusals: Arc<Refusals>,
-    /// Who reads the group's log for edges.
+    /// The channel to the thread that reads the log for edges.
     pub(crate) log: Option<LogWants>,
 }
 
-/// Where an edge's wish for a piece of the log goes.
+/// Carries the edges' requests for log chunks.
 pub(crate) type LogWants = Sender<(LinkId, LogWant)>;
 
 impl EdgeListener {
-    /// Listens at `address`, and is dialled so.
+    /// Binds `address`. `server` is the TLS configuration for incoming connections.
     pub(crate) fn open(
         address: SocketAddr,
         server: Arc<ServerConfig>,
@@ -362,7 +364,7 @@ impl EdgeListener {
     pub(crate) fn run(mut self) {
         let mut polled = Events::with_capacity(64);
         while !self.ended.load(Ordering::Acquire) {
-            // What the poll could not do it is asked again after a while.
+            // After a failed poll, the loop does its work anyway.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(SLEEP_NS)));
             let now = SystemClock.now();
             while let Ok(order) = self.orders.try_recv() {
@@ -392,7 +394,7 @@ impl EdgeListener {
 
     fn accept(&mut self, now: Nanos) {
         loop {
-            // An error: it is gone again, or there are no descriptors; others may come later.
+            // No connection is waiting, it was aborted, or the process is out of descriptors.
             let Ok((stream, from)) = self.listener.accept() else { return };
             let is_strange =
                 |state: &State| matches!(state, State::Unidentified(_) | State::Identified(..));
@@ -419,7 +421,7 @@ impl EdgeListener {
         }
     }
 
-    /// Takes what has come from one of them, and sends what waits for it.
+    /// Sends a connection's queued bytes, and handles the frames that it has received.
     fn turn(&mut self, now: Nanos, link: LinkId) {
         let Some(caller) = self.callers.get_mut(&link) else { return };
         let mut news = Vec::new();
@@ -450,7 +452,7 @@ impl EdgeListener {
     fn drop_caller(&mut self, link: LinkId) {
         if let Some(caller) = self.callers.remove(&link) {
             let descriptor = caller.line.descriptor();
-            // It is closed in a moment, which takes it off the list as well.
+            // Closing the socket deregisters it anyway.
             let _ = self.poll.registry().deregister(&mut SourceFd(&descriptor));
         }
     }
@@ -495,7 +497,7 @@ impl EdgeListener {
         }
     }
 
-    /// Says how far the copy of the log is that an edge has, now and then.
+    /// Reports the progress of an edge's log copy, at most once a second.
     fn tell_copied(&mut self, now: Nanos, link: LinkId, piece: &LogPiece) {
         let Some(Peer { state: State::Edge(reported), .. }) = self.callers.get_mut(&link) else {
             return;
@@ -515,7 +517,7 @@ impl EdgeListener {
         }
     }
 
-    /// Lets in who knocked, or not.
+    /// Accepts or rejects a peer that has sent its hello.
     fn judge(&mut self, now: Nanos, link: LinkId, keys: &[[u8; 32]], leadership: Instance) {
         let clients =
             self.callers.values().filter(|caller| matches!(caller.state, State::Client(..)));
@@ -536,7 +538,7 @@ impl EdgeListener {
                 (State::Client(now, hello.clone()), None)
             }
             PeerHello::Client(_) if proven => {
-                // It comes again, or asks the other side.
+                // There are too many clients. This one retries, or asks the other side.
                 let _ = caller.line.say(&EdgeFrame::Turned(Rejected::Elsewhere));
                 return self.drop_caller(link);
             }
@@ -544,7 +546,7 @@ impl EdgeListener {
                 let is_edge = matches!(visitor, PeerHello::Edge(_));
                 let as_what = if is_edge { "the edge" } else { "a client" };
                 count(&self.refusals.unproven);
-                // It may not hear why, and is refused all the same.
+                // The peer is rejected even if this frame cannot be sent.
                 let _ = caller.line.say(&EdgeFrame::Turned(Rejected::Refused));
                 self.tell(ListenerEvent::Refused(from, location, as_what));
                 return self.drop_caller(link);
@@ -560,7 +562,7 @@ impl EdgeListener {
         self.turn(now, link);
     }
 
-    /// Waits where control is behind: an edge that is not heard meanwhile is not listened to either.
+    /// Blocks while the event queue is full, which applies backpressure to all peers.
     fn tell(&self, news: ListenerEvent) {
         if self.news.send(news).is_ok() {
             self.control.wake();
@@ -573,7 +575,7 @@ fn with_protocols(mut server: Arc<ServerConfig>) -> Arc<ServerConfig> {
     server
 }
 
-/// To a client that was let in before it was revoked: nothing was done, and its connection ends.
+/// The commands that refuse a request of a revoked client, and disconnect it.
 pub(crate) fn reject_revoked(link: LinkId, id: CallId) -> [ListenerCommand; 2] {
     let result = Some(TaskReport::untaken("this client was revoked"));
     [ListenerCommand::Answer(link, Response { id, result }), ListenerCommand::Close(link)]

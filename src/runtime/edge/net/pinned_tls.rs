@@ -20,11 +20,11 @@ use rustls::{
 use super::secret::LocationSecret;
 use crate::runtime::security::certificates::provider;
 
-/// What stands before the bytes of an Ed25519 key: in a private one (PKCS #8), and in a public one.
+/// The DER prefixes of an Ed25519 private key (PKCS #8) and public key.
 const PRIVATE: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 32];
 const PUBLIC: [u8; 12] = [48, 42, 48, 5, 6, 3, 43, 101, 112, 3, 33, 0];
 
-/// How clients are let in where this secret is.
+/// The TLS configuration with which an edge that has this secret accepts clients.
 pub(crate) fn pinned_server(secret: &LocationSecret) -> Result<ServerConfig, Error> {
     let provider = Arc::new(provider());
     let key = [&PRIVATE[..], secret.seed()].concat();
@@ -41,21 +41,21 @@ pub(crate) fn pinned_server(secret: &LocationSecret) -> Result<ServerConfig, Err
     Ok(server)
 }
 
-/// How a client dials the edge that has the secret behind this key.
+/// The TLS configuration for connecting to the edge that has this public key.
 pub(crate) fn pinned_client(key: &[u8; 32]) -> Result<ClientConfig, Error> {
     let provider = Arc::new(provider());
     let algorithms = provider.signature_verification_algorithms;
     let pinned = Pinned { key: [&PUBLIC[..], key].concat(), algorithms };
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
-        .dangerous() // as every verifier of one's own is called
+        .dangerous() // rustls's name for any custom verifier
         .with_custom_certificate_verifier(Arc::new(pinned))
         .with_no_client_auth();
     client.resumption = Resumption::disabled();
     Ok(client)
 }
 
-/// Takes this key, and no other.
+/// Accepts only a server with this public key.
 #[derive(Debug)]
 struct Pinned {
     key: Vec<u8>,
@@ -84,7 +84,7 @@ impl ServerCertVerifier for Pinned {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(CertificateError::ApplicationVerificationFailure.into()) // TLS 1.3 alone is spoken
+        Err(CertificateError::ApplicationVerificationFailure.into()) // only TLS 1.3 is enabled
     }
 
     fn verify_tls13_signature(

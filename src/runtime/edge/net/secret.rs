@@ -21,19 +21,19 @@ pub fn draw_location_secret(path: &Path) -> io::Result<String> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let written = writeln!(file, "{}", hex::encode(secret.seed())).and_then(|()| file.sync_all());
     written.inspect_err(|_| {
-        let _ = fs::remove_file(path); // half of a secret is none
+        let _ = fs::remove_file(path); // a partly written secret is useless
     })?;
     Ok(hex::encode(secret.public()))
 }
 
-/// What a signature is good for, and nothing else: this stands before what is signed.
+/// Selects the prefix of the signed text, so that a signature is valid for one purpose only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SignaturePurpose {
-    /// The edge of a location is at the other end of this connection.
+    /// Proves that the peer of a connection is the location's edge.
     Edge,
-    /// One of its clients is.
+    /// Proves that the peer of a connection is a particular client.
     Client,
-    /// That is a client of the location.
+    /// Certifies a client's credentials.
     Voucher,
 }
 
@@ -47,21 +47,21 @@ impl SignaturePurpose {
         [purpose, text].concat()
     }
 
-    /// Whether the secret behind this key has signed that.
+    /// Verifies a signature of `text` against a public key.
     pub(crate) fn is_by(self, key: &[u8; 32], text: &[u8], signature: &[u8; 64]) -> bool {
         let verifier = UnparsedPublicKey::new(&ED25519, key);
         *key != [0; 32] && verifier.verify(&self.with(text), signature).is_ok()
     }
 }
 
-/// The secret of a location, at its edge, or that of one of its clients.
+/// The Ed25519 private key of a location's edge or of one of its clients.
 pub(crate) struct LocationSecret {
     seed: [u8; 32],
     pair: Ed25519KeyPair,
 }
 
 impl LocationSecret {
-    /// Reads the file that [`draw_location_secret`] wrote. An error never says what is in it.
+    /// Reads the file that [`draw_location_secret`] wrote. Errors never quote its content.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.to_string())?;
         let secret = bytes(text.trim()).and_then(Self::new);
@@ -72,7 +72,7 @@ impl LocationSecret {
         Some(Self { seed, pair: Ed25519KeyPair::from_seed_unchecked(&seed).ok()? })
     }
 
-    /// A new one.
+    /// Generates a random secret.
     pub(crate) fn draw() -> io::Result<Self> {
         Self::new(random_bytes()?).ok_or_else(|| io::Error::other("invalid Ed25519 seed"))
     }
@@ -81,7 +81,7 @@ impl LocationSecret {
         &self.seed
     }
 
-    /// What others check it by.
+    /// The public key.
     pub(crate) fn public(&self) -> [u8; 32] {
         let mut key = [0; 32];
         key.copy_from_slice(self.pair.public_key().as_ref());

@@ -13,11 +13,10 @@ use crate::edge::Terms;
 use crate::io::net::peer::Peer;
 use crate::types::Nanos;
 
-/// Longest file, bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// Times that may be set, s.
+/// The valid range of the times in a drivers file.
 const SECONDS: core::ops::RangeInclusive<u64> = 1..=3600;
-/// Permissions of everybody but the owner to write.
+/// The write permission bits of the group and of other users.
 const OTHERS_WRITE: u32 = 0o022;
 
 /// Why a driver cannot be looked up.
@@ -49,51 +48,51 @@ pub(super) enum Defect {
     Undefined(String),
 }
 
-/// A task that this program gives to modules.
+/// An optional kind of task that a driver can support.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Capability {
-    /// Its name, index or address has changed.
+    /// Applies a changed name, index, address or settings without a restart.
     Update,
-    /// What it only keeps to be quick is to be forgotten.
+    /// Clears the module's caches.
     Expire,
-    /// Modules of other locations call it.
+    /// Accepts calls from modules of other locations.
     Call,
-    /// A task that it has is wanted no more.
+    /// Cancels a task in progress.
     Cancel,
 }
 
-/// What the file says.
+/// The content of a drivers file.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Drivers {
-    /// Where the programs come from.
+    /// The Git repository that holds the modules' code.
     pub(super) repository: Option<PathBuf>,
     #[serde(flatten)]
     all: BTreeMap<String, Driver>,
 }
 
-/// One of them.
+/// How to run one kind of module.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Driver {
-    /// The program, with its whole path, and its arguments.
+    /// The program's absolute path, and its arguments.
     pub(super) command: Vec<String>,
-    /// More variables for it.
+    /// Additional environment variables.
     #[serde(default)]
     pub(super) environment: BTreeMap<String, String>,
-    /// Where it runs.
+    /// The working directory.
     #[serde(default = "root")]
     pub(super) folder: PathBuf,
-    /// A program that ends with 0 while the module is well.
+    /// A health check command, which exits with 0 while the module is healthy.
     #[serde(default)]
     pub(super) check: Vec<String>,
-    /// It reads on stdin what it is to do.
+    /// Whether the module reads tasks from stdin.
     #[serde(default)]
     pub(super) tasks: bool,
-    /// Which of these tasks it knows; for one that it does not know it is started again, or left alone.
+    /// The optional tasks that the module supports. For any other, it is restarted or left alone.
     #[serde(default)]
     knows: Vec<Capability>,
-    /// The folder whose files may be replaced from afar.
+    /// The directory whose files a reload may replace remotely.
     #[serde(default)]
     pub(super) files: Option<PathBuf>,
     #[serde(default = "ten")]
@@ -111,7 +110,7 @@ const fn ten() -> u64 {
 }
 
 impl Driver {
-    /// Reads the file, and finds the one of that name.
+    /// Reads the drivers file, and returns the driver of this name.
     pub(super) fn find(file: Option<&Path>, name: &str) -> Result<Self, DriversError> {
         let mut all = Drivers::read(file)?.all;
         let file = file.unwrap_or_else(|| Path::new(""));
@@ -164,7 +163,7 @@ pub(crate) fn check_drivers(file: &Path) -> Result<(), String> {
     read(file, user).map(drop).map_err(|why| DriversError::File(file.into(), why).to_string())
 }
 
-/// What a file says that nobody but its owner can have written.
+/// Parses a drivers file, after checking that only its owner can have written it.
 fn read(file: &Path, user: u32) -> Result<Drivers, Defect> {
     let found = fs::metadata(file)?;
     let mode = found.mode() & 0o7777;

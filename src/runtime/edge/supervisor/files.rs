@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 
 use crate::frame::crc::crc32c;
 
-/// Longest file that comes so, bytes: what is longer comes with the repository.
+/// The largest file that can be uploaded. Larger files belong in the repository.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 * 1024;
-/// Longest name, bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// What anybody may do with a file that was not there before.
+/// The permissions of a new file.
 const MODE: u32 = 0o644;
 
 /// Why an upload is rejected.
@@ -36,7 +35,7 @@ pub(super) enum UploadError {
     Sync(io::Error),
 }
 
-/// Whether a file of this name may come: one in the folder itself, and none that is hidden.
+/// Whether a file name may be uploaded: it must not be hidden, or lead to another directory.
 pub(crate) fn is_file_name(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(fits)
@@ -47,7 +46,7 @@ fn coming(folder: &Path, name: &str) -> Result<PathBuf, UploadError> {
     is_file_name(name).then(coming).ok_or_else(|| UploadError::Name(name.into()))
 }
 
-/// Takes `OFFSET NAME DIGITS`: the bytes of that file from there on, in hexadecimal.
+/// Stages one part, given as `OFFSET NAME DIGITS`. The digits are its bytes in hexadecimal.
 pub(super) fn take_part(folder: &Path, part: &str) -> Result<(), UploadError> {
     let mut words = part.splitn(3, ' ');
     let mut word = || words.next().unwrap_or_default();
@@ -66,7 +65,7 @@ pub(super) fn take_part(folder: &Path, part: &str) -> Result<(), UploadError> {
     Ok(())
 }
 
-/// Takes `NAME LENGTH CHECKSUM …`: those files have come, and take their places.
+/// Verifies the staged files in the list `NAME LENGTH CHECKSUM …`, and renames them into place.
 pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), UploadError> {
     let words: Vec<_> = list.split(' ').collect();
     let mut files = Vec::new();

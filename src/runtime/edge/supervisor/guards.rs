@@ -93,7 +93,7 @@ impl Guards {
         count
     }
 
-    /// Asks the guards to confirm that an edge has been silent. The owner repeats a skipped request.
+    /// Asks the guards to fence a silent edge. The owner repeats a skipped request.
     pub(super) fn speak(
         &self,
         place: usize,

@@ -13,10 +13,10 @@ use crate::frame::locations::{Body, Record};
 use crate::frame::locations::{ModuleRecord, RecordId};
 use crate::text::escape;
 
-/// Why a task is not done that was wanted no more before a module had it.
+/// The error for a task that was cancelled before a module received it.
 pub(crate) const CANCELLED: &str = "cancelled before a module received it";
 
-/// A module that is to run, as its record says.
+/// The configuration of a module that should run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ModuleSpec {
@@ -33,7 +33,7 @@ pub(crate) struct ModuleSpec {
 }
 
 impl ModuleSpec {
-    /// None: it is none that this program starts, or it is to rest.
+    /// Returns `None` if the module has no driver, or has been stopped.
     pub(crate) fn new(
         id: &RecordId,
         record: &ModuleRecord,
@@ -51,7 +51,7 @@ impl ModuleSpec {
         })
     }
 
-    /// What a module that takes updates is told when it changes, as JSON.
+    /// The JSON that a module receives in an update.
     pub(super) fn data(&self) -> String {
         let Self { name, index, address, .. } = self;
         let mut data = json!({"name": name, "index": index, "address": address});
@@ -70,28 +70,28 @@ impl ModuleSpec {
         serde_json::from_str(self.settings_text()).unwrap_or_default()
     }
 
-    /// Whether the other one differs in nothing else.
+    /// Whether `other` differs at most in the fields that an update can change.
     pub(super) fn differs_in_data(&self, other: &Self) -> bool {
         let Self { name, index, address, settings, .. } = other.clone();
         Self { name, index, address, settings, ..self.clone() } == *other
     }
 }
 
-/// From the owner.
+/// A command from the parent to the supervisor.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum SupervisorCommand {
-    /// This is to be so at a location, whatever was wanted there before.
+    /// Replaces the desired state of a location.
     Want(DesiredState),
-    /// Its guards are to speak for an edge that is silent.
+    /// Asks a location's guards to fence its edge, if that has been silent for them too.
     Speak { place: usize, location: String, epoch: u64, silence_ns: u64, guards: Vec<SocketAddr> },
-    /// Something is wanted of a module, or of the repository; `act` is the number of that.
+    /// Starts a task for a module or the repository. `act` is the number of an `Act`.
     Task { place: usize, number: u64, act: u8, target: String, method: String, text: String },
-    /// The task of that number is wanted no more. It is answered as ever, by what came of it.
+    /// Cancels a task. The task is still answered, with its actual outcome.
     Cancel { number: u64 },
-    /// What came of a call to a module elsewhere.
+    /// Delivers the result of a call to a module that runs elsewhere.
     Called { number: u64, end: Answer },
-    /// All modules are to stop, and then this process.
+    /// Stops all modules, and then the supervisor.
     End,
 }
 
@@ -106,7 +106,7 @@ impl SupervisorCommand {
     }
 }
 
-/// What a module wants of another one, as it writes it.
+/// A call to another module, in the JSON form that the calling module writes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CallRequest {
@@ -136,7 +136,7 @@ impl CallRequest {
         Self { system, name, index, method, text, within_ms }
     }
 
-    /// What it says, if that can be.
+    /// Validates the request, and converts it.
     pub(crate) fn read(&self) -> Result<ModuleCall, String> {
         let text = |text: &str| RecordId::new(text).unwrap_or_default();
         let [system, name, method] = [&self.system, &self.name, &self.method].map(|of| text(of));
@@ -147,29 +147,29 @@ impl CallRequest {
     }
 }
 
-/// What came of a task.
+/// The outcome of a task.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Answer {
     Done(String),
     Failed(String),
     Untaken(String),
-    /// The module has ended before it said anything.
+    /// The module exited without answering.
     Unknown,
 }
 
 impl Answer {
-    /// Nothing was done, for this reason.
+    /// The task was not executed, for this reason.
     pub(super) fn untaken(why: impl Into<String>) -> Self {
         Self::Untaken(why.into())
     }
 
-    /// Done, or why not.
+    /// Converts the result of a task that was executed.
     pub(super) fn of(result: Result<String, String>) -> Self {
         result.map_or_else(Self::Failed, Self::Done)
     }
 
-    /// As it fits into a frame, whatever a host's error says.
+    /// Shortens the text to one line that fits into a frame.
     pub(super) fn fitted(self) -> Self {
         let fit = |text: String| {
             if is_task_text(&text) { text } else { cut(&text, TASK_TEXT_BYTES_MAX) }
@@ -194,29 +194,29 @@ impl From<Answer> for Option<TaskEnd> {
     }
 }
 
-/// What is to run at a location.
+/// What should run at a location.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DesiredState {
-    /// What the owner calls the location.
+    /// The location's slot in the parent's record table.
     pub(crate) place: usize,
-    /// Of this order: a later one is higher.
+    /// The number of this command. A later command has a higher number.
     pub(crate) number: u64,
     pub(crate) location: String,
-    /// With this token; none: nothing is to run.
+    /// The fencing token for the modules. `None` stops them all.
     pub(crate) token: Option<String>,
     pub(crate) guards: Vec<SocketAddr>,
-    /// The version of the code there, as the log has it; empty: nobody has said any.
+    /// The Git commit that the log names for the location. Empty if none is set.
     pub(crate) commit: String,
     pub(crate) modules: Vec<ModuleSpec>,
-    /// Nothing starts before, ms: whoever ran them until now makes room.
+    /// The delay before any module starts, so that the previous leader can stop its own.
     pub(crate) pause_ms: u64,
-    /// Another one is about to start them: they are to end at once.
+    /// Stop the modules at once, because another host is about to start them.
     pub(crate) hurry: bool,
 }
 
 impl DesiredState {
-    /// The module that is called so.
+    /// The ID of the module that `call` addresses.
     pub(super) fn find(&self, call: &ModuleCall) -> Option<RecordId> {
         let meant = (call.system.as_str(), call.name.as_str(), call.index);
         let is_meant = |order: &&ModuleSpec| (&*order.system, &*order.name, order.index) == meant;
@@ -224,29 +224,29 @@ impl DesiredState {
     }
 }
 
-/// To the owner.
+/// An event from the supervisor to its parent.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum SupervisorEvent {
-    /// Since that order nothing of the location runs any more.
+    /// All modules of the location have stopped, as the command of this number asked.
     Stopped { place: usize, number: u64 },
-    /// A guard refuses this token: it has seen another one.
+    /// A guard has rejected `token`, because it has seen `seen`.
     Refused { place: usize, token: String, seen: String },
-    /// A guard speaks for the edge.
+    /// A guard has fenced the silent edge: it now rejects tokens below this epoch.
     Spoke { place: usize, guard: usize, epoch: u64 },
-    /// What came of the task of that number.
+    /// The result of a task.
     Answered { number: u64, end: Answer },
     /// A module calls one that does not run here.
     Call { number: u64, call: CallRequest },
-    /// The processes of a module have this group.
+    /// A module has started in this process group.
     Began { group: u32 },
-    /// All of that group have ended.
+    /// All processes of this group have exited.
     Gone { group: u32 },
-    /// Something that people want to know.
+    /// A message for the operator.
     Told { text: String },
 }
 
-/// What came of one, for the module that called.
+/// The command that delivers the outcome of a call to the calling module.
 pub(crate) fn called(number: u64, end: End<TaskReport>) -> SupervisorCommand {
     let end = match response(0, end).result.map(|reported| reported.end) {
         Some(TaskEnd::Done(text)) => Answer::Done(text),
@@ -257,7 +257,7 @@ pub(crate) fn called(number: u64, end: End<TaskReport>) -> SupervisorCommand {
     SupervisorCommand::Called { number, end }
 }
 
-/// The same for who called over a connection.
+/// The response that delivers the outcome of a call to a remote caller.
 pub(crate) fn response(id: CallId, end: End<TaskReport>) -> Response<TaskReport> {
     let result = match end {
         End::Answered(reported) => Some(reported),
@@ -269,7 +269,7 @@ pub(crate) fn response(id: CallId, end: End<TaskReport>) -> Response<TaskReport>
     Response { id, result }
 }
 
-/// What is to run at a location, as its records say.
+/// Builds a location's desired state from its records.
 pub(crate) fn want(
     place: usize,
     number: u64,

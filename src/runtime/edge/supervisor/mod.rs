@@ -81,7 +81,7 @@ impl SupervisorHandle {
     pub(crate) fn order(&self, order: SupervisorCommand) {
         // This fails only if the thread has ended, and its modules with it.
         let _ = self.orders.send(order);
-        // The only error is a full eventfd counter: then it is awake already.
+        // This fails only if the eventfd counter is full, and then the thread is already awake.
         let _ = self.waker.wake();
     }
 }
@@ -106,7 +106,7 @@ struct Process {
     output: pipe::Receiver,
     waiting: Vec<u8>,
     heard: Vec<u8>,
-    /// Groups of the processes that it has started.
+    /// The process groups of the modules that it has started.
     groups: HashSet<u32>,
 }
 

@@ -16,15 +16,15 @@ use crate::edge::{TASK_TEXT_BYTES_MAX, Token};
 use crate::frame::locations::RecordId;
 use crate::io::process::contain;
 
-/// Longest line of a module that is read as one, bytes.
+/// A longer line of a module's output is split.
 const LINE_BYTES_MAX: usize = 4096;
-/// Size at which what a module says is set aside; what was aside before is gone, bytes.
+/// The size at which a module's log file is rotated. One earlier file is kept.
 const LOG_BYTES_MAX: u64 = 1024 * 1024;
-/// What a module has not read yet of what it is to do, at most, bytes.
+/// The most bytes that are queued for a module's stdin.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
-/// Tasks that a module has not answered, at most.
+/// The most unanswered tasks of one module.
 const OPEN_MAX: usize = 8192;
-/// A line that begins so is for the program that runs the module.
+/// The prefix of an output line that is meant for the supervisor.
 const WORD: &str = "quorate: ";
 
 /// Why a module or its health check cannot start.
@@ -44,40 +44,40 @@ pub(super) enum StartError {
     Host(#[from] io::Error),
 }
 
-/// What a module says of itself.
+/// A line from a module to the supervisor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum ProtocolLine {
-    /// It is up.
+    /// The module has finished starting.
     Ready,
-    /// How it is.
+    /// The module's status text.
     Status(String),
-    /// What came of the task of that number.
+    /// The result of the task with this number.
     Ended(u64, Answer),
-    /// It calls another one, under this number of its own.
+    /// A call to another module, with the caller's own number for it.
     Call(u64, Result<CallRequest, String>),
 }
 
-/// Who wants to know what came of a task.
+/// The receiver of a task's result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Requester {
-    /// The owner, under this number.
+    /// The supervisor's parent, with its number for the task.
     Owner(u64),
-    /// The place where the module is: it was told that its data has changed.
+    /// The module's location, which has sent it an update.
     Place(usize, RecordId),
-    /// A module that has called it; that call has this number.
+    /// Another module, with the number of its call.
     Call(u64),
-    /// The place whose modules start with that version of the code; whether it was looked for elsewhere too.
+    /// A location that waits for its Git commit. The flag is whether the job includes a fetch.
     Code(usize, bool),
 }
 
-/// A module whose program was started.
+/// A module whose process has been started.
 #[derive(Debug)]
 pub(super) struct Running {
-    /// Number of its process, and of the group of all that it starts.
+    /// The process ID, which is also the ID of its process group.
     pub(super) pid: u32,
-    /// What it is to do, if it takes that, and what it has not read yet.
+    /// The module's stdin and the bytes queued for it. `None` if its driver takes no tasks.
     input: Option<(Sender, Vec<u8>)>,
-    /// Tasks that it has not answered, by their numbers in this life of it.
+    /// The unanswered tasks, by the number that this process was given for each.
     open: BTreeMap<u64, Requester>,
     next: u64,
     output: Receiver,
@@ -85,21 +85,21 @@ pub(super) struct Running {
     log: Log,
 }
 
-/// Where a module runs.
+/// The location's part of a module's environment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ModuleEnvironment<'a> {
     pub(super) location: &'a str,
     pub(super) token: Token,
-    /// Where the token that holds is written.
+    /// The file that holds the current token.
     pub(super) token_file: &'a Path,
-    /// Guards, and the file with the key by which they are asked.
+    /// The addresses of the location's guards.
     pub(super) guards: &'a str,
     pub(super) guard_key: Option<&'a Path>,
-    /// Where what it says goes.
+    /// The directory of the module's log file.
     pub(super) folder: &'a Path,
 }
 
-/// A command with nothing in its environment but what it is told of the module.
+/// Builds a command whose environment has only `PATH`, the driver's variables and `MODULE_*`.
 pub(super) fn prepared(
     command: &[String],
     driver: &Driver,
@@ -147,7 +147,7 @@ impl Running {
         Ok(Self { pid, input, open, next: 1, output, line, log })
     }
 
-    /// It is to do this.
+    /// Sends the module a task.
     pub(super) fn ask(&mut self, asker: Requester, line: &str) -> Result<(), &'static str> {
         let (_, waiting) =
             self.input.as_mut().ok_or("the module's driver does not set `tasks = true`")?;
@@ -164,7 +164,7 @@ impl Running {
         Ok(())
     }
 
-    /// Tells it what came of a call.
+    /// Sends the module the result of a call that it made.
     pub(super) fn answer(&mut self, number: u64, answer: Answer) {
         let (how, text) = match answer {
             Answer::Done(text) => ("done", text),
@@ -175,14 +175,14 @@ impl Running {
         self.tell(&format!("answer {number} {how} {text}\n"));
     }
 
-    /// Tells it that a task is wanted no more, if it has that one.
+    /// Asks the module to cancel the task of `asker`, if that is still unanswered.
     pub(super) fn cancel(&mut self, asker: Requester) {
         if let Some((number, _)) = self.open.iter().find(|(_, of)| **of == asker) {
             self.tell(&format!("cancel {number}\n"));
         }
     }
 
-    /// One that does not read, or cannot, is told nothing more.
+    /// Queues a line for stdin. Drops it if the module takes no tasks, or is not reading them.
     fn tell(&mut self, line: &str) {
         if let Some((_, waiting)) = &mut self.input
             && waiting.len() <= WAITING_BYTES_MAX
@@ -192,7 +192,7 @@ impl Running {
         }
     }
 
-    /// It has ended: those whom it has not answered.
+    /// The requesters whose tasks the module has not answered.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = Requester> + '_ {
         self.open.values().copied()
     }
@@ -200,13 +200,14 @@ impl Running {
     fn send(&mut self) {
         let Some((input, waiting)) = &mut self.input else { return };
         while !waiting.is_empty() {
-            // An error: it reads nothing now, or nothing any more, and then it ends.
+            // The pipe is full, or the module has closed it.
             let Ok(count) = input.write(waiting) else { return };
             waiting.drain(..count);
         }
     }
 
-    /// What it has said since: of itself, to those who asked it (`answers`), and to whoever listens.
+    /// Reads the module's new output. Task results go to `answers`, and ordinary lines go to the
+    /// log file and the output buffer. Returns the other protocol lines.
     pub(super) fn hear(
         &mut self,
         said: &mut OutputBuffer,
@@ -215,15 +216,15 @@ impl Running {
         self.send();
         let mut words = Vec::new();
         let mut bytes = [0; LINE_BYTES_MAX];
-        // One that says more than this is heard again in the next turn: the others have theirs first.
+        // The reads are limited, so that one module's output cannot starve the others.
         for _ in 0..16 {
-            // An error: there is nothing now, or nothing any more.
+            // The pipe is empty or closed.
             let Ok(count @ 1..) = self.output.read(&mut bytes) else { break };
             for byte in &bytes[..count] {
                 self.line.push(*byte);
                 if *byte == b'\n' || self.line.len() == LINE_BYTES_MAX {
                     match word(&self.line) {
-                        // What nobody has asked is no answer.
+                        // A result with an unknown task number is ignored.
                         Some(ProtocolLine::Ended(number, end)) => {
                             answers.extend(self.open.remove(&number).map(|asker| (asker, end)));
                         }
@@ -241,7 +242,7 @@ impl Running {
     }
 }
 
-/// What a line says to the program that runs the module, if it does.
+/// Parses a line for the supervisor. Returns `None` for ordinary output.
 fn word(line: &[u8]) -> Option<ProtocolLine> {
     let line = core::str::from_utf8(line).ok()?.trim_end();
     match line.strip_prefix(WORD)?.split_once(' ') {
@@ -264,7 +265,7 @@ fn word(line: &[u8]) -> Option<ProtocolLine> {
     }
 }
 
-/// What a module says, within bounds.
+/// A module's log file, which is rotated by size.
 #[derive(Debug)]
 struct Log {
     path: PathBuf,
@@ -279,7 +280,7 @@ impl Log {
         Ok(Self { path, file, bytes })
     }
 
-    /// A full disk must not stop a module over what it says.
+    /// Ignores errors, because a full disk must not stop a module.
     fn write(&mut self, line: &[u8]) {
         if self.bytes >= LOG_BYTES_MAX {
             let aside = self.path.with_extension("1.log");

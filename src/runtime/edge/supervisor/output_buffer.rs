@@ -9,20 +9,20 @@ use crate::edge::TASK_TEXT_BYTES_MAX;
 use crate::runtime::edge::api::views::{OutputPage, to_json};
 use crate::runtime::edge::net::secret::random_id;
 
-/// Bytes of lines that are kept for them.
+/// The most bytes of output that are kept.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
-/// As much of a line as is kept, bytes: twice as much still fits into an answer, where each of them is escaped.
+/// Longer lines are cut. A line still fits into an answer if escaping doubles its size.
 const LINE_BYTES_MAX: usize = 800;
-/// What an answer has besides lines, bytes.
+/// The bytes of an answer that are reserved for everything but the lines.
 const AROUND_BYTES: usize = 128;
 const _: () = assert!(2 * LINE_BYTES_MAX + AROUND_BYTES + 8 < TASK_TEXT_BYTES_MAX);
 
-/// The last lines, which have numbers.
+/// A module's most recent lines, numbered consecutively.
 #[derive(Debug)]
 pub(super) struct OutputBuffer {
-    /// Tells these numbers from those of another process, or another host.
+    /// Identifies this buffer, so that a cursor from another process or host is recognized.
     whose: u64,
-    /// Of the oldest line that is kept.
+    /// The number of the oldest line that is kept.
     first: u64,
     lines: VecDeque<String>,
     bytes: usize,
@@ -36,7 +36,7 @@ impl Default for OutputBuffer {
 }
 
 impl OutputBuffer {
-    /// The module has written this.
+    /// Appends a line of the module's output.
     pub(super) fn push(&mut self, line: &[u8]) {
         let line = cut(&String::from_utf8_lossy(line), LINE_BYTES_MAX);
         self.bytes += line.len();
@@ -53,7 +53,8 @@ impl OutputBuffer {
         self.lines.back().map_or("", String::as_str)
     }
 
-    /// Lines from where a listener is: `WHOSE NEXT` of the last answer, or nothing for all that are kept. As many as fit.
+    /// Returns as many lines as fit into an answer, starting at a cursor. The cursor is
+    /// `WHOSE NEXT` from the previous answer, or empty for the oldest line.
     pub(super) fn since(&self, listener: &str) -> Value {
         let at = listener.split_once(' ').and_then(|(whose, next)| {
             (whose.parse() == Ok(self.whose)).then(|| next.parse::<u64>().ok()).flatten()
@@ -74,7 +75,7 @@ impl OutputBuffer {
     }
 }
 
-/// The beginning of a text, as one line.
+/// Converts `text` to one line of at most `bytes_max` bytes.
 pub(super) fn cut(text: &str, bytes_max: usize) -> String {
     let fits = |(at, char): &(usize, char)| at + char.len_utf8() <= bytes_max;
     let chars = text.trim_end().char_indices().take_while(fits).map(|(_, char)| char);
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
     use crate::edge::is_task_text;
 
-    /// Takes all that a listener has not heard yet; returns the lines, and how many it missed.
+    /// Reads all lines after the cursor. Returns them, and the number of lines that were missed.
     fn listen(said: &OutputBuffer, at: &mut String) -> (Vec<String>, u64) {
         let (mut heard, mut missed) = (Vec::new(), 0);
         loop {
@@ -122,7 +123,7 @@ mod tests {
         assert!(missed > 0 && lines.last() == heard.last());
         assert_eq!(listen(&said, &mut slow), (vec![], 0));
 
-        // The module runs elsewhere now: whoever listened there begins with what is kept here.
+        // The module has moved to another host, so an old cursor starts at the oldest line there.
         let mut other = OutputBuffer::default();
         other.push(&[b'\\'; 5_000]);
         assert_eq!(listen(&other, &mut slow).0, ["\\".repeat(LINE_BYTES_MAX)]);

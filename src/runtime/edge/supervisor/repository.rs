@@ -15,16 +15,16 @@ use crate::edge::Act;
 use crate::io::process::{contain, end_group};
 use crate::types::Nanos;
 
-/// What is wanted of it and waits, at most.
+/// The most queued jobs.
 const WAITING_MAX: usize = 64;
-/// How long one `git` may take, ns; and one for which modules wait.
+/// The time limit of one `git` command. The shorter one applies while modules wait for it.
 const STEP_NS: u64 = 300 * Nanos::SECOND;
 const CODE_STEP_NS: u64 = 10 * Nanos::SECOND;
-/// Where it writes, in the folder of the modules.
+/// The file in the modules' directory that receives the output of `git`.
 const OUTPUT_NAME: &str = "repository.out";
-/// As much as is told of that, bytes.
+/// The most bytes of that output in an answer.
 const REPORT_BYTES_MAX: usize = 1024;
-/// What each of them begins with: nothing goes on in the background when it has ended.
+/// Options for every `git` command, so that it leaves no background process behind.
 const ALWAYS: [&str; 4] = ["-c", "gc.auto=0", "-c", "maintenance.auto=false"];
 
 /// Why a repository job cannot start.
@@ -48,7 +48,7 @@ pub(super) enum GitError {
 #[derive(Debug, Default)]
 pub(super) struct Repository {
     jobs: VecDeque<Job>,
-    /// The first of them has this running, until then.
+    /// The process group and the deadline of the first job's running command.
     step: Option<(u32, Nanos)>,
 }
 
@@ -56,14 +56,14 @@ pub(super) struct Repository {
 struct Job {
     asker: Requester,
     folder: PathBuf,
-    /// The arguments of each `git`; what the last one says is the answer.
+    /// The remaining commands. The output of the last one is the job's answer.
     steps: Steps,
 }
 
-/// The arguments of each `git`.
+/// The arguments of each `git` command of a job.
 type Steps = VecDeque<Vec<String>>;
 
-/// What is to be asked.
+/// The commands that carry out `act`.
 fn steps(act: Act, text: &str) -> Result<Steps, GitError> {
     let to = if text.is_empty() { "@{upstream}" } else { text };
     let all: &[&[&str]] = match act {
@@ -74,7 +74,7 @@ fn steps(act: Act, text: &str) -> Result<Steps, GitError> {
     steps_to(text, all)
 }
 
-/// By which a host comes to a newer commit, and loses nothing of its own.
+/// The commands that fast-forward to `commit`, which never discards local changes.
 fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, GitError> {
     let fetch: &[&str] = &["fetch", "--quiet"];
     let merge: &[&str] = &["merge", "--ff-only", "--quiet", commit];
@@ -82,7 +82,7 @@ fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, GitError> {
     steps_to(commit, if fetches { &all } else { &all[1..] })
 }
 
-/// These, and what it is at then.
+/// Validates `commit`. Returns the commands in `all`, and then one that prints the current commit.
 fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, GitError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     if commit.starts_with('-') || !commit.bytes().all(plain) {
@@ -94,7 +94,7 @@ fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, GitError> {
 }
 
 impl Repository {
-    /// Something is wanted of it. An error: nothing was done.
+    /// Queues a job. After an error, nothing has been done.
     pub(super) fn ask(
         &mut self,
         asker: Requester,
@@ -105,7 +105,7 @@ impl Repository {
         self.add(asker, steps(act, text)?, common)
     }
 
-    /// Modules are to start with this commit, or a newer one. An error: nothing was done.
+    /// Queues a fast-forward to the commit that a location's modules need.
     pub(super) fn go_forward(
         &mut self,
         place: usize,
@@ -131,12 +131,12 @@ impl Repository {
         Ok(())
     }
 
-    /// Whether it has started that process.
+    /// Whether this process group is the running `git` command.
     pub(super) fn has(&self, group: u32) -> bool {
         self.step.is_some_and(|(own, _)| own == group)
     }
 
-    /// Does what is due.
+    /// Kills a command that has timed out, or starts the next one.
     pub(super) fn turn(&mut self, now: Nanos, common: &mut SharedState) {
         match self.step {
             Some((group, until)) if now >= until => end_group(group, true),
@@ -164,7 +164,7 @@ impl Repository {
         common.answers.extend(self.jobs.pop_front().map(|job| (job.asker, answer)));
     }
 
-    /// A process that it has started has ended.
+    /// Handles the exit of the running command.
     pub(super) fn ended(&mut self, status: ExitStatus, common: &mut SharedState) {
         self.step = None;
         let output = fs::read(common.options.folder.join(OUTPUT_NAME)).unwrap_or_default();
@@ -182,7 +182,7 @@ fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32
     let file = File::create(output).map_err(|error| GitError::File(output.into(), error))?;
     let mut command = Command::new(git);
     command.args(ALWAYS).arg("-C").arg(folder).args(step);
-    // Nobody is there who could be asked for a password.
+    // Nobody could answer a password prompt.
     command.env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null()).stdout(file);
     contain(&mut command);
     match command.spawn() {

@@ -11,10 +11,11 @@ use super::{
 };
 use crate::link::Wake;
 
-/// To be run on a thread of its own, until the owner ends.
+/// The supervisor's loop. It needs its own thread, and returns when its parent has ended.
 pub(crate) type SupervisorRunner = Box<dyn FnOnce() + Send>;
 
-/// `program` is `quorate`, and `modules` are within this one. None: the host has no modules, and can ask no guards.
+/// Creates a supervisor. `program` is the path of `quorate`, and `modules` are the embedded
+/// modules. Returns `None` if this host has neither modules nor a guard key.
 pub(crate) fn open_supervisor(
     (program, modules): (Option<PathBuf>, Option<OwnModules>),
     options: SupervisorOptions,

@@ -20,7 +20,7 @@ use crate::types::Nanos;
 /// How often the guards are shown the token. It is far below any location's timeout.
 const SHOW_NS: u64 = 2 * Nanos::SECOND;
 
-/// One showing of a token to all guards of the location.
+/// One round of presenting a token to all guards of the location.
 #[derive(Clone, Copy)]
 struct Round {
     token: Token,

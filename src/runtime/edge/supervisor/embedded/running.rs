@@ -15,18 +15,18 @@ use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, SupervisorEve
 use crate::runtime::edge::supervisor::requests::UPDATE_NS;
 use crate::types::Nanos;
 
-/// To the owner, from any thread.
+/// Sends events and results to the supervisor's parent, from any thread.
 #[derive(Clone)]
 pub(super) struct Parent {
     news: Sender<SupervisorEvent>,
     waker: Arc<dyn Wake>,
-    /// Its tasks that are still wanted, and that no module has begun.
+    /// The parent's tasks that are neither started nor cancelled.
     waiting: Arc<Mutex<HashSet<u64>>>,
 }
 
-/// Who waits for what comes of a task.
+/// The receiver of a task's result.
 pub(super) enum Requester {
-    /// The owner, under this number.
+    /// The parent, with its number for the task.
     Owner(u64),
     /// Another module.
     Module(Sender<Answer>),
@@ -38,7 +38,7 @@ impl Parent {
     }
 
     pub(super) fn tell(&self, news: SupervisorEvent) {
-        // Where the owner has ended nobody waits for it.
+        // This fails only if the parent has ended.
         let _ = self.news.send(news);
         self.waker.wake();
     }
@@ -47,13 +47,13 @@ impl Parent {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It wants a task done.
+    /// Registers a task from the parent.
     pub(super) fn asks(&self, number: u64) -> Requester {
         self.waiting().insert(number);
         Requester::Owner(number)
     }
 
-    /// Whether a task is still wanted; if so, only who has taken it answers it.
+    /// Claims a task, unless it was cancelled. Only the thread that claims a task may answer it.
     fn take(&self, asker: &Requester) -> bool {
         match asker {
             Requester::Owner(number) => self.waiting().remove(number),
@@ -68,7 +68,7 @@ impl Parent {
         }
     }
 
-    /// It wants a task no more.
+    /// Cancels a task, unless a module has started it.
     pub(super) fn cancels(&self, number: u64) {
         self.end(Requester::Owner(number), Answer::untaken(CANCELLED));
     }
@@ -78,12 +78,12 @@ impl Parent {
             Requester::Owner(number) => {
                 self.tell(SupervisorEvent::Answered { number, end: end.fitted() });
             }
-            Requester::Module(to) => drop(to.try_send(end.fitted())), // it may have given up
+            Requester::Module(to) => drop(to.try_send(end.fitted())), // it may have timed out
         }
     }
 }
 
-/// Something that a module is to do.
+/// A task in a module's queue.
 pub(super) struct ModuleRequest {
     pub(super) asker: Requester,
     pub(super) act: Act,
@@ -91,7 +91,7 @@ pub(super) struct ModuleRequest {
     pub(super) text: String,
 }
 
-/// What a module is to do. When it ends, also by a panic, nobody waits for it any longer.
+/// A module's task queue. Dropping it, also in a panic, answers all remaining tasks.
 struct Mailbox {
     wanted: Receiver<ModuleRequest>,
     doing: Option<Requester>,
@@ -145,14 +145,14 @@ impl Drop for Mailbox {
     }
 }
 
-/// One that was started.
+/// A module whose thread has been started.
 pub(super) struct Running {
     pub(super) thread: JoinHandle<()>,
-    /// None: it is to end.
+    /// The task queue. `None` once the module has been told to stop.
     pub(super) to: Option<Sender<ModuleRequest>>,
     ends: Arc<AtomicBool>,
     pub(super) charge: ModuleContext,
-    /// It is made.
+    /// Set when the factory has created the module.
     pub(super) is_up: Arc<AtomicBool>,
     pub(super) since: Nanos,
     /// The answer to the latest change of settings, and its deadline.
@@ -160,7 +160,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// `ends` is set when it is to end.
+    /// Starts the module's thread. `ends` is set when the module must stop.
     pub(super) fn start(
         now: Nanos,
         make: Arc<Make>,
