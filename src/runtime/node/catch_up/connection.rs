@@ -18,40 +18,40 @@ use crate::runtime::environment::catch_up::CatchUpStream;
 use crate::runtime::environment::tls::{TlsFault, is_tls};
 use crate::types::{Nanos, NodeId};
 
-/// A node that dialled says something within this, ns.
+/// A node that connects must send its first frame within this many nanoseconds.
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;
-/// A connection on which nobody asks anything ends after this, ns.
+/// An idle connection is closed after this many nanoseconds.
 const IDLE_NS: u64 = 30 * Nanos::SECOND;
-/// A connection is made, and its bytes go out, with no longer pause than this, ns.
+/// The longest stall while connecting or sending, in nanoseconds.
 const WRITE_NS: u64 = 2 * Nanos::SECOND;
-/// What was asked is answered, if with nothing, within this, ns.
+/// A request must get a response, even an empty one, within this many nanoseconds.
 const ANSWER_NS: u64 = 3 * Nanos::SECOND;
-/// Bytes that wait to go out before no more are read from files.
+/// No more data is read from files while this many bytes are unsent.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
-/// Ranges that wait to be read, at most: all that is asked for ahead, and once more if that was held for lost.
+/// The most queued requests: a peer's full pipeline, and one retransmission of it.
 const RANGES_MAX: usize = 2 * LANE_PIECES_MAX;
-/// Reads of one turn, at most: the others have their turn too.
+/// The most socket reads in one turn, so that one connection cannot starve the others.
 const READS_MAX: usize = 16;
 
-/// Bytes that the other side wants.
+/// A peer's request for stored data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Wanted {
-    /// Of the log.
+    /// A range of the log.
     Range(RangeRequest),
-    /// Of a snapshot.
+    /// A part of a snapshot.
     Snapshot(SnapshotRequest),
-    /// Of an output segment.
+    /// A part of an output segment.
     Output { number: u64, request: Vec<u8> },
 }
 
 /// Why a connection ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
-    /// The other side left, or the host says so.
+    /// The peer closed the connection, or an I/O error occurred.
     Gone,
-    /// This side does not listen any longer.
+    /// This node closed the connection, for this reason.
     Refused(Refused),
-    /// One side has certificates that the other does not believe, or does not have.
+    /// TLS authentication failed.
     Unproven(TlsFault),
 }
 
@@ -65,28 +65,28 @@ pub(crate) struct Connection {
     stream: Box<dyn CatchUpStream>,
     end: ReadingEnd,
     node: Option<NodeId>,
-    /// Whence it was dialled, if that can be told.
+    /// The source address of an accepted connection, if it is known.
     from: Option<IpAddr>,
     input: Vec<u8>,
-    /// Bytes of it that came.
+    /// The number of received bytes in `input`.
     filled: usize,
     output: Vec<u8>,
-    /// Bytes of it that went out.
+    /// The number of bytes of `output` that have been sent.
     sent: usize,
     ranges: VecDeque<Wanted>,
-    /// The stream may have more for this side.
+    /// The stream may have unread bytes.
     more: bool,
     heard: Nanos,
-    /// When bytes last went out, or there were none to go.
+    /// When bytes were last sent, or were queued on an empty buffer.
     moved: Nanos,
-    /// What was asked since this and is not answered.
+    /// When the oldest unanswered request was sent.
     asked: Option<Nanos>,
-    /// The next bytes to be read from files wait for the pace.
+    /// The next request is waiting for the rate limit.
     paced: bool,
 }
 
 impl Connection {
-    /// One that another node dialled.
+    /// Wraps a connection that another node has opened.
     pub(crate) fn accepted(
         now: Nanos,
         stream: Box<dyn CatchUpStream>,
@@ -95,7 +95,7 @@ impl Connection {
         Self { from, ..Self::new(now, stream, ReadingEnd::Source, None) }
     }
 
-    /// One that this node dials.
+    /// Wraps a connection that this node is opening.
     pub(crate) fn dialled(now: Nanos, stream: Box<dyn CatchUpStream>, to: NodeId) -> Self {
         Self::new(now, stream, ReadingEnd::Asker, Some(to))
     }
@@ -106,7 +106,7 @@ impl Connection {
         end: ReadingEnd,
         node: Option<NodeId>,
     ) -> Self {
-        // Room for the longest frame that may come this way: more is never kept.
+        // The input buffer holds the longest frame that is valid in this direction.
         let body = match end {
             ReadingEnd::Source => (LANE_REQUEST_BYTES_MAX * RANGES_MAX).max(LANE_ORDER_BYTES_MAX),
             ReadingEnd::Asker => LANE_BODY_BYTES_MAX,
@@ -132,15 +132,15 @@ impl Connection {
     pub(crate) fn descriptor(&self) -> RawFd {
         self.stream.as_fd().as_raw_fd()
     }
-    /// Which end of it this node is.
+    /// Whether this node sends the requests on this connection, or serves them.
     pub(crate) fn end(&self) -> ReadingEnd {
         self.end
     }
-    /// The node at the other end, once it has said so.
+    /// The peer's node ID, once it is known.
     pub(crate) fn node(&self) -> Option<NodeId> {
         self.node
     }
-    /// Who is at the other end, for people.
+    /// Describes the peer for messages.
     pub(crate) fn who(&self) -> String {
         match (self.node, self.from) {
             (Some(node), _) => format!("node {node}"),
@@ -148,11 +148,11 @@ impl Connection {
             (None, None) => "a node".to_owned(),
         }
     }
-    /// Whether the other side may say that it is this node.
+    /// Whether the peer may claim to be `node`.
     pub(crate) fn vouches_for(&self, node: NodeId) -> bool {
         self.stream.vouches_for(node)
     }
-    /// Whether the other side has proven who it is.
+    /// Whether the peer has authenticated with a certificate.
     pub(crate) fn is_proven(&self) -> bool {
         self.stream.is_proven()
     }
@@ -160,7 +160,7 @@ impl Connection {
         self.node = Some(node);
     }
 
-    /// When it has something to do even if nothing happens.
+    /// When the connection needs its next turn, even without a socket event.
     pub(crate) fn deadline(&self, now: Nanos, pace: &Pace<NodeId>) -> Nanos {
         let never = Nanos(u64::MAX);
         let next = if self.more { now } else { never };
@@ -176,7 +176,7 @@ impl Connection {
         write.min(answer).min(self.heard.max(self.moved).plus(silent))
     }
 
-    /// What has come, frame by frame.
+    /// Reads from the stream, and returns the complete frames with their senders.
     pub(crate) fn take(
         &mut self,
         now: Nanos,
@@ -215,7 +215,7 @@ impl Connection {
         Ok(messages)
     }
 
-    /// Cuts whole frames from what came, and keeps the rest.
+    /// Decodes the complete frames in the input buffer, and keeps the remainder.
     fn cut(
         &mut self,
         nodes: &CatchUpNodes,
@@ -241,7 +241,7 @@ impl Connection {
         Ending::Refused(error.into())
     }
 
-    /// A range that the other side wants.
+    /// Queues a request of the peer. Fails if too many are queued.
     pub(crate) fn queue(&mut self, range: Wanted) -> Result<(), Ending> {
         if self.ranges.len() == RANGES_MAX {
             return Err(Ending::Refused(Refused::TooMany));
@@ -250,7 +250,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The next range to be read, if there is room for its bytes, and for whom.
+    /// The next request to serve and its sender, if the output buffer has room.
     pub(crate) fn next_range(&mut self) -> Option<(NodeId, Wanted)> {
         self.paced = false;
         let room = self.output.len() - self.sent < OUTPUT_BYTES_MAX;
@@ -258,13 +258,13 @@ impl Connection {
         Some((node, self.ranges.pop_front()?))
     }
 
-    /// It is not its time yet.
+    /// Puts a request back until the rate limit allows it.
     pub(crate) fn put_off(&mut self, range: Wanted) {
         self.ranges.push_front(range);
         self.paced = true;
     }
 
-    /// Asks the other side.
+    /// Queues a request to the peer, and starts the response timeout.
     pub(crate) fn ask(
         &mut self,
         now: Nanos,
@@ -276,7 +276,7 @@ impl Connection {
         self.answer(now, message, to, nodes);
     }
 
-    /// Puts a frame into the queue.
+    /// Queues a frame for sending.
     pub(crate) fn answer(
         &mut self,
         now: Nanos,
@@ -290,7 +290,7 @@ impl Connection {
         encode(&mut self.output, message, to, nodes);
     }
 
-    /// Sends what waits, as far as the other side takes it.
+    /// Sends queued bytes until the stream would block.
     pub(crate) fn flush(&mut self, now: Nanos) -> Result<(), Ending> {
         while self.sent < self.output.len() {
             let piece = background::piece(self.output.len() - self.sent);

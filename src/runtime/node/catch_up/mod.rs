@@ -18,7 +18,7 @@ use crate::runtime::security::certificates::Credentials;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId};
 
-/// An order that must not be lost waits so long for room.
+/// How long a command that must not be dropped waits for room in the queue.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The control thread's end of the catch-up transport.
@@ -72,10 +72,10 @@ impl CatchUpHandler {
         }
     }
 
-    /// Has it look up what of a snapshot is here, or throw it away.
+    /// Tells the transport to report its partly received snapshot, or to discard it.
     pub(crate) fn snapshot(&mut self, order: TransferCommand) {
         if let Some(link) = &self.carrier {
-            let _ = link.orders.try_send(order); // else it is given up, and begun again
+            let _ = link.orders.try_send(order); // if dropped, the transfer starts again
             self.wake();
         }
     }
@@ -86,7 +86,7 @@ impl CatchUpHandler {
         self.insist(TransferCommand::Addresses(addresses.collect()));
     }
 
-    /// From now on this node shows others these certificates.
+    /// Makes the transport use these certificates from now on.
     pub(crate) fn renew(&self, credentials: Arc<Credentials>) {
         self.insist(TransferCommand::Renew(credentials));
     }
@@ -98,31 +98,31 @@ impl CatchUpHandler {
 
     fn insist(&self, order: TransferCommand) {
         if let Some(link) = &self.carrier {
-            // It takes its orders at once, and is never so far behind that this has no room for long.
+            // The transport empties its queue in every turn, so the wait is short.
             let _ = link.orders.send_timeout(order, ORDER_TIMEOUT);
         }
         self.wake();
     }
 
-    /// Ends a sleep of the thread that carries the catch-up transport.
+    /// Wakes the transport thread.
     pub(crate) fn wake(&self) {
         if let Some(link) = &self.carrier {
-            // The only error is a full eventfd counter: then it is awake already.
+            // This fails only if the eventfd counter is full, and then the thread is already awake.
             let _ = link.waker.wake();
         }
     }
 
-    /// The position up to which the log comes over the catch-up transport, for the allocator.
+    /// The position that catch-up is heading for. The segment allocator reads it.
     pub(crate) fn coming(&self) -> Arc<AtomicU64> {
         self.carrier.as_ref().map(|link| Arc::clone(&link.coming)).unwrap_or_default()
     }
 
-    /// The next order that another node passes on, or answer to one of this node's.
+    /// The next admin command that another node has forwarded, or the next answer to one of ours.
     pub(crate) fn passed(&self) -> Option<Passed> {
         self.carrier.as_ref()?.passed.try_recv().ok()
     }
 
-    /// Who was refused for want of a good certificate, and why: the next one.
+    /// The next peer that failed TLS authentication, with the cause.
     pub(crate) fn unproven(&self) -> Option<(String, TlsFault)> {
         self.carrier.as_ref()?.unproven.try_recv().ok()
     }

@@ -9,7 +9,7 @@ use crate::types::Position;
 
 macro_rules! refused {
     ($($(#[$doc:meta])* $name:ident = $text:literal),* $(,)?) => {
-        /// Why something was turned away.
+        /// Why a connection or a frame was rejected.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(crate) enum Refused { $($(#[$doc])* $name),* }
 
@@ -20,31 +20,31 @@ macro_rules! refused {
 }
 
 refused! {
-    /// No member, or another one than its connection belongs to.
+    /// The sender is not a member, or is not the node that owns the connection.
     Stranger = "stranger",
-    /// Not a frame.
+    /// The bytes are not a valid frame.
     Garbage = "garbage",
-    /// A frame that is too long.
+    /// The frame is too long.
     Oversize = "oversize",
-    /// Bytes that were changed on their way.
+    /// The frame's checksum is wrong.
     Checksum = "checksum",
-    /// Another version.
+    /// The frame has another protocol version.
     Version = "version",
-    /// Another group.
+    /// The frame belongs to another cluster.
     Group = "group",
-    /// Another generation.
+    /// The frame belongs to another generation.
     Generation = "generation",
-    /// For another node.
+    /// The frame is addressed to another node.
     Misdirected = "misdirected",
-    /// More connections, or questions, than anybody needs.
+    /// There are too many connections or queued requests.
     TooMany = "too_many",
-    /// It speaks TLS and this node does not, or the other way round.
+    /// Only one of the two nodes uses TLS.
     Tls = "tls",
-    /// Its certificate is not good enough here, or this node's is not there.
+    /// One node rejects the other's certificate.
     Certificate = "certificate",
-    /// Said nothing, or took nothing, for too long.
+    /// The peer sent or accepted nothing for too long.
     TimedOut = "timed_out",
-    /// There was no room for it in this node.
+    /// A queue to the control thread was full.
     NoRoom = "no_room",
 }
 
@@ -72,13 +72,13 @@ impl From<&TlsFault> for Refused {
     }
 }
 
-/// Counted by the carrier, shown by control.
+/// The transport thread updates these counters, and the control thread reports them.
 #[derive(Debug, Default)]
 pub(crate) struct TransferCounts {
     refused: [AtomicU64; Refused::ALL.len()],
     taken_bytes: AtomicU64,
     served_bytes: AtomicU64,
-    /// Where the log could not be read for another node, and 1 more; 0: nowhere that control does not know of.
+    /// One more than the position at which a read for a peer failed. 0 if there is none to report.
     unreadable: AtomicU64,
 }
 
@@ -96,7 +96,7 @@ impl TransferCounts {
     pub(crate) fn could_not_read(&self, position: Position) {
         self.unreadable.store(position.0 + 1, Ordering::Relaxed);
     }
-    /// Where the log could not be read since the last time.
+    /// The position at which a read of the log has failed since the last call, if any.
     pub(crate) fn take_unreadable(&self) -> Option<Position> {
         self.unreadable.swap(0, Ordering::Relaxed).checked_sub(1).map(Position)
     }

@@ -46,88 +46,88 @@ const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
 const FIRST_CONNECTION: usize = 16;
 
-/// Orders, and news, that wait, at most. What is lost is asked for again.
+/// The capacity of each queue to or from the control thread. A dropped request is repeated.
 pub(crate) const CARRIER_MAILBOX_DEPTH: usize = 64;
-/// Refusals that wait to be told, at most.
+/// The most TLS failures that wait to be reported.
 const UNPROVEN_DEPTH: usize = 8;
-/// Connections that others have dialled, at most: each node has one, and one that it has not noticed is dead.
+/// The most accepted connections: one for each node, and one more that is dead but not yet closed.
 const ACCEPTED_MAX: usize = 2 * NODES_MAX;
-/// Longest sleep, ns: orders end it, connections, and the end of the node.
+/// The longest sleep, in nanoseconds. A command, a socket event or a shutdown ends it early.
 const SLEEP_NS: u64 = 500 * Nanos::MILLISECOND;
-/// After a connection could not be made, or broke, no other one is tried for so long: the first time, and at most, ns.
+/// The first and the longest delay before reconnecting after a failure, in nanoseconds.
 const REDIAL_NS: (u64, u64) = (10 * Nanos::MILLISECOND, Nanos::SECOND);
 
-/// What control wants.
+/// A command from the control thread.
 #[derive(Clone, Debug)]
 pub(crate) enum TransferCommand {
-    /// Ask a node.
+    /// Sends a request to a node.
     Ask(NodeId, CatchUpRequest),
-    /// Ask a node for some of a snapshot, which control's machine for repairs gets.
+    /// Requests a part of a snapshot for the repair state machine, which gets the response.
     AskForRepair(NodeId, SnapshotRequest),
-    /// Answer a node that asked where the logs part.
+    /// Answers a node that is searching for the divergence point of the two logs.
     Answer(NodeId, MatchAnswer),
-    /// Say what of a snapshot is here, for this take-over.
+    /// Reports how much of a snapshot has been received, under this request number.
     Resume(u64),
-    /// Keep nothing of a snapshot that came in.
+    /// Discards the received snapshot.
     Discard,
-    /// Nodes listen there from now on; who is not among them is neither asked nor heard.
+    /// Sets the members' addresses. Nodes that are not listed are neither dialled nor accepted.
     Addresses(Vec<(NodeId, SocketAddr)>),
-    /// Pass a person's order on to the node that leads, under this number.
+    /// Forwards an admin command to a node, under this number.
     PassOn(NodeId, u64, String),
-    /// Say to a node what came of the order that it passed on.
+    /// Sends a node the answer to an admin command that it forwarded.
     Say(NodeId, u64, String),
-    /// Certificates have changed: whoever is connected shows his again.
+    /// Replaces the certificates, and closes all connections so that peers authenticate again.
     Renew(Arc<Credentials>),
     /// The DNS names that identify members in certificates from now on.
     Hosts(Vec<(NodeId, String)>),
 }
 
-/// What nodes say to each other for persons.
+/// A forwarded admin command, or the answer to one.
 #[derive(Clone, Debug)]
 pub(crate) enum Passed {
-    /// Somebody gave an order there, who stands in the first line.
+    /// A command that another node has forwarded.
     Order {
         from: NodeId,
-        /// Its number there.
+        /// The sender's number for the command.
         number: u64,
-        /// Who, and what.
+        /// The operator's name on the first line, and then the command.
         text: String,
     },
-    /// What came of an order of this node's.
+    /// The answer to a command that this node forwarded.
     Said {
-        /// Who says so.
+        /// The node that answers.
         from: NodeId,
-        /// Of the order.
+        /// The number of the command.
         number: u64,
-        /// As the admin socket answers.
+        /// The answer, as the admin socket would send it.
         text: String,
     },
 }
 
-/// Control's ends.
+/// The control thread's ends of the channels to the transport.
 #[derive(Debug)]
 pub(crate) struct TransferLink {
     pub(crate) orders: Sender<TransferCommand>,
     pub(crate) news: Receiver<CatchUpInput>,
     pub(crate) waker: Arc<Waker>,
     pub(crate) counts: Arc<TransferCounts>,
-    /// The commit position of who has sent some of the log last.
+    /// The commit position of the peer that last sent log data.
     pub(crate) coming: Arc<AtomicU64>,
-    /// Who was refused for want of a good certificate, and why.
+    /// The peers that failed TLS authentication, each with the cause.
     pub(crate) unproven: Receiver<(String, TlsFault)>,
-    /// What persons want at other nodes.
+    /// Forwarded admin commands, and answers to them.
     pub(crate) passed: Receiver<Passed>,
 }
 
-/// What the carrier is told once.
+/// The transport's settings at start.
 #[derive(Clone, Debug)]
 pub(crate) struct TransferSettings {
     pub(crate) group: GroupId,
     pub(crate) own: NodeId,
-    /// Where every node listens.
+    /// The catch-up address of each member.
     pub(crate) addresses: Vec<(NodeId, SocketAddr)>,
     pub(crate) segment_bytes: u64,
-    /// What it sends to those who catch up, at most.
+    /// The rate limit for serving other nodes.
     pub(crate) bytes_per_second: u64,
 }
 
@@ -148,20 +148,20 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     net: Box<dyn CatchUpNet>,
     connections: BTreeMap<usize, Connection>,
     next_token: usize,
-    /// By node that was dialled in vain, or whose connection broke: how often in a row, and until when it is left alone.
+    /// For each node whose connection failed: the consecutive failures, and when to dial again.
     redial: BTreeMap<NodeId, (u32, Nanos)>,
     pace: Pace<NodeId>,
-    /// What the last piece of the log was read into.
+    /// The read buffer for log ranges, which is reused.
     buffer: Arc<[u8]>,
-    /// The snapshot that comes in.
+    /// The snapshot that is being received.
     incoming: Incoming<D::File>,
-    /// Numbers of the first and the last question for a snapshot whose answer is control's.
+    /// The numbers of the first and the last snapshot request that was made for a repair.
     of_repair: Option<(u64, u64)>,
     output: Option<OutputTransfer>,
 }
 
 impl<D: Disk> CatchUpTransport<D> {
-    /// A carrier over `net`, and control's ends.
+    /// Creates a transport over `net`, and the control thread's ends of its channels.
     pub(crate) fn new(
         settings: TransferSettings,
         disk: D,
@@ -221,10 +221,11 @@ impl<D: Disk> CatchUpTransport<D> {
         let mut polled = Events::with_capacity(64);
         while !self.ended.load(Ordering::Acquire) {
             let sleep = self.sleep_ns();
-            // What the poll could not do it is asked again after a while; nothing depends on it but this thread.
+            // After a failed poll, the loop does its work anyway.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
-            // A node that neither leads nor follows may be what an election waits for.
+            // A node without a role must not yield the CPU, because an election may be waiting for
+            // it.
             let has_role = self.shared.words().role() != CoreRole::Idle;
             background::enter_if(has_role && self.pace.leaves_time());
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
@@ -258,7 +259,7 @@ impl<D: Disk> CatchUpTransport<D> {
         }
     }
 
-    /// Rounded up by the poll to whole milliseconds.
+    /// The time until the next deadline. The poll rounds it up to whole milliseconds.
     fn sleep_ns(&self) -> u64 {
         let now = self.clock.now();
         let next = self.connections.values().map(|connection| connection.deadline(now, &self.pace));
@@ -272,7 +273,7 @@ impl<D: Disk> CatchUpTransport<D> {
         CatchUpNodes { group: self.settings.group, own: self.settings.own, generation }
     }
 
-    /// Also of a question to which no answer is wanted any more.
+    /// Whether this request was made for a repair, even one that no longer needs the response.
     fn is_of_repair(&self, number: u64) -> bool {
         let asked = self.of_repair;
         asked.is_some_and(|(first, last)| number.wrapping_sub(first) <= last.wrapping_sub(first))
@@ -299,7 +300,7 @@ impl<D: Disk> CatchUpTransport<D> {
                     self.add(Connection::accepted(now, stream, from));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-                // It is gone again, or there are no descriptors: others may come later.
+                // The connection was aborted, or the process is out of file descriptors.
                 Err(_) => return,
             }
         }
@@ -375,12 +376,12 @@ impl<D: Disk> CatchUpTransport<D> {
                 }
             }
             TransferCommand::Discard => {
-                let _ = self.incoming.discard(&self.disk); // what stays is reported, and thrown away, again
+                let _ = self.incoming.discard(&self.disk); // a leftover is discarded later
             }
         }
     }
 
-    /// Answers a node that has dialled this one, if it is still there.
+    /// Queues a response on the connection that `to` has opened, if it still exists.
     fn say(&mut self, now: Nanos, to: NodeId, message: &CatchUpMessage, nodes: &CatchUpNodes) {
         let asked = |c: &&mut Connection| c.end() == ReadingEnd::Source && c.node() == Some(to);
         if let Some(connection) = self.connections.values_mut().find(asked) {
@@ -388,7 +389,7 @@ impl<D: Disk> CatchUpTransport<D> {
         }
     }
 
-    /// The connection to a node that this one dialled, perhaps just now.
+    /// Returns the token of this node's connection to `to`, and dials if there is none.
     fn dialled(&mut self, now: Nanos, to: NodeId) -> Option<usize> {
         let known = |c: &Connection| c.end() == ReadingEnd::Asker && c.node() == Some(to);
         if let Some((token, _)) = self.connections.iter().find(|(_, c)| known(c)) {
@@ -412,7 +413,7 @@ impl<D: Disk> CatchUpTransport<D> {
         *times = times.saturating_add(1);
     }
 
-    /// Everything that one connection can do now.
+    /// Receives and sends on one connection, and closes it after an error.
     fn turn(&mut self, now: Nanos, token: usize) {
         let ended = self.listen(now, token).and_then(|()| self.serve(now, token));
         let Err(ending) = ended else { return };
@@ -422,7 +423,7 @@ impl<D: Disk> CatchUpTransport<D> {
             Ending::Refused(why) => self.counts.refuse(why),
             Ending::Unproven(fault) => {
                 self.counts.refuse((&fault).into());
-                // A full channel has enough to tell already.
+                // If the channel is full, enough failures are being reported already.
                 let _ = self.unproven.try_send((connection.who(), fault));
             }
         }
@@ -431,7 +432,8 @@ impl<D: Disk> CatchUpTransport<D> {
         }
     }
 
-    /// What was asked over a connection gets no answer any more. Returns whom this node had dialled.
+    /// Fails the outstanding requests of a closed connection. Returns the peer, if this node
+    /// dialled it.
     fn lost(&mut self, connection: &Connection) -> Option<NodeId> {
         let node = connection.node().filter(|_| connection.end() == ReadingEnd::Asker)?;
         self.tell(CatchUpInput::Broken(node));
@@ -439,7 +441,7 @@ impl<D: Disk> CatchUpTransport<D> {
         Some(node)
     }
 
-    /// Takes in what came.
+    /// Handles the frames that have arrived on a connection.
     fn listen(&mut self, now: Nanos, token: usize) -> Result<(), Ending> {
         let nodes = self.nodes();
         let Some(connection) = self.connections.get_mut(&token) else { return Ok(()) };
@@ -450,7 +452,7 @@ impl<D: Disk> CatchUpTransport<D> {
         Ok(())
     }
 
-    /// A frame says from whom it is: a member, and always the same one.
+    /// Checks that a frame's sender is a member, and is the same throughout the connection.
     fn identify(&mut self, token: usize, from: NodeId) -> Result<(), Ending> {
         let is_other = from != self.settings.own && self.address(from).is_some();
         let Some(connection) = self.connections.get_mut(&token) else { return Ok(()) };
@@ -466,7 +468,7 @@ impl<D: Disk> CatchUpTransport<D> {
             ReadingEnd::Asker => drop(self.redial.remove(&from)),
             ReadingEnd::Source if connection.node().is_none() => {
                 connection.is_of(from);
-                // It has dialled anew: what is left of an earlier connection is dead.
+                // The node has reconnected, so its earlier connections are dead.
                 self.connections.retain(|other, earlier| {
                     let same = earlier.end() == ReadingEnd::Source && earlier.node() == Some(from);
                     *other == token || !same
@@ -543,13 +545,14 @@ impl<D: Disk> CatchUpTransport<D> {
         Ok(())
     }
 
-    /// Sends what waits, and the bytes that are asked for, as far as the other side and the pace allow.
+    /// Sends queued bytes and serves queued requests, as far as the socket and the rate limit
+    /// allow.
     fn serve(&mut self, now: Nanos, token: usize) -> Result<(), Ending> {
         let nodes = self.nodes();
         let Some(connection) = self.connections.get_mut(&token) else { return Ok(()) };
         connection.flush(now)?;
         while let Some((to, wanted)) = connection.next_range() {
-            // Nobody leads while a leader sync waits.
+            // A leader sync has no rate limit, because the cluster has no leader until it ends.
             let limited =
                 !matches!(wanted, Wanted::Range(range) if range.purpose == Purpose::LeaderSync);
             if limited && self.pace.next_at(now) > now {
@@ -602,7 +605,7 @@ impl<D: Disk> CatchUpTransport<D> {
     }
 
     fn pass(&self, passed: Passed) {
-        // A full mailbox: who gave the order hears that nobody answered.
+        // If the queue is full, the operator's command times out.
         if self.passed.try_send(passed).is_err() {
             self.counts.refuse(Refused::NoRoom);
         }
@@ -610,7 +613,7 @@ impl<D: Disk> CatchUpTransport<D> {
     }
 
     fn tell(&self, news: CatchUpInput) {
-        // A full mailbox: control is slow, and asks again for what it misses.
+        // If the queue is full, the control thread repeats the request whose response it missed.
         if self.news.try_send(news).is_err() {
             self.counts.refuse(Refused::NoRoom);
         }
@@ -618,7 +621,7 @@ impl<D: Disk> CatchUpTransport<D> {
     }
 }
 
-/// What this node has of a snapshot. A disk that cannot be read has none.
+/// Reads the requested part of a snapshot. After a read error, the part is empty.
 fn part<D: Disk>(
     disk: &D,
     settings: &TransferSettings,

@@ -9,7 +9,7 @@ use crate::link::{Durability, DurabilityLevel};
 use crate::runtime::admin::authorization::{Condition, Permission, Role, is_on};
 use crate::runtime::admin::protocol::Request;
 
-/// A change to this policy lowers no other.
+/// The strictest durability policy. A change to it never lowers the durability.
 const STRICTEST: Durability =
     Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk };
 

@@ -19,10 +19,10 @@ use crate::runtime::node::threads::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId};
 
-/// Events that wait for control, at most.
+/// The most events that are queued for the control thread.
 const EVENTS_MAX: usize = 16;
 
-/// What both threads see.
+/// The state that the maintenance thread and the control thread share.
 #[derive(Debug)]
 struct Seen {
     peer_progress: PeerProgress,
@@ -38,7 +38,7 @@ fn lock(both: &Both) -> MutexGuard<'_, Seen> {
     both.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The worker's side.
+/// The maintenance thread's side.
 pub(crate) struct RetentionWork<D> {
     machine: Retainer<D>,
     time: CheckedTime,
@@ -46,13 +46,13 @@ pub(crate) struct RetentionWork<D> {
     events: Sender<RetentionEvent>,
 }
 
-/// Control's side.
+/// The control thread's side.
 pub(crate) struct RetentionHandler {
     both: Both,
     events: Receiver<RetentionEvent>,
 }
 
-/// Both sides, in a group of these nodes.
+/// Creates both sides of retention.
 pub(crate) fn retention<D: Disk>(
     machine: Retainer<D>,
     time: CheckedTime,
@@ -73,7 +73,7 @@ pub(crate) fn release_below_bytes(settings: &Settings) -> u64 {
     (disk.low_bytes + disk.low_bytes / 2).max(disk.full_bytes + 4 * settings.group.segment_bytes)
 }
 
-/// Copies segments into a folder before they leave.
+/// Returns the hook that copies each segment to the archive before it is purged.
 pub(crate) fn archive<D: Disk<File: Send + 'static>>(folder: ArchiveFolder) -> Archive<D> {
     let mut archiver = Archiver::new(folder);
     Box::new(move |disk: &D, name: &str, pace: Paced<'_>| {
@@ -82,12 +82,13 @@ pub(crate) fn archive<D: Disk<File: Send + 'static>>(folder: ArchiveFolder) -> A
 }
 
 impl<D: Disk> RetentionWork<D> {
-    /// Where the log began at the last step.
+    /// The first position of the log at the last step.
     pub(crate) fn first(&self) -> crate::types::Position {
         self.machine.view().first
     }
 
-    /// Does what is to be done now; returns how much it was, and whether snapshots were moved away.
+    /// Runs one step. Returns the amount of work done, and whether damaged snapshots were set
+    /// aside.
     pub(crate) fn step(
         &mut self,
         now: Nanos,
@@ -102,7 +103,7 @@ impl<D: Disk> RetentionWork<D> {
         let mut moved = false;
         while let Some(event) = self.machine.poll_event() {
             moved |= matches!(event, RetentionEvent::Damaged { .. });
-            // Control takes them every 50 ms; there are a few an hour.
+            // These events are rare, and the control thread empties the channel every 50 ms.
             let _ = self.events.try_send(event);
         }
         (done, moved)
@@ -110,12 +111,12 @@ impl<D: Disk> RetentionWork<D> {
 }
 
 impl RetentionHandler {
-    /// The group has these nodes from now on.
+    /// Sets the current members.
     pub(crate) fn set_nodes(&self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         lock(&self.both).peer_progress.set_nodes(own, nodes);
     }
 
-    /// What came from another node.
+    /// Records a member's progress from its control message.
     pub(crate) fn hear(&self, envelope: &Envelope) {
         lock(&self.both).peer_progress.hear(envelope);
     }

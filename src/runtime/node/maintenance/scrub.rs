@@ -20,19 +20,19 @@ use crate::runtime::node::start::settings::{repair_worker, repairs_machine};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Position};
 
-/// Orders and reports on their way, at most: there is one question at a time.
+/// The capacity of each channel. It is ample, because only one repair request is open at a time.
 const MAILBOX_DEPTH: usize = 64;
-/// Flaws shown in `quorate status`, at most.
+/// The most corruptions that `quorate status` lists.
 const FLAWS_SHOWN: usize = 16;
 
-/// What the worker says.
+/// A message from the worker to the control thread.
 #[derive(Debug)]
 enum News {
     Report(RepairReport),
     Event(ScrubEvent),
 }
 
-/// How far the scrub is, for `quorate status`.
+/// The progress of the scrub, for `quorate status`.
 #[derive(Clone, Default, Debug)]
 struct Progress {
     position: Option<Position>,
@@ -50,14 +50,14 @@ pub(crate) struct ScrubWorker<D: Disk> {
     waiting: VecDeque<News>,
     progress: Arc<Mutex<Progress>>,
     control: Arc<dyn Wake>,
-    /// Snapshots that cannot be used, for who takes them.
+    /// Corrupt snapshots that the snapshotter has yet to be told about.
     bad_snapshots: Vec<Position>,
-    /// A snapshot of another node has come.
+    /// A snapshot has been fetched from another node.
     brought: bool,
     losses: TruncationCounter<D>,
 }
 
-/// Control's side: the machine that decides, and what it is told.
+/// The control thread's side, which runs the repair state machine.
 pub(crate) struct RepairHandler {
     machine: Repairs,
     orders: Sender<RepairCommand>,
@@ -68,7 +68,8 @@ pub(crate) struct RepairHandler {
     pub(crate) truncations: TruncationReporter,
 }
 
-/// The worker over the data directory, and control's side. `control` is woken by news. What the start has cut is counted first.
+/// Creates the worker and its handler. The worker wakes `control` when it has a report. Its first
+/// job is to count the entries that recovery truncated at start.
 pub(crate) fn scrubbing<D: Disk + Clone>(
     settings: &Settings,
     disk: D,
@@ -80,7 +81,7 @@ pub(crate) fn scrubbing<D: Disk + Clone>(
     losses.begin(start);
     let (mut repair_worker, control) =
         (repair_worker(settings, disk, Arc::clone(shared)), Arc::clone(control));
-    // Or a node that is started each morning would never look at its old files.
+    // Scrub soon. Otherwise a node that restarts every day might never check its old files.
     if start.unread_bytes > 0 && settings.scrub.interval_ns > 0 {
         repair_worker.scrub().hurry();
     }
@@ -113,7 +114,7 @@ pub(crate) fn scrubbing<D: Disk + Clone>(
 }
 
 impl<D: Disk + Clone> ScrubWorker<D> {
-    /// Does a bounded amount; returns the bytes it read, 0: nothing is to be done.
+    /// Does a bounded amount of work. Returns the number of bytes read; 0 means idle.
     pub(crate) fn turn(&mut self, now: Nanos) -> u64 {
         self.losses.turn(now);
         while let Ok(order) = self.orders.try_recv() {
@@ -127,7 +128,7 @@ impl<D: Disk + Clone> ScrubWorker<D> {
         while let Some(event) = self.repair_worker.poll_event() {
             if let ScrubEvent::Flaw(Flaw { base, what: Wrong::Snapshot(_), file, .. }) = &event {
                 self.bad_snapshots.push(*base);
-                self.repair_worker.scrub().forget(file); // it is kept aside next
+                self.repair_worker.scrub().forget(file); // the file is set aside next
             }
             self.waiting.push_back(News::Event(event));
         }
@@ -162,50 +163,50 @@ impl<D: Disk + Clone> ScrubWorker<D> {
         *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = progress;
     }
 
-    /// The log could not be read at this position, by somebody who had to.
+    /// Asks the scrub to check a position at which a read of the log has failed.
     pub(crate) fn suspect(&mut self, position: Position) {
         self.repair_worker.scrub().suspect(position);
     }
 
-    /// A snapshot that cannot be used, if one was found.
+    /// Takes the next corrupt snapshot that the scrub has found.
     pub(crate) fn bad_snapshot(&mut self) -> Option<Position> {
         self.bad_snapshots.pop()
     }
 
-    /// Whether a snapshot of another node has come into the folder since this was last asked.
+    /// Whether a snapshot has been fetched from another node since the last call.
     pub(crate) fn brought(&mut self) -> bool {
         core::mem::take(&mut self.brought)
     }
 
-    /// Bytes that may be read in a second.
+    /// The scrub's rate limit.
     pub(crate) const fn bytes_per_second(&self) -> u64 {
         self.bytes_per_second
     }
 
-    /// Whether a peer's answer is waited for: then the next turn comes soon.
+    /// Whether a repair is in progress. The caller then polls more often.
     pub(crate) fn is_repairing(&self) -> bool {
         self.repair_worker.is_repairing()
     }
 }
 
 impl RepairHandler {
-    /// The group has these nodes from now on.
+    /// Sets the current members.
     pub(crate) fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         self.machine.set_nodes(own, nodes);
     }
 
-    /// What came from other nodes may be for the machine.
+    /// Passes catch-up input to the repair state machine, which picks out its own responses.
     pub(crate) fn on_lane(&mut self, now: Nanos, news: &CatchUpInput) {
         self.machine.lane(now, news);
     }
 
-    /// The log could not be read there, for another node.
+    /// Asks the scrub to check a position that could not be read for another node.
     pub(crate) fn suspect(&self, position: Position) {
         drop(self.orders.try_send(RepairCommand::Suspect(position)));
     }
 
-    /// Takes what the worker says, tells the operator of it, and does what the machine wants; returns what others are
-    /// asked.
+    /// Handles the worker's reports, and advances the repairs. Returns the requests for other
+    /// nodes.
     pub(crate) fn turn(
         &mut self,
         now: Nanos,
@@ -221,7 +222,8 @@ impl RepairHandler {
         let mut asked = Vec::new();
         while let Some(output) = self.machine.poll() {
             match output {
-                // There is one question at a time: a full mailbox means that the worker is gone.
+                // Only one request is open at a time, so the channel is full only if the worker has
+                // ended.
                 RepairOutput::Order(order) => drop(self.orders.try_send(order)),
                 RepairOutput::Ask(to, CatchUpRequest::Snapshot(request)) => {
                     asked.push((to, TransferCommand::AskForRepair(to, request)));

@@ -30,21 +30,21 @@ use crate::runtime::node::threads::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId, Position};
 
-/// How often the worker looks whether there is something to do, ns: who asks it for a snapshot wakes it, and the end of the node.
+/// The longest idle sleep, in nanoseconds. A snapshot request or a shutdown ends it early.
 const LOOK_NS: u64 = 200 * Nanos::MILLISECOND;
-/// Longest sleep to keep to a rate: the end of the node is looked for as often.
+/// The longest sleep for the rate limit, and so the longest delay in noticing a shutdown.
 const PACE_NAP: Duration = Duration::from_millis(50);
-/// While a file is repaired: bytes of another node may be here any moment.
+/// The polling interval during a repair, when a peer's data can arrive at any moment.
 const REPAIR_LOOK: Duration = Duration::from_millis(1);
-/// Events of the worker that wait for control, at most.
+/// The most events that are queued for the control thread.
 const EVENTS_MAX: usize = 16;
 
-/// Number of the newest request.
+/// The number of the newest snapshot request.
 type Asked = Arc<AtomicU64>;
 /// What the thread does besides snapshots.
 type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>, RunSearch<D>);
 
-/// The worker's thread.
+/// The maintenance thread.
 pub(crate) struct SnapshotThread {
     machine: Snapshotter<AnyDisk, AnyService>,
     retention: RetentionWork<AnyDisk>,
@@ -60,7 +60,7 @@ pub(crate) struct SnapshotThread {
     parker: Parker,
 }
 
-/// Where control hears of it, and asks it.
+/// The control thread's side: requests snapshots, and reports the results.
 pub(crate) struct SnapshotHandler {
     asked: Asked,
     waker: Waker,
@@ -72,7 +72,8 @@ pub(crate) struct SnapshotHandler {
 }
 
 impl SnapshotThread {
-    /// The thread of a worker, not started yet, and control's side of it. The state of the node began with `newest`.
+    /// Creates the thread's state and its handler. `newest` is the snapshot that the node started
+    /// from.
     pub(crate) fn new(
         machine: Snapshotter<AnyDisk, AnyService>,
         (retention, scrub, recording, run_search): OtherWork<AnyDisk>,
@@ -181,13 +182,13 @@ impl SnapshotThread {
             self.backlog.purged(began, self.retention.first().since(first));
         }
         if moved {
-            // What cannot be looked at now is looked at when the next one is taken.
+            // If this fails, the snapshots are listed again when the next one is taken.
             let _ = self.machine.look_again();
         }
         done
     }
 
-    /// There is nothing else to do: the durable files are read again, or repaired.
+    /// Scrubs or repairs the durable files while no other work is due.
     fn scrub_some(
         &mut self,
         clock: SystemClock,
@@ -199,7 +200,7 @@ impl SnapshotThread {
             self.machine.lose(position);
         }
         if self.scrub.brought() {
-            // What cannot be looked at now is looked at when the next one is taken.
+            // If this fails, the snapshots are listed again when the next one is taken.
             let _ = self.machine.brought();
         }
         if self.scrub.is_repairing() {
@@ -219,11 +220,11 @@ impl SnapshotThread {
     }
 }
 
-/// Keeps to a rate by waiting for each piece.
+/// Enforces a rate limit by sleeping after each piece of work.
 struct Pace<'a> {
     bytes_per_second: u64,
     ended: &'a AtomicBool,
-    /// So long it slept, ns: that is no work.
+    /// The time spent asleep, which does not count towards the duty cycle.
     napped_ns: u64,
 }
 
@@ -238,12 +239,13 @@ impl<'a> Pace<'a> {
         self.napped_ns += SystemClock.now().since(began);
     }
 
-    /// How long it slept since this was last asked, ns.
+    /// Returns the time spent asleep since the last call, in nanoseconds.
     fn take_napped(&mut self) -> u64 {
         core::mem::take(&mut self.napped_ns)
     }
 
-    /// Waits as long as `bytes` take at the rate, or until `is_urgent`. An error says that the node ends.
+    /// Sleeps as long as `bytes` take at the rate, or until `is_urgent`. Fails if the node is
+    /// stopping.
     fn take(&mut self, bytes: u64, mut is_urgent: impl FnMut() -> bool) -> io::Result<()> {
         background::give_way();
         let wait_ns =

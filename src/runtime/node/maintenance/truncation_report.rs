@@ -13,43 +13,43 @@ use crate::link::{CoreEvent, CoreToControl};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, Position};
 
-/// Cuts that wait to be counted, at most: a node cuts once in a leadership.
+/// The most truncations that wait to be counted. A node truncates at most once in a term.
 const LOSSES_MAX: usize = 16;
-/// How long the file of a cut is waited for, ns: a disk that stands still longer than this stops the node.
+/// How long to wait for the quarantine file, in nanoseconds. A longer disk stall stops the node.
 const PATIENCE_NS: u64 = 60 * Nanos::SECOND;
 
-/// A cut that is to be counted.
+/// A truncation whose entries have yet to be counted.
 #[derive(Clone, Copy, Debug)]
 struct Cut {
     from: Position,
     to: Position,
-    /// Everything below had been promised.
+    /// This node had acknowledged everything below this position.
     promised: Position,
 }
 
-/// What there is to say of it.
+/// The result of counting a truncation.
 #[derive(Debug)]
 enum Report {
     Counted(Event, Option<Uncounted>),
     Failed(Cut, io::Error),
 }
 
-/// The worker's side.
+/// The maintenance thread's side.
 pub(crate) struct TruncationCounter<D> {
     disk: D,
     orders: Receiver<Cut>,
     reports: Sender<Report>,
-    /// The one that is waited for, and until when.
+    /// The truncation whose quarantine file is awaited, and the deadline for it.
     waiting: Option<(Cut, Nanos)>,
 }
 
-/// Control's side.
+/// The control thread's side.
 pub(crate) struct TruncationReporter {
     orders: Sender<Cut>,
     reports: Receiver<Report>,
 }
 
-/// Both sides.
+/// Creates both sides.
 pub(crate) fn losses<D: Disk>(disk: D) -> (TruncationCounter<D>, TruncationReporter) {
     let (to_worker, orders) = bounded(LOSSES_MAX);
     let (reports, to_control) = bounded(LOSSES_MAX);
@@ -58,7 +58,7 @@ pub(crate) fn losses<D: Disk>(disk: D) -> (TruncationCounter<D>, TruncationRepor
 }
 
 impl<D: Disk> TruncationCounter<D> {
-    /// Looks for the file of a cut, and counts what is in it.
+    /// Counts the entries of the next truncation, once its quarantine file exists.
     pub(crate) fn turn(&mut self, now: Nanos) {
         if self.waiting.is_none() {
             self.waiting = self.orders.try_recv().ok().map(|cut| (cut, now.plus(PATIENCE_NS)));
@@ -70,7 +70,7 @@ impl<D: Disk> TruncationCounter<D> {
             Ok(Some((event, uncounted))) => Report::Counted(event, uncounted),
             Err(error) => Report::Failed(cut, error),
         };
-        // Control takes them every 50 ms.
+        // The control thread empties the channel every 50 ms.
         let _ = self.reports.try_send(report);
         self.waiting = None;
     }
@@ -89,20 +89,20 @@ impl<D: Disk> TruncationCounter<D> {
 }
 
 impl TruncationReporter {
-    /// Has counted what a start cut.
+    /// Requests a report on what recovery truncated at start, if anything.
     pub(crate) fn begin(&self, report: &RecoveryReport) {
         if let Some(cut) = &report.cut {
             self.cut(cut.from, cut.to, if cut.promised { cut.to } else { cut.from });
         }
     }
 
-    /// Has a cut counted.
+    /// Asks the maintenance thread to count a truncation.
     fn cut(&self, from: Position, to: Position, promised: Position) {
-        // A node that cuts so often that these wait has told of each already, without the sessions.
+        // If the queue is full, only the details are lost. The truncation has its own event.
         let _ = self.orders.try_send(Cut { from, to, promised });
     }
 
-    /// Hears of cuts.
+    /// Requests a report if the core has truncated its log.
     pub(crate) fn on_core(&self, notice: &CoreToControl) {
         if let CoreToControl::Event(CoreEvent::Cut { from, to, promised_bytes, .. }) = *notice {
             self.cut(from, to, from.plus(promised_bytes));

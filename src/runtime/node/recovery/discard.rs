@@ -45,7 +45,8 @@ pub struct DiscardPlan {
     promised_bytes: u64,
     /// End of the log.
     tail: Predecessor,
-    /// The leader is of another bootstrap, which the node can join only without its term and vote.
+    /// The leader's cluster was bootstrapped separately, so the node must drop its term and vote to
+    /// join it.
     abandons: bool,
 }
 
@@ -125,7 +126,7 @@ fn count<D: Disk>(
     let found =
         log.look_at(group.id, from).map_err(|error| ForcedRecoveryError::Log(error.into()))?;
     let Presence::Entry(at) = found else {
-        return Err(OverrideRefusal::NoParting.into()); // the log is another one by now
+        return Err(OverrideRefusal::NoParting.into()); // the log has changed since
     };
     let (mut walker, mut loss) = (FrameWalker::new(log, group.segment_bytes, at), Loss::default());
     while let Some(found) =
@@ -177,7 +178,7 @@ pub(super) fn discard(
     by: &str,
     events: &mut EventSink,
 ) -> Result<(), ForcedRecoveryError> {
-    // The cut may be anywhere.
+    // The truncation point may be anywhere in the log.
     let recovery = RecoverySettings { read_back_bytes: u64::MAX, ..recovery(settings) };
     let boot = boot()?;
     // The hot segments are not needed any more.

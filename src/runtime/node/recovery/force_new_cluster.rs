@@ -241,9 +241,9 @@ pub(crate) fn take_over<S: Service>(
 pub(crate) struct StoppedNode {
     pub(crate) opened: Opened,
     log: HotLog<AnyMemory>,
-    /// The member list that holds.
+    /// The member list in force.
     pub(crate) list: MemberList,
-    /// The one with which it goes on alone, if that is agreed.
+    /// The member list with which the node may continue alone, if it is the designated primary.
     agreed: Option<MemberList>,
     /// When the last entry was written.
     written: Timestamp,
@@ -270,7 +270,8 @@ impl StoppedNode {
         dry_run: bool,
     ) -> Result<Self, ForcedRecoveryError> {
         let own = settings.node.id;
-        // Looking must not create a node. Counters show that one has just run, on any storage.
+        // An inspection must not create a node. If counters exist, one has just run, on any
+        // storage.
         if handles.shared.is_none() && !settings.node.data_dir.join(NODE_STATE_NAME).exists() {
             return Err(OverrideRefusal::Stateless(own).into());
         }
@@ -354,7 +355,7 @@ impl StoppedNode {
         Ok(generation)
     }
 
-    /// An orderly stop.
+    /// Records a clean shutdown.
     pub(crate) fn close(self) -> Result<(), NodeError> {
         let recovered = &self.opened.recovered;
         let mark = CleanMark { tail: recovered.tail, commit: recovered.known_commit };
@@ -362,7 +363,7 @@ impl StoppedNode {
         marked.map(drop).map_err(NodeError::NodeState)
     }
 
-    /// Opens a generation behind this log, and stops the node.
+    /// Appends the first entries of a new generation to the log, and closes the node.
     fn append(
         self,
         settings: &Settings,

@@ -126,7 +126,7 @@ impl Stopped<'_> {
         Ok(recovery_list(&node.list, &survivor, &said, request)?)
     }
 
-    /// `by` is the operator who has asked this node to discard, if any.
+    /// Discards this node's divergent entries. `by` is the operator who asked for that, if any.
     fn give_way(
         &self,
         leader: NodeId,

@@ -126,7 +126,7 @@ impl Node {
     }
 }
 
-/// What rebuilding the state found.
+/// The result of rebuilding the state at start.
 pub(super) struct BroughtUp {
     pub(super) replay: Replay<AnyDisk>,
     /// The replay hashes, against which the state checks itself.

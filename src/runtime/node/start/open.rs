@@ -51,7 +51,7 @@ pub const OWN_NAMES: [&str; 10] = [
     PARTING_NAME,
     MODULES_FOLDER,
 ];
-/// In a data directory: tokens of locations, and what their modules say.
+/// The subdirectory of the data directory that holds the locations' tokens and the modules' logs.
 pub(crate) const MODULES_FOLDER: &str = "modules/";
 
 /// What outlives one start of a node, so that a program's handles survive a restart.
@@ -111,9 +111,9 @@ pub(crate) fn check_service<D: Disk>(
     restored.check_settings(&description(settings, service)).map_err(NodeError::OtherSettings)
 }
 
-/// What a node owns, and the log in it.
+/// A node's opened storage, and its recovered log.
 pub(crate) struct Opened {
-    /// Of the data directory, wherever the log is.
+    /// The lock of the data directory. It is held even if the log is on another storage.
     pub(crate) lock: FileDisk,
     pub(crate) disk: AnyDisk,
     pub(crate) hot: AnyHotTier,
@@ -124,11 +124,11 @@ pub(crate) struct Opened {
     pub(crate) forced: SharedForced,
     pub(crate) monitoring: Arc<Monitoring>,
     warnings: Vec<String>,
-    /// It has never started before, as far as its data directory tells.
+    /// The data directory shows no earlier start.
     created: bool,
     /// A crash had interrupted a forced recovery that began in this generation.
     interrupted_in: Option<Generation>,
-    /// A snapshot of another node that has taken the place of the log.
+    /// The position of another node's snapshot, if this start has replaced the log with one.
     installed: Option<Position>,
     /// Recovery found that the data directory may have lost acknowledged entries.
     pub(crate) rollback: Option<Rollback>,
@@ -231,10 +231,10 @@ fn paused_bytes(disk: &impl Disk, hot: &impl HotTier, settings: &Settings) -> st
     Ok(end.0.saturating_sub(pause.entry.position.0))
 }
 
-/// See [`RecoverySettings::read_back_bytes`]: so much takes a start no time to speak of.
+/// See [`RecoverySettings::read_back_bytes`]. This many segments do not delay a start noticeably.
 const READ_BACK_SEGMENTS: u64 = 4;
 
-/// What recovery is told of the node.
+/// The settings for recovering this node's log.
 pub(crate) fn recovery(settings: &Settings) -> RecoverySettings {
     let (group, node) = (&settings.group, settings.node.id);
     let mut recovery = RecoverySettings::new(group.id, node, group.segment_bytes);
@@ -247,7 +247,7 @@ pub(crate) fn recovery(settings: &Settings) -> RecoverySettings {
     recovery
 }
 
-/// And of the host.
+/// What recovery needs to know about the host.
 pub(crate) fn boot() -> Result<Boot, NodeError> {
     let boot_id = boot_id().map_err(host("reading the boot id"))?;
     Ok(Boot { boot_id, first_incarnation: first_incarnation() })
@@ -260,20 +260,21 @@ fn first_incarnation() -> Incarnation {
     Incarnation(u32::try_from(now.saturating_sub(YEAR_2020)).unwrap_or(u32::MAX / 2))
 }
 
-/// How a node is reached: its networks, and where its events go.
+/// A node's networks, its keys and its event sink.
 pub(crate) struct Front {
     pub(crate) sources: Sources,
-    /// Ends a sleep of the control thread.
+    /// Wakes the control thread.
     pub(crate) control_waker: Arc<dyn Wake>,
     pub(crate) network: Box<dyn AnyNetwork>,
-    /// Over which nodes take each other's files.
+    /// The transport for catch-up, if the environment has one.
     pub(crate) catch_up: Option<Box<dyn CatchUpNet>>,
     pub(crate) keys: KeyHandler,
     pub(crate) events: EventSink,
 }
 
 impl Front {
-    /// Opens them, and says how the node was found. The network may end sleeps of the core with `core_waker`.
+    /// Opens the networks and the event sink, and reports what the start found. The data network
+    /// may wake the core with `core_waker`.
     pub(crate) fn open(
         environment: &dyn AnyEnvironment,
         settings: &Settings,

@@ -104,7 +104,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
     }
 }
 
-/// Of the thread that carries the catch-up transport.
+/// The settings of the catch-up transport.
 pub(crate) fn carrier_settings(settings: &Settings) -> TransferSettings {
     TransferSettings {
         group: settings.group.id,
@@ -115,14 +115,14 @@ pub(crate) fn carrier_settings(settings: &Settings) -> TransferSettings {
     }
 }
 
-/// The machine that has damaged files repaired.
+/// Creates the state machine that repairs damaged files from peers.
 pub(crate) fn repairs_machine(settings: &Settings) -> Repairs {
     let first = random_u64();
     let nodes = settings.members.iter().map(|member| member.id);
     Repairs::new(first, settings.node.id, nodes, settings.group.segment_bytes)
 }
 
-/// Who reads the durable files again.
+/// Creates the worker that scrubs and repairs the durable files.
 pub(crate) fn repair_worker<D: Disk + Clone>(
     settings: &Settings,
     disk: D,

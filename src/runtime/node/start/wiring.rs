@@ -95,7 +95,7 @@ pub(crate) struct Ready {
     pub(crate) output: StartedOutput<AnyDisk>,
 }
 
-/// Builds every thread's machine and shell; nothing runs yet.
+/// Builds the state of every thread, but starts none.
 pub(crate) fn wire(
     settings: &Settings,
     options: &NodeOptions,
@@ -259,7 +259,7 @@ fn common(shared: &Shared, ended: &Arc<AtomicBool>, core_waker: &Waker) -> Commo
     Common { shared, ended, core_waker, disk: Arc::default() }
 }
 
-/// What lets segments leave, and control's side of it.
+/// Creates the retention worker, and its handler for the control thread.
 fn retention_parts(
     settings: &Settings,
     disk: &AnyDisk,
@@ -278,10 +278,10 @@ fn retention_parts(
     retention(machine, time, settings.node.id, settings.members.iter().map(|member| member.id))
 }
 
-/// A node's catch-up transport.
+/// The catch-up transport, if the node has one, and its handler.
 type CatchUp = (Option<CatchUpTransport<AnyDisk>>, CatchUpHandler);
 
-/// The thread that carries the catch-up transport over `net`, if there is one, and control's side of it.
+/// Creates the catch-up transport over `net`, if there is one, and its handler.
 fn catch_up_transport(
     settings: &Settings,
     net: Option<Box<dyn CatchUpNet>>,
@@ -304,18 +304,18 @@ fn catch_up_transport(
     Ok((Some(carrier), CatchUpHandler::new(Some(link), repairs)))
 }
 
-/// What a node has for the locations of its group.
+/// The threads with which a node serves locations.
 pub(crate) struct Edges {
-    /// Where their edges connect.
+    /// The listener for edges and location clients.
     pub(crate) listener: Option<EdgeListener>,
-    /// What keeps their modules going.
+    /// The module supervisor.
     pub(crate) supervisor: Option<SupervisorRunner>,
-    /// What reads the group's log for them.
+    /// The reader of log chunks for edges.
     pub(crate) log: Option<LogServer<AnyDisk>>,
 }
 
 impl Edges {
-    /// Edges get the log of this node.
+    /// Creates the thread that serves this node's log to edges.
     fn read_log(
         &mut self,
         settings: &Settings,
@@ -357,7 +357,7 @@ fn locations(
     Ok((edges, locations))
 }
 
-/// What runs the modules of locations that the group is in charge of, if this node has any, or can ask guards.
+/// Creates the module supervisor, if this node has modules or a guard key.
 fn supervisor_runner(
     settings: &Settings,
     options: &NodeOptions,
@@ -371,7 +371,7 @@ fn supervisor_runner(
         .map_err(host("starting the module supervisor"))
 }
 
-/// How the threads sleep, and who wakes them.
+/// The threads' parkers and wakers.
 pub(crate) struct Wakers {
     core: (Parker, Waker),
     sync: (Parker, Waker),
@@ -394,7 +394,7 @@ impl Wakers {
         })
     }
 
-    /// What ends every sleep but that of the catch-up transport.
+    /// The wakers of all threads except the catch-up transport.
     fn wakers(&self) -> Vec<Waker> {
         [&self.core, &self.sync, &self.allocator, &self.snapshot]
             .map(|(_, waker)| waker.clone())
@@ -403,7 +403,7 @@ impl Wakers {
             .collect()
     }
 
-    /// What ends a sleep of the core.
+    /// Wakes the core thread.
     pub(crate) fn core_waker(&self) -> Arc<dyn Wake> {
         Arc::new(self.core.1.clone())
     }

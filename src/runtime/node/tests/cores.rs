@@ -1,4 +1,4 @@
-//! Settings that a core takes, in groups of cores on a network without sockets.
+//! Tests the core's settings, in clusters of cores on a simulated network.
 
 use super::{Pair, settings};
 use crate::link::{CoreEvent, CoreToControl, Identity};
@@ -15,7 +15,7 @@ fn group(set: &[Pair<'_>]) -> World {
     world
 }
 
-/// The first node, which has forgotten nothing.
+/// The identity of node 0, as an ordinary voter.
 pub(super) fn identity() -> Identity {
     Identity {
         node: NodeId(0),
@@ -41,7 +41,7 @@ fn steps(ns: u64) -> usize {
     (ns / STEP_NS) as usize
 }
 
-/// How far ahead of a quorum that has fallen silent the leader has sent.
+/// How many bytes the leader sends beyond the commit position while its followers are cut off.
 fn sent_ahead(window: &str) -> u64 {
     let mut world = group(&[("group.window_bytes", window)]);
     world.wire.borrow_mut().cut_off = vec![address(1), address(2)];
@@ -85,7 +85,7 @@ fn setting_group_durability_follower() {
     assert!(commits(&[("group.durability.follower", "disk")], &[1]), "one of them is enough");
 }
 
-/// Hashes that a node reports for 64 entries that arrive slowly.
+/// The number of state hashes that a node reports for 64 entries that arrive slowly.
 fn hashes(interval: &str) -> usize {
     let mut world = group(&[("group.state_hash_interval", interval)]);
     for node in &mut world.nodes {
@@ -113,7 +113,7 @@ fn setting_group_state_hash_interval() {
     assert_eq!(hashes("32"), 2);
 }
 
-/// Datagrams of an idle group in a second.
+/// The number of datagrams that an idle cluster sends in a second.
 fn idle_datagrams(heartbeat_ms: &str) -> u64 {
     let mut world =
         group(&[("timing.heartbeat_ms", heartbeat_ms), ("timing.leader_timeout_ms", "400")]);
@@ -127,11 +127,11 @@ fn idle_datagrams(heartbeat_ms: &str) -> u64 {
 #[test]
 fn setting_timing_heartbeat_ms() {
     let (often, seldom) = (idle_datagrams("5"), idle_datagrams("50"));
-    // To each of two, and what they answer.
+    // The counts include the heartbeats to both followers, and their replies.
     assert!((250..=600).contains(&often) && (40..=90).contains(&seldom), "{often} {seldom}");
 }
 
-/// How long a leader goes on believing in a quorum that is gone.
+/// How long a leader takes to notice that it has lost its quorum.
 fn believes_ns(timeout_ms: &str) -> u64 {
     let mut world = group(&[("timing.leader_timeout_ms", timeout_ms)]);
     world.run(steps(20 * Nanos::MILLISECOND), |_| false);
@@ -143,7 +143,7 @@ fn believes_ns(timeout_ms: &str) -> u64 {
     world.now.since(start)
 }
 
-/// A leader at rest is heard each 30 ms, and answered.
+/// An idle leader sends a heartbeat every 30 ms, and its followers reply.
 const RESTING_NS: u64 = 35 * Nanos::MILLISECOND;
 
 #[test]
@@ -157,7 +157,7 @@ fn setting_timing_leader_timeout_ms() {
 
 #[test]
 fn setting_transport_client_pool_bytes() {
-    // What becomes of traffic that the pool has no room for: tests/api/library/client_lanes.rs.
+    // tests/api/library/client_lanes.rs covers traffic that exceeds the pool.
     for (text, bytes) in [("8 MiB", 8 << 20), ("32 MiB", 32 << 20)] {
         let world = unled(&[("transport.client_pool_bytes", text)]);
         assert_eq!(world.client_pool_bytes(), bytes);

@@ -1,5 +1,5 @@
-//! What a setting does, from the configuration to the part that it changes. What takes a whole node stands in
-//! `tests/cluster/processes/settings.rs`.
+//! Tests that each setting reaches the component that it configures. Settings that need a whole
+//! node are tested in `tests/cluster/processes/settings.rs`.
 
 mod cores;
 mod network;
@@ -19,10 +19,10 @@ use crate::replica::tests::{GROUP, leadership};
 use crate::runtime::config::{ConfigBuilder, KEYS, Settings};
 use crate::types::{Nanos, NodeId, Position};
 
-/// A setting as it is typed.
+/// A key and its value as text.
 type Pair<'a> = (&'a str, &'a str);
 
-/// The configuration of a node of a group with these data addresses; small, and with some keys set.
+/// A small configuration for one node of a cluster with these data addresses, with `set` applied.
 fn layers(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> ConfigBuilder {
     let member = |(place, data): (usize, &SocketAddr)| {
         // Below the ephemeral ports, from which the data addresses come.
@@ -64,7 +64,7 @@ fn addresses(nodes: usize) -> Vec<SocketAddr> {
     sockets.into_iter().map(|socket| address(socket).expect("loopback has free ports")).collect()
 }
 
-/// The node that three of them elect, with equal logs.
+/// The leader that three nodes with equal logs elect.
 fn leader(set: &[Pair<'_>]) -> NodeId {
     let members = addresses(3);
     let configured = |node: usize| {
@@ -93,7 +93,7 @@ fn setting_members_observer() {
     assert_eq!(leader(&[("members.0.observer", "true")]), NodeId(1), "an observer never leads");
     let most = [("members.2.observer", "true"), ("members.2.priority", "9")];
     assert_eq!(leader(&most), NodeId(0), "whatever its priority");
-    // Nor does it count, in the election and in the core.
+    // An observer counts towards no quorum, in the election or in the core.
     let configured = of_three(&most);
     let election = node_settings(&configured).election(&NodeState::blank(GROUP, NodeId(0)), true);
     assert_eq!((election.voters(), election.quorum()), (2, 2));
@@ -144,7 +144,7 @@ fn setting_sync_batch_bytes_max() {
     assert!(parts.len() >= 4 && parts.iter().all(|part| *part < 4096 + 1100), "{parts:?}");
 }
 
-/// How long sync gathers, as leader and as follower.
+/// The sync thread's batching delay on a leader and on a follower.
 fn delays(level: &str, delay_us: &str) -> [u64; 2] {
     let set = [
         ("group.durability.leader", level),
@@ -164,7 +164,7 @@ fn delays(level: &str, delay_us: &str) -> [u64; 2] {
 fn setting_sync_group_delay_us() {
     assert_eq!(delays("disk", "0"), [0, 0], "who waits for the disk is not kept waiting");
     for delay in [0, 3000, 20_000] {
-        // What the sync thread does with them: nothing is written before the first byte is that old.
+        // The sync thread writes nothing until the first byte has waited for the delay.
         let text = delay.to_string();
         for gathered_ns in delays("disk", &text) {
             assert_eq!(gathered_ns, delay * Nanos::MICROSECOND);
@@ -182,8 +182,8 @@ fn setting_sync_group_delay_us() {
     assert_eq!(delays("memory", "20000")[1], 20 * Nanos::MILLISECOND);
 }
 
-/// Keys of `group` and `members` of which nodes may have different values: names, what each datagram carries by itself, and
-/// what is its place in the list anyway.
+/// The keys of `group` and `members` that the nodes do not compare: names, addresses that may
+/// differ, and IDs that every datagram carries anyway.
 const NOT_COMPARED: &[&str] = &[
     "group.id",
     "group.name",
@@ -225,12 +225,12 @@ fn what_must_be_the_same_on_all_nodes_is_compared() {
         let found = own.difference(&constants(&[pair])).expect(pair.0).constant.key();
         assert_eq!(found, pair.0.replace(".1.", ".*.").replace(".2.", ".*."));
     }
-    // Room for one session is at most that for all.
+    // The limit for one session cannot exceed the total, so raise the total too.
     let roomy = constants(&[("group.reply_bytes_total", "2 MiB")]);
     let both = [("group.reply_bytes_total", "2 MiB"), ("group.session_reply_bytes", "2 MiB")];
     let found = roomy.difference(&constants(&both)).expect("they differ");
     assert_eq!(found.constant, Constant::SessionReplyBytes);
-    // What runs counts, whatever the file says.
+    // The running service is compared, not the one that the file names.
     let service =
         node_settings(&settings(0, &members, &[("group.service", "book")])).constants("echo");
     assert_eq!(own.difference(&service), None);

@@ -45,7 +45,8 @@ fn send(network: &mut UdpNetwork, node: u16, position: u64, bytes: usize) {
     network.send(Destination::Members, &header, &[], &body);
 }
 
-/// What arrives until nothing has for a while: looks are counted, so that a thread that is kept waiting misses nothing.
+/// Receives until 60 polls in a row find nothing. Counting polls instead of time keeps a
+/// descheduled thread from missing a datagram.
 fn heard(network: &mut UdpNetwork) -> Vec<Vec<u8>> {
     let mut heard = Vec::new();
     let mut quiet = 0;
@@ -58,7 +59,7 @@ fn heard(network: &mut UdpNetwork) -> Vec<Vec<u8>> {
     heard
 }
 
-/// Positions of what arrives.
+/// The log positions of the datagrams that arrive.
 fn positions(network: &mut UdpNetwork) -> Vec<u64> {
     let position = |bytes: Vec<u8>| {
         let at = core::mem::offset_of!(DatagramHeader, position);
@@ -113,7 +114,7 @@ fn setting_transport_source_specific() {
             ];
             open(node, members, &set).expect("loopback takes it")
         };
-        // The third is on nobody's list but its own.
+        // The listener's member list lacks the third node.
         let mut listener = with(0, &members[..2]);
         let mut stranger = with(2, &members);
         send(&mut stranger, 2, 5, 10);
@@ -170,7 +171,7 @@ fn setting_transport_socket_buffer_bytes() {
         let [network] = opened::<1>(&[("transport.socket_buffer_bytes", &bytes.to_string())]);
         let data = network.descriptors().next().expect("the data socket");
         let socket = SockRef::from(&data);
-        // The host counts its own bookkeeping in.
+        // The kernel doubles the size to allow for its own bookkeeping.
         assert_eq!(socket.recv_buffer_size().ok(), Some(2 * bytes));
         assert_eq!(socket.send_buffer_size().ok(), Some(2 * bytes));
     }
@@ -214,12 +215,12 @@ fn setting_threads_busy_poll_us() {
     }
 }
 
-/// What arrives of 100 datagrams at a node with these settings.
+/// Sends 100 datagrams with these settings, and returns the positions of those that arrive.
 fn through(set: &[Pair<'_>]) -> Vec<u64> {
     let mut networks = opened::<2>(set);
     for position in 0..100 {
         send(&mut networks[0], 0, position, 10);
-        // Where the buffers of the host end is not asked here.
+        // Send slowly, so that the socket buffers do not overflow.
         std::thread::sleep(Duration::from_micros(100));
     }
     positions(&mut networks[1])
@@ -248,7 +249,7 @@ fn setting_faults_corrupt() {
     };
     let [whole, damaged] = ["0", "1"].map(arrived);
     assert_eq!((whole.len(), damaged.len()), (1, 1));
-    // Both left with the same counters, from a sender of its own: one bit is the difference.
+    // Each datagram came from a new sender with the same counters, so only the flipped bit differs.
     let bits = whole[0].iter().zip(&damaged[0]).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>();
     assert_eq!((whole[0].len(), bits), (damaged[0].len(), 1));
 }

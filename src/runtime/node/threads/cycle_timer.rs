@@ -6,7 +6,7 @@ use crate::io::process::cpu::{RunQueue, this_thread};
 use crate::link::{SharedWords, ThreadOf};
 use crate::types::Nanos;
 
-/// Duty cycles that are counted for their length, ns.
+/// The thresholds for counting long duty cycles, in nanoseconds.
 const LONG_NS: [u64; 4] = [
     Nanos::MILLISECOND / 10,
     Nanos::MILLISECOND,
@@ -14,17 +14,18 @@ const LONG_NS: [u64; 4] = [
     100 * Nanos::MILLISECOND,
 ];
 
-/// How long the calling thread waited for its CPU while it was ready: time that the host took, and the thread has not used.
+/// Measures how long the calling thread was runnable but had to wait for a CPU.
 #[derive(Debug, Default)]
 pub(crate) struct CpuWaits(Option<(RunQueue, u64)>);
 
 impl CpuWaits {
-    /// Of the calling thread. Where the host keeps no record it has never waited.
+    /// Starts measuring the calling thread. If the kernel keeps no such statistics, all waits are
+    /// 0.
     pub(crate) fn of_this_thread() -> Self {
         Self(RunQueue::open(this_thread()).ok().map(|queue| (queue, 0)))
     }
 
-    /// Since the last call, ns; 0 where nobody counts.
+    /// The nanoseconds spent waiting since the last call, or 0 if they are not measured.
     pub(crate) fn take_ns(&mut self) -> u64 {
         let Some((queue, before)) = &mut self.0 else { return 0 };
         let waited_ns = queue.read().map_or(*before, |times| times.waited_ns);
@@ -38,7 +39,7 @@ pub(crate) struct Cycles {
     of: ThreadOf,
     all: u64,
     busy: u64,
-    /// Of those that took longer than that, ns.
+    /// The number of cycles that exceeded each threshold in `LONG_NS`.
     long: [u64; LONG_NS.len()],
     longest_ns: u64,
 }
@@ -48,7 +49,7 @@ impl Cycles {
         Self { of, all: 0, busy: 0, long: [0; LONG_NS.len()], longest_ns: 0 }
     }
 
-    /// One has ended: whether it did something, and how long it took.
+    /// Records a duty cycle: whether it did any work, and how long it took.
     pub(crate) fn took(&mut self, busy: bool, ns: u64) {
         self.all += 1;
         self.busy += u64::from(busy);
@@ -61,7 +62,7 @@ impl Cycles {
         self.longest_ns = self.longest_ns.max(ns);
     }
 
-    /// Shows them.
+    /// Publishes the counts in the shared counters.
     pub(crate) fn share(&self, words: &SharedWords) {
         let row = words.thread(self.of);
         row.cycles.store(self.all, Ordering::Relaxed);

@@ -35,19 +35,21 @@ use crate::runtime::telemetry::histogram::Histogram;
 use crate::service::Service;
 use crate::types::{Nanos, Position};
 
-/// How often the counters of the network are shared, ns.
+/// How often the core thread publishes its counters, in nanoseconds.
 const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
-/// Longest sleep of the sync thread while nothing is to be synced, ns: bytes wake it, and the end of the node.
+/// The longest sleep of an idle sync thread, in nanoseconds. New entries or a shutdown wake it.
 const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
-/// Where nobody waits for the disk, sync gathers at least this long, ns: it leaves the CPU to those who work.
+/// The shortest batching delay with memory durability, in nanoseconds. No acknowledgement waits for
+/// the disk then, so larger batches leave the CPU to other threads.
 const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
-/// More bytes than this it writes there as background work.
+/// With memory durability, the sync thread writes more bytes than this as background work.
 const BULK_BYTES: u64 = 32 * 1024;
-/// But with more than this it does not keep up: neither it nor the allocator gives way.
+/// With more unsynced bytes than this, the sync thread and the segment allocator stop yielding.
 const BACKLOG_BYTES: u64 = 8 * 1024 * 1024;
-/// How often the allocator looks by itself what the core gave back, ns.
+/// How often the allocator checks for segments that the core has released, in nanoseconds.
 const ALLOCATOR_SLEEP_NS: u64 = 2 * Nanos::MILLISECOND;
-/// After so many looks in vain it sleeps until the log or the disk reaches another segment, or for so long, ns.
+/// After this many idle checks, the allocator uses the longer sleep below. It is woken when the log
+/// or the disk reaches another segment.
 const ALLOCATOR_POLLS: u32 = 50;
 const ALLOCATOR_QUIET_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 
@@ -55,18 +57,19 @@ const ALLOCATOR_QUIET_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 pub(crate) struct Common {
     pub(crate) disk: Arc<DiskActivity>,
     pub(crate) shared: Shared,
-    /// Set when all must end.
+    /// Set when all threads must end.
     pub(crate) ended: Arc<AtomicBool>,
-    /// Ends a sleep of the core.
+    /// Wakes the core thread.
     pub(crate) core_waker: Waker,
 }
 
-/// The sleep of the sync thread while it gathers bytes. The core does not ring for each of them, but when somebody begins to
-/// wait for the disk: a follower that becomes the leader would else keep its first clients waiting for the rest of it.
+/// The sync thread's sleep during the batching delay. New entries do not end it, but a change of
+/// the node's durability level does. Otherwise a follower that becomes the leader would keep its
+/// first clients waiting for the rest of the delay.
 #[derive(Debug)]
 pub(crate) struct Gathering(pub(crate) Parker);
 
-/// The core's side of it.
+/// The core's side, which wakes the sync thread when the durability level changes.
 #[derive(Debug)]
 pub(crate) struct Hurry {
     waker: Waker,
@@ -74,7 +77,7 @@ pub(crate) struct Hurry {
 }
 
 impl Gathering {
-    /// For so long, or until the node is on another rung than that.
+    /// Sleeps for `ns` nanoseconds, or until the node's durability level is no longer `on`.
     fn sleep(&self, words: &SharedWords, on: Option<DurabilityLevel>, ns: u64) -> Woke {
         self.0.park(core::iter::empty(), Some(ns), || durability_level(words) != on)
     }
@@ -105,7 +108,6 @@ pub(crate) struct CoreThread {
 }
 
 impl CoreThread {
-    /// The thread, not started yet.
     pub(crate) fn new(
         (idler, hurry): (Idler, Hurry),
         wall: WallOffset,
@@ -156,7 +158,7 @@ impl CoreThread {
     }
 }
 
-/// Shows the counters of the core thread and of its network.
+/// Publishes the counters of the core thread and of its network.
 fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
     let words = shared.words();
     let errno = network.last_send_errno().map_or(0, i32::unsigned_abs);
@@ -190,10 +192,10 @@ pub(crate) struct SyncThread {
     ended: Arc<AtomicBool>,
     core_waker: Waker,
     allocator_waker: Waker,
-    /// Where the log and the disk were when the allocator was last told: the segments that are being filled, and synced.
+    /// The segments that were being filled and synced when the allocator was last woken.
     reached: [Position; 2],
     segment_bytes: u64,
-    /// How long it gathers where somebody waits for the disk, ns.
+    /// The batching delay with disk durability.
     group_delay_ns: u64,
     /// The time to write and sync each batch.
     pub(super) durations: Arc<Histogram>,
@@ -203,7 +205,6 @@ pub(crate) struct SyncThread {
 }
 
 impl SyncThread {
-    /// The thread, not started yet.
     pub(crate) fn new(
         syncer: Syncer<AnyDisk, AnyView>,
         (parker, gathering): (Parker, Gathering),
@@ -231,7 +232,8 @@ impl SyncThread {
         }
     }
 
-    /// The allocator makes a segment when the log enters one, and takes one back when the disk has it.
+    /// Wakes the segment allocator when the log enters a new segment, so that it prepares the next,
+    /// and when a segment is fully synced, so that it can recycle one.
     fn wake_allocator(&mut self) {
         let words = self.shared.words();
         let at = [&words.verified, &words.durable]
@@ -252,7 +254,7 @@ impl SyncThread {
         activity.io_uring_batches.store(joint.batches, Ordering::Relaxed);
     }
 
-    /// Runs until the node ends; hands on what the disk refused, if it did.
+    /// Runs until the node ends. A write or sync error is sent to `failures`.
     pub(crate) fn run(mut self, failures: &Sender<String>) {
         let mut cycles = Cycles::new(ThreadOf::Sync);
         if self.io_uring {
@@ -285,7 +287,7 @@ impl SyncThread {
             cycles.share(self.shared.words());
             if work > 0 {
                 if let Some(failure) = self.syncer.failure() {
-                    // There is one: it is final.
+                    // A failure is final, so one report is enough.
                     let _ = failures.try_send(format!("{}: {}", failure.action, failure.error));
                 }
                 self.core_waker.wake();
@@ -307,7 +309,7 @@ impl SyncThread {
     }
 }
 
-/// What this node's acknowledgement says in its present role.
+/// The durability level that this node's acknowledgements need in its current role.
 fn durability_level(words: &SharedWords) -> Option<DurabilityLevel> {
     let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
     durability.map(|of| if words.leads() { of.leader } else { of.follower })
@@ -317,19 +319,20 @@ fn unsynced_bytes(words: &SharedWords) -> u64 {
     words.verified.load(Ordering::Acquire).saturating_sub(words.durable.load(Ordering::Acquire))
 }
 
-/// Whether the disk keeps up with the log. If not no segment is given back, and the allocator makes each of fresh memory.
+/// Whether the disk keeps up with the log. If it does not, no segment can be recycled, and each new
+/// one needs fresh memory.
 fn keeps_up(words: &SharedWords) -> bool {
     unsynced_bytes(words) <= BACKLOG_BYTES
 }
 
-/// A few bytes are written sooner than the CPU is handed over.
+/// Whether the sync thread should run as background work. A small write is cheaper than a yield.
 fn sync_gives_way(words: &SharedWords) -> bool {
     durability_level(words) == Some(DurabilityLevel::Memory)
         && unsynced_bytes(words) > BULK_BYTES
         && keeps_up(words)
 }
 
-/// How long sync gathers now: where nobody waits for the disk, it need not be in a hurry.
+/// The current batching delay. It is longer with memory durability, where nothing waits for a sync.
 pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
     match durability_level(words) {
         Some(DurabilityLevel::Memory) => group_delay_ns.max(MEMORY_GROUP_DELAY_NS),
@@ -337,7 +340,7 @@ pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
     }
 }
 
-/// The allocator thread.
+/// The thread that creates and recycles segments.
 pub(crate) struct SegmentAllocatorThread {
     clock: SystemClock,
     ended: Arc<AtomicBool>,
@@ -345,16 +348,16 @@ pub(crate) struct SegmentAllocatorThread {
     core_waker: Waker,
     events: Sender<AllocatorEvent>,
     shared: Shared,
-    /// The position up to which the log comes over the catch-up transport.
+    /// The position that catch-up is heading for.
     coming: Arc<AtomicU64>,
     activity: Arc<DiskActivity>,
 }
 
-/// Reports of the allocator that wait for control, at most: it says each thing once.
+/// The most allocator events that are queued for the control thread. Each is reported only once.
 const ALLOCATOR_EVENTS_MAX: usize = 64;
 
 impl SegmentAllocatorThread {
-    /// The thread, not started yet, and where its reports come out.
+    /// Creates the thread's state, and the receiver of its events.
     pub(crate) fn new(
         parker: Parker,
         coming: Arc<AtomicU64>,
@@ -390,7 +393,7 @@ impl SegmentAllocatorThread {
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());
             while let Some(event) = allocator.poll_event() {
-                // A full channel has enough to tell already.
+                // If the channel is full, enough problems are being reported already.
                 let _ = self.events.try_send(event);
             }
             if work > 0 {

@@ -19,7 +19,7 @@ use crate::runtime::admin::status::OutputHistory;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
-/// How the store's threads sleep.
+/// The parkers and wakers of the store's threads.
 pub(crate) struct OutputBells {
     writer: (Parker, Waker),
     maintainer: (Parker, Waker),

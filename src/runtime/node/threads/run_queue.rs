@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use crate::io::process::cpu::{Contention, RunQueue, ThreadNumber};
 use crate::types::Nanos;
 
-/// How often the core thread's run queue is looked at, ns.
+/// How often the core thread's run queue is sampled, in nanoseconds.
 const CONTENTION_NS: u64 = 100 * Nanos::MILLISECOND;
 
 /// Tells the core whether others want its CPU.
@@ -20,13 +20,13 @@ pub(crate) struct RunQueueWatch {
 }
 
 impl RunQueueWatch {
-    /// Of the thread that will store its number there.
+    /// Watches the thread that will store its thread ID in `number`.
     pub(crate) fn new(number: Arc<AtomicU32>, shared_cpu: Arc<AtomicBool>) -> Self {
         let contention = Contention::default();
         Self { number, shared_cpu, queue: None, contention, due: Nanos(0) }
     }
 
-    /// Looks, now and then.
+    /// Samples the run queue, if that is due.
     pub(crate) fn look(&mut self, now: Nanos) {
         if now < self.due {
             return;
@@ -36,7 +36,7 @@ impl RunQueueWatch {
         if self.queue.is_none() && number != 0 {
             self.queue = RunQueue::open(ThreadNumber(number.cast_signed())).ok();
         }
-        // Where the host does not tell, a CPU counts as shared.
+        // If the kernel has no such statistics, the CPU counts as shared.
         if let Some(times) = self.queue.as_ref().and_then(RunQueue::read) {
             self.shared_cpu.store(self.contention.sample(now, times), Ordering::Relaxed);
         }

@@ -26,10 +26,10 @@ use crate::runtime::node::{NodeError, host};
 use crate::runtime::subscription::server::Server;
 use crate::service::ServiceKind;
 
-/// Priority of a core thread of class fifo: above everything ordinary, below the kernel's own.
+/// The core thread's `SCHED_FIFO` priority: above ordinary threads, and below the kernel's own.
 const FIFO_PRIORITY: u8 = 10;
 
-/// Everything that is about to run.
+/// The state of all threads, before they start.
 pub(crate) struct Threads {
     pub(crate) core: RunCore,
     pub(crate) allocator: RunAllocator,
@@ -44,15 +44,16 @@ pub(crate) struct Threads {
     pub(crate) control_thread: ControlThread,
     pub(crate) sources: Sources,
     pub(crate) core_number: Arc<AtomicU32>,
-    /// Locked until those are gone who write the log.
+    /// The data directory stays locked until the threads that write the log have exited.
     pub(crate) lock: FileDisk,
 }
 
-/// The control thread, whose end is the node's, and the others.
+/// The control thread, which decides when the node ends, and the other threads.
 pub(crate) type Running = (JoinHandle<Ended>, Vec<JoinHandle<()>>);
 
 impl Threads {
-    /// Starts the threads, each where the settings want it; what the host refuses is one warning.
+    /// Starts the threads on their configured CPUs. Whatever the host refuses is reported in one
+    /// warning.
     pub(crate) fn spawn(
         self,
         settings: &Settings,
@@ -97,7 +98,7 @@ impl Threads {
             core.leave_background();
             pin(core_cpu, &told);
             if fifo && let Err(refusal) = cpu::schedule_fifo(FIFO_PRIORITY) {
-                let _ = told.try_send(refusal); // it has room for one of each thread
+                let _ = told.try_send(refusal); // each thread has a slot
             }
             drop(told);
             let _ = guard.run(Activity::Core, || {
@@ -131,7 +132,7 @@ impl Threads {
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
         others.push(named("snapshot").spawn(move || {
             if let Err(refusal) = background::stand_back(background::Work::Paced) {
-                let _ = told.try_send(refusal); // it has room for one of each thread
+                let _ = told.try_send(refusal); // each thread has a slot
             }
             drop(told);
             let _ = guard.run(Activity::Snapshot, || snapshot_thread.run());
@@ -165,6 +166,6 @@ impl Threads {
 
 fn pin(cpu: Option<usize>, refusals: &Sender<Refused>) {
     if let Some(Err(refusal)) = cpu.map(cpu::pin_thread) {
-        let _ = refusals.try_send(refusal); // it has room for one of each thread
+        let _ = refusals.try_send(refusal); // each thread has a slot
     }
 }

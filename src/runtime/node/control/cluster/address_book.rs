@@ -185,7 +185,7 @@ impl AddressBook {
         &self.names
     }
 
-    /// Recomputes all addresses. Returns the orders that bring the core up to date.
+    /// Recomputes all addresses. Returns the messages that bring the core up to date.
     pub(crate) fn update(&mut self, changes: &Changes) -> Vec<ControlToCore> {
         let list = changes.addressed();
         self.names.set_hosts(list.hosts());
@@ -203,7 +203,7 @@ impl AddressBook {
         orders
     }
 
-    /// An order that repeats what the core already knows about `node`.
+    /// A message that repeats what the core already knows about `node`.
     pub(crate) fn repeat_order(&self, node: NodeId) -> ControlToCore {
         let address = self.contacts.get(usize::from(node.0)).and_then(|known| known.core_address);
         ControlToCore::Locate { node, address }

@@ -67,7 +67,8 @@ impl Membership {
     /// Whether this thread has seen every member list of earlier terms.
     ///
     /// The log holds them all once it reaches into the current term. The core passes a new list on
-    /// before it takes its next order, so an order that it has taken since then proves the rest.
+    /// before it reads its next message. So once it has read a message that was sent after that
+    /// point, it has passed on every list.
     fn has_all_lists(&mut self, own: NodeId, words: &SharedWords, core: &CoreLink) -> bool {
         if self.lists_requested {
             return core.channels.to_core.is_empty() && core.channels.from_lists.is_empty();

@@ -66,7 +66,7 @@ impl OverwriteHandler {
         write_marker(&self.data_dir, OVERWRITE_MARKER).map_err(report).is_ok()
     }
 
-    /// Leaves to the restart loop what must outlive the controller.
+    /// Saves for the restart loop the state that must outlive the controller.
     pub(crate) fn hand_over(&self, controller: &Controller) {
         let mut state = self.state.lock();
         (state.modes, state.order) = (controller.overwrite().modes(), controller.order().cloned());

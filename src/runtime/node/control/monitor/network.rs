@@ -22,7 +22,7 @@ use crate::types::{Leadership, Nanos, NodeId};
 const PATIENCE_NS: u64 = 2 * Nanos::SECOND;
 /// A member whose last control message is older than this is down, not cut off from the log.
 const CONTROL_SILENT_NS: u64 = Nanos::SECOND;
-/// Longest step that is counted, so that a pause of this process proves nothing.
+/// The most time that one check may add, so that a pause of this process is not blamed on a member.
 const STEP_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
 /// Least time between two reports of failed sends with different errors, and with the same one.
 const SEND_FAILURES_NS: [u64; 2] = [5 * Nanos::SECOND, 600 * Nanos::SECOND];

@@ -33,7 +33,7 @@ impl DivergenceRecord {
                 self.diverged = true;
                 disk.record_divergence(Some(DivergencePoint { sequence, position, bound }))
             }
-            // The node follows after all.
+            // The node follows the leader again, so the record is obsolete.
             CoreToControl::Entered { .. } if core::mem::take(&mut self.diverged) => {
                 disk.record_divergence(None)
             }
