@@ -26,7 +26,7 @@ pub(super) enum Connected {
     Plain,
     /// Each side accepted the other's certificate.
     Authenticated,
-    /// The peer closed it without a word.
+    /// The peer closed it without sending anything.
     HungUp,
     /// The handshake did not finish in time.
     Stalled,

@@ -31,7 +31,7 @@ use crate::types::{GroupId, Leadership, Nanos, NodeId};
 const RESEND: Duration = Duration::from_millis(200);
 /// A size counts as too large once this many datagrams of it are lost while small ones arrive.
 const SIZE_TRIES: usize = 5;
-/// How long a large probe may arrive after the small one that was sent behind it.
+/// How much later a large probe may arrive than the small one that was sent after it.
 const REORDER: Duration = Duration::from_millis(5);
 /// Round trips from which the clock offset is estimated.
 const CLOCK_SAMPLES: usize = 4;
@@ -111,7 +111,8 @@ impl Prober {
         Some(Cipher::new(self.group, Port::Client, keys))
     }
 
-    /// A local query of `size` bytes that waits for an entry no log reaches, for no time.
+    /// A local query of `size` bytes that is refused at once: it demands an entry that no log has,
+    /// and allows no wait.
     fn query(&self, nonce: u64, size: usize) -> Vec<u8> {
         let mut header =
             DatagramHeader::new(DatagramKind::LocalQuery, self.group, None, Leadership::default());
@@ -200,8 +201,8 @@ impl Prober {
         Ok(fits)
     }
 
-    /// Sends a small probe behind each large one. The answer to the small one shows that the large
-    /// one was lost, without a timeout, and that the peer is still there.
+    /// Sends a small probe after each large one. If only the small one is answered, the large one
+    /// was lost and the peer is still up. No timeout is needed.
     fn arrives(&self, socket: &UdpSocket, size: usize) -> io::Result<bool> {
         let large = self.nonce();
         let echo = |bytes: &[u8]| self.data_reply(bytes).map(|(nonce, _)| nonce);

@@ -1,4 +1,4 @@
-//! What a host should be like for latencies that are the program's own. Pure: [`HostInfo`] in, findings out.
+//! Checks for host settings that add latency: pure functions from [`HostInfo`] to findings.
 
 use std::ops::RangeInclusive;
 
@@ -7,17 +7,18 @@ use super::facts::HostInfo;
 use crate::limits::SEGMENT_BYTES_DEFAULT;
 use crate::runtime::doctor::Verdict;
 
-/// Longest way out of a sleep that a CPU may take, in microseconds: of the order of a commit.
+/// The longest acceptable exit latency of a CPU idle state, in microseconds. A commit takes about
+/// as long.
 const WAKE_UP_US_MAX: u64 = 10;
-/// Stolen time that is a finding, in percent of all CPU time.
+/// More steal time than this is a finding, in percent of all CPU time.
 const STOLEN_PERCENT_MAX: f64 = 1.0;
-/// Time of other processes that is a finding, in percent of all CPU time.
+/// More use by other processes than this is a finding, in percent of all CPU time.
 const OTHERS_PERCENT_MAX: f64 = 5.0;
-/// Open files that a node may have. It has some dozens; a backup and a shell beside it want theirs.
+/// The lowest acceptable limit of open files. A node needs a few dozen, and tools need some too.
 const OPEN_FILES_MIN: u64 = 1024;
 /// Room for the hot segments of three nodes, four segments each.
 const MEMORY_FREE_BYTES_MIN: u64 = 3 * 4 * SEGMENT_BYTES_DEFAULT;
-/// Clocks that are read without a system call.
+/// The clock sources that can be read without a system call.
 const QUICK_CLOCKS: [&str; 4] =
     ["tsc", "arch_sys_counter", "kvm-clock", "hyperv_clocksource_tsc_page"];
 
@@ -33,7 +34,7 @@ struct Check {
     fix: &'static str,
 }
 
-/// What was found, and how it is judged.
+/// The value that a check found, and its verdict.
 type Judged = (String, Verdict);
 
 /// The result of checking one property of the host.
@@ -68,7 +69,7 @@ pub fn check_host(facts: &HostInfo) -> Vec<HostCheck> {
     CHECKS.iter().map(run).collect()
 }
 
-/// All of them, the most telling ones first.
+/// All checks, the most important first.
 const CHECKS: [Check; 17] = [
     Check {
         name: "stolen time",
@@ -191,7 +192,6 @@ const CHECKS: [Check; 17] = [
     },
 ];
 
-/// Good if it holds.
 const fn good_if(holds: bool) -> Verdict {
     if holds { Verdict::Good } else { Verdict::Finding }
 }
@@ -233,7 +233,7 @@ fn interrupts(facts: &HostInfo) -> Option<Judged> {
 
 type Cpus = RangeInclusive<u32>;
 
-/// A list such as `0-3,8`.
+/// Parses a CPU list such as `0-3,8`.
 fn cpu_list(text: &str) -> Option<Vec<Cpus>> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let range = |part: &str| {
@@ -280,7 +280,7 @@ fn clock_source(facts: &HostInfo) -> Option<Judged> {
 }
 
 fn huge_pages(facts: &HostInfo) -> Option<Judged> {
-    // The choices, the one in force in brackets.
+    // The file lists all choices, with the current one in brackets.
     let choices = facts.text("/sys/kernel/mm/transparent_hugepage/enabled")?;
     let (_, chosen) = choices.split_once('[')?;
     let (chosen, _) = chosen.split_once(']')?;
@@ -355,7 +355,7 @@ mod tests {
 
     const IDLE: &str = "/sys/devices/system/cpu/cpu1/cpuidle";
 
-    /// What is found under this name on such a host.
+    /// The result of the named check for these facts.
     fn found(name: &str, facts: &HostInfo) -> (String, Verdict) {
         let check = named(name, facts);
         (check.value, check.verdict)

@@ -1,23 +1,23 @@
-//! What `/proc` says about the CPUs, and who else uses them.
+//! Reads the CPU model and the CPU usage of other processes from `/proc`.
 
 use std::fs;
 
 /// Time of all CPUs since boot, in ticks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct CpuTime {
-    /// Taken by the hypervisor for somebody else.
+    /// Steal time: the hypervisor ran another guest.
     stolen: u64,
     /// Spent idle, or waiting for a disk.
     idle: u64,
     total: u64,
 }
 
-/// Who else had the CPUs during a run, in percent of their time.
+/// The CPU time that was not available to a run, in percent of all CPU time.
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct Disturbance {
     pub stolen: f64,
-    /// Processes that have nothing to do with the run.
+    /// The share of unrelated processes.
     pub others: f64,
 }
 
@@ -57,7 +57,7 @@ pub fn cpu_model(cpuinfo: &str) -> Option<&str> {
     field(cpuinfo, "model name")
 }
 
-/// Whether the CPUs of `/proc/cpuinfo` are a hypervisor's; not every architecture tells.
+/// Whether `/proc/cpuinfo` shows a hypervisor. `None` on architectures that do not report it.
 #[must_use]
 pub fn is_virtual(cpuinfo: &str) -> Option<bool> {
     Some(field(cpuinfo, "flags")?.split(' ').any(|flag| flag == "hypervisor"))
@@ -81,8 +81,8 @@ fn own_ticks() -> Option<u64> {
     parse_own_ticks(&fs::read_to_string("/proc/self/stat").ok()?)
 }
 
-/// User and system time, its own and that of the processes it has waited for: fields 14 to 17, of which the second is a
-/// name in brackets that may hold anything.
+/// The user and system time of a process and its reaped children: fields 14 to 17 of its `stat`
+/// file. Field 2 is a name in parentheses, which may contain any character.
 fn parse_own_ticks(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = behind_name.split_whitespace().collect();
@@ -126,7 +126,7 @@ mod tests {
         let after = CpuTime { stolen: 10, idle: 1_100, total: 5_200 };
         let found = disturbance(before, after, 50);
         assert_eq!(found, Some(Disturbance { stolen: 5.0, others: 20.0 }));
-        // The two clocks tick apart: never below nothing.
+        // The two counters are sampled separately, so the difference is clamped at zero.
         let found = disturbance(before, after, 95);
         assert_eq!(found.map(|found| found.others), Some(0.0));
         assert_eq!(disturbance(before, before, 0), None);

@@ -9,10 +9,10 @@ use super::cpus::{CpuWatch, Disturbance};
 use crate::io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
 use crate::limits::SOCKET_BUFFER_BYTES_DEFAULT;
 
-/// How long it is watched who has the CPUs.
+/// How long CPU usage is sampled.
 const WATCHED: Duration = Duration::from_secs(1);
 
-/// The files that are read; a star stands for anything within a name.
+/// The files that are read. A `*` matches any part of one path component.
 const PATTERNS: &[&str] = &[
     "/proc/cpuinfo",
     "/proc/irq/*/smp_affinity_list",
@@ -32,13 +32,13 @@ const PATTERNS: &[&str] = &[
     "/sys/kernel/mm/transparent_hugepage/enabled",
 ];
 
-/// All that is judged.
+/// The properties of a host that the checks examine.
 #[derive(Debug, Default)]
 pub struct HostInfo {
     texts: BTreeMap<String, String>,
-    /// Who else had the CPUs while they were watched.
+    /// The CPU usage of other processes and of the hypervisor during the sample.
     pub(crate) disturbance: Option<Disturbance>,
-    /// Room in the memory file system.
+    /// The free space in the memory file system.
     pub(crate) memory_free_bytes: Option<u64>,
     /// The configured `transport.socket_buffer_bytes`; `None`: the default.
     pub(crate) socket_buffer_bytes: Option<usize>,
@@ -57,7 +57,7 @@ impl HostInfo {
     pub(crate) fn read() -> Self {
         let paths = PATTERNS.iter().flat_map(|pattern| expand(pattern));
         let texts = paths.filter_map(|path| {
-            // What is missing, or not for this user, is unknown.
+            // A file that is missing or unreadable counts as unknown.
             Some((path.to_str()?.to_owned(), fs::read_to_string(&path).ok()?))
         });
         Self {
@@ -77,7 +77,7 @@ impl HostInfo {
         self.texts.get(path).map(|text| text.trim())
     }
 
-    /// The files whose paths begin and end like this, with their texts.
+    /// The path and text of each file whose path has this prefix and suffix.
     pub(crate) fn all<'a>(
         &'a self,
         begin: &'a str,
@@ -90,7 +90,7 @@ impl HostInfo {
     }
 }
 
-/// The paths that a pattern stands for, as far as they are there.
+/// The existing paths that match a pattern.
 fn expand(pattern: &str) -> Vec<PathBuf> {
     let mut found = vec![PathBuf::from("/")];
     for name in pattern.split('/').skip(1) {
