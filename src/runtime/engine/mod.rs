@@ -75,7 +75,7 @@ const CONNECT_NS: u64 = 10 * Nanos::SECOND;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Engine<E: Environment = Host> {
-    /// None once it has stopped.
+    /// `None` once the node has stopped.
     node: Option<Supervisor>,
     environment: E,
     settings: Settings,
@@ -83,7 +83,7 @@ pub struct Engine<E: Environment = Host> {
     service_events: EventReceiver,
     asker: Mutex<Option<OwnClient<<E as Transport>::Network>>>,
     reader: Mutex<Option<UdpReader<<E as Transport>::Network>>>,
-    /// The node is the only one of its group, and its folder was chosen by the program.
+    /// The engine is a single-node cluster in a directory that the program chose.
     own_folder: bool,
 }
 
@@ -101,7 +101,7 @@ pub struct EngineBuilder<E = Host> {
     start: StartOptions,
 }
 
-/// What the settings are made of.
+/// The sources of the node's configuration, and its other options.
 #[derive(Clone, Debug)]
 struct StartOptions {
     base: Base,
@@ -113,9 +113,9 @@ struct StartOptions {
 
 #[derive(Clone, Debug)]
 enum Base {
-    /// A group of one node in this folder.
+    /// A single-node cluster in this directory.
     Folder(PathBuf),
-    /// A node that these describe.
+    /// One member of a cluster, with this configuration.
     Node(ConfigBuilder),
 }
 
@@ -308,7 +308,7 @@ impl<E: Environment> EngineBuilder<E> {
 }
 
 impl StartOptions {
-    /// Lays what the program said over what is there.
+    /// Applies the program's files and keys on top of `layers`.
     fn lay(&self, layers: ConfigBuilder) -> ConfigBuilder {
         let layers = self.files.iter().fold(layers, |layers, file| layers.file(file));
         self.keys.iter().fold(layers, |layers, (key, text)| layers.set(key, text))
@@ -478,7 +478,7 @@ impl<E: Environment> Engine<E> {
 
     /// Blocks until the node has stopped, after a fatal error, an admin command or
     /// [`Engine::request_stop`]. Any number of threads may wait.
-    #[allow(clippy::must_use_candidate)] // many only want to block
+    #[allow(clippy::must_use_candidate)] // many callers only want to block
     pub fn wait(&self) -> Ended {
         self.node().wait()
     }
@@ -489,7 +489,7 @@ impl<E: Environment> Engine<E> {
     }
 
     /// Closes the engine's session, stops the node, and waits for its threads to exit.
-    #[allow(clippy::must_use_candidate)] // many only want it to stop
+    #[allow(clippy::must_use_candidate)] // many callers ignore how the node ended
     pub fn stop(mut self) -> Ended {
         self.end().expect("it has not been stopped before")
     }
@@ -551,7 +551,8 @@ impl EngineStatus {
     fn of(words: &SharedWords) -> Self {
         let position =
             |word: &core::sync::atomic::AtomicU64| Position(word.load(Ordering::Acquire));
-        // From the end of the way to its start: what is behind never looks further than what is ahead.
+        // Load the trailing positions first, so that none appears to be ahead of one that it
+        // follows.
         let (applied, commit) = (position(&words.applied), position(&words.commit));
         let (durable, tail) = (position(&words.durable), position(&words.verified));
         Self {

@@ -19,10 +19,10 @@ use crate::types::GroupId;
 
 /// The name of the configuration file in an engine's directory.
 pub const ENGINE_FILE: &str = "engine.toml";
-/// Folder of the node in it.
+/// The node's data directory, inside the engine's directory.
 const NODE_FOLDER: &str = "node-0";
 
-/// The settings of the group in `folder`; founds it where there is none.
+/// Loads the settings of the cluster in `folder`, or bootstraps a cluster if there is none.
 pub(super) fn settings(
     folder: &Path,
     environment: &dyn AnyEnvironment,
@@ -31,7 +31,8 @@ pub(super) fn settings(
 ) -> Result<Settings, EngineError> {
     let folder = std::path::absolute(folder).map_err(at(folder))?;
     let (file, data_dir) = (folder.join(ENGINE_FILE), folder.join(NODE_FOLDER));
-    // Whoever has the node has the file too. The node takes the lock again: nothing but a refusal can come in between.
+    // The data directory's lock also protects the configuration file. The node takes the lock again
+    // when it starts. If another process gets it in between, the start only fails.
     let lock =
         FileDisk::open(&data_dir).map_err(|error| EngineError::Node(NodeError::Disk(error)))?;
     match fs::read_to_string(&file) {
@@ -56,7 +57,7 @@ fn check(file: &Path, text: &str, start: &StartOptions) -> Result<Settings, Engi
     start.lay(ConfigBuilder::new().text(file, text)).check().map_err(EngineError::Config)
 }
 
-/// Draws a group, and writes down what holds for all of its life.
+/// Generates a cluster ID, and writes the configuration file with the cluster's permanent settings.
 fn found(
     folder: &Path,
     file: &Path,
@@ -67,7 +68,7 @@ fn found(
     let mut founding = Bootstrap {
         group: GroupId(crate::io::random::random_u64().max(1)),
         transport: TransportKind::Unicast,
-        multicast_port: 0, // of unicast there is none
+        multicast_port: 0, // unused with unicast
         members: vec![transport.addresses(None).map_err(at(folder))?],
         settings: Vec::new(),
     };
@@ -99,8 +100,8 @@ fn plain(value: &Value) -> String {
     }
 }
 
-/// Reads what was written at founding. Addresses that somebody else has by now are exchanged for free ones: nobody but this
-/// group depends on them.
+/// Loads the configuration of an existing cluster. Addresses that are now in use are replaced with
+/// free ones, because nothing outside this cluster depends on them.
 fn reopen(
     file: &Path,
     text: &str,
@@ -130,21 +131,22 @@ fn reopen(
     Ok(settings)
 }
 
-/// Writes a file that is there whole or not at all, also after a power loss.
+/// Writes a file atomically and durably.
 fn write_whole(path: &Path, text: &str) -> io::Result<()> {
     Owner::default().replace(&path.with_extension("toml.new"), path, 0o666, text.as_bytes())
 }
 
-/// Removes the hot segments of a node that has stopped in order: everything in them is on the disk, they lie in memory that
-/// others need, and outside the folder, where nobody would find them once the folder is gone.
+/// Removes the hot segments of a node that has stopped cleanly. Their content is on disk, and they
+/// occupy memory. They also lie outside the engine's directory, so they would leak if that were
+/// deleted.
 pub(super) fn tidy(settings: &Settings) {
     if settings.node.hot_dir.is_some() {
         return;
     }
-    // Whoever has started a node there since then needs them.
+    // If another process has started the node meanwhile, it needs the segments.
     let Ok(lock) = FileDisk::open(&settings.node.data_dir) else { return };
     if let Ok(tier) = told_tier(&settings.node.data_dir) {
-        // What stays is used again at the next start.
+        // Anything that remains is reused at the next start.
         let _ = fs::remove_dir_all(tier);
     }
     drop(lock);

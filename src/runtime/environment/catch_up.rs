@@ -55,14 +55,15 @@ pub(crate) struct TcpCatchUp {
 }
 
 impl TcpCatchUp {
-    /// Listens at `address`; dials from its IP address, by which the others know this node.
+    /// Listens at `address`. Outgoing connections use the same IP address, by which peers recognize
+    /// this node.
     pub(crate) fn open(address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         Ok(Self { listener, own: address.ip() })
     }
 
-    /// The next one that somebody dialled.
+    /// Accepts the next connection.
     pub(crate) fn take(&self) -> io::Result<(TcpStream, IpAddr)> {
         let (stream, from) = self.listener.accept()?;
         stream.set_nonblocking(true)?;
@@ -75,7 +76,7 @@ impl TcpCatchUp {
     }
 }
 
-/// Begins to dial, from this address if it is of the same family.
+/// Starts a non-blocking connect. It binds to `from` if that has the same address family as `to`.
 pub(crate) fn dial(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
     if to.ip().is_unspecified() {
         // The kernel would connect to this host.

@@ -64,13 +64,14 @@ impl Transport for Host {
         let socket = UdpSocket::bind(address).map_err(failed)?;
         socket.set_nonblocking(true).map_err(failed)?;
         let socket = Socket::from(socket);
-        // Best effort, both: the data socket reports the same limits of the host.
+        // The buffer size and the extra sockets are best effort. The data socket already reports
+        // these limits of the host.
         let enlarge = |socket: &Socket| drop(socket.set_send_buffer_size(CONTROL_BUFFER_BYTES));
         let senders = SendSockets::open(&socket, enlarge).unwrap_or_default();
         Ok(UdpControl { socket: socket.into(), senders })
     }
 
-    /// TCP, with TLS around it where the node has a certificate.
+    /// TCP, with TLS if the node has a certificate.
     fn catch_up(&self, settings: &Settings) -> Result<Option<Box<dyn CatchUpNet>>, NodeError> {
         let address = settings.bound(settings.own().catch_up);
         let catch_up = TcpCatchUp::open(address);
@@ -165,7 +166,7 @@ impl ControlNetwork for UdpControl {
         if to.ip().is_unspecified() {
             return; // a name that is not resolved
         }
-        // Lost or refused is the same: messages are idempotent and repeated.
+        // Send errors are ignored, because control messages are idempotent and repeated.
         let (key, main) = (SendSockets::key_of(to), SockRef::from(&self.socket));
         let sent = self.senders.socket(key, &main).send_to(datagram, &to.into());
         if sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {

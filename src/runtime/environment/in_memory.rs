@@ -74,7 +74,7 @@ impl Storage for InMemory {
         let bytes = settings.group.segment_bytes;
         let mut hot = self.hot.lock().unwrap_or_else(PoisonError::into_inner);
         let known = hot.take().filter(|(known, _)| *known == bytes);
-        // Memory of another size is not the memory of last time: it gets another identity.
+        // A different segment size needs a new hot tier, with a different identity.
         let (_, tier) =
             hot.insert(known.unwrap_or_else(|| (bytes, HeapHotTier::new(bytes, bytes))));
         Ok((tier.clone(), Vec::new()))

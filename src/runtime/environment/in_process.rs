@@ -24,16 +24,17 @@ use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::transport::network::{Destination, Network};
 use crate::types::NodeId;
 
-/// Memory of an end for what has arrived, bytes, and the datagrams that it holds at least and at most.
+/// The size of an endpoint's receive buffers in total, and the bounds on their number.
 const QUEUE_BYTES: usize = 4 * 1024 * 1024;
 const QUEUE_MIN: usize = 64;
 const QUEUE_MAX: usize = 1024;
-/// Datagrams that one poll hands on, at most.
+/// The most datagrams that one poll returns.
 const BATCH: usize = 64;
-/// Messages that wait for a control thread, at most, and their length, bytes.
+/// The capacity of a control thread's queue, and the size of its longest message.
 const CONTROL_QUEUE: usize = 256;
 const CONTROL_BYTES_MAX: usize = 2048;
-/// Second byte of the addresses that are drawn. Those of members stand in settings, and may be older than the place.
+/// The second byte of generated addresses. Members and clients use separate ranges, because a
+/// member's address may come from a configuration that is older than this network.
 const MEMBERS_NETWORK: u8 = 200;
 const CLIENTS_NETWORK: u8 = 201;
 
@@ -47,12 +48,12 @@ pub struct InProcess {
 #[derive(Debug, Default)]
 struct Place {
     ends: Mutex<BTreeMap<SocketAddr, Port>>,
-    /// +1 whenever an end comes or goes.
+    /// Incremented whenever an endpoint is added or removed.
     version: AtomicU64,
     drawn: AtomicU64,
 }
 
-/// Where others leave what is for one end.
+/// The sending side of an endpoint's queue.
 #[derive(Clone, Debug)]
 struct Port {
     free: Receiver<Box<[u8]>>,
@@ -62,7 +63,7 @@ struct Port {
     wake: Arc<dyn Wake>,
 }
 
-/// From where, how long, and the bytes.
+/// A received datagram: its source, its length and its buffer.
 #[derive(Debug)]
 struct Filled(SocketAddr, usize, Box<[u8]>);
 
@@ -72,7 +73,7 @@ struct End {
     address: SocketAddr,
     free: Sender<Box<[u8]>>,
     full: Receiver<Filled>,
-    /// The ends as they were in `version`.
+    /// A copy of the endpoint table as of `version`.
     ends: BTreeMap<SocketAddr, Port>,
     version: u64,
     counters: NetworkCounters,
@@ -134,7 +135,8 @@ impl InProcess {
         datagram_bytes: usize,
         wake: Arc<dyn Wake>,
     ) -> Result<ProcessNetwork, Taken> {
-        // A client takes datagrams of every length that a group may be set to; a node those of clients too.
+        // A client must accept the largest datagram that any cluster can send. A node must also
+        // accept the default size, which clients use.
         let most = datagram_bytes.max(DATAGRAM_BYTES_DEFAULT);
         let most = if node.is_some() { most } else { DATAGRAM_BYTES_MAX };
         let count = (QUEUE_BYTES / most).clamp(QUEUE_MIN, QUEUE_MAX);
@@ -192,13 +194,13 @@ impl Transport for InProcess {
 
 impl Place {
     fn ends(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Port>> {
-        // Nothing here leaves the map half changed when it panics.
+        // No panic can leave the map inconsistent, so a poisoned lock is harmless.
         self.ends.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl End {
-    /// Leaves a datagram of these parts with whoever is at `to`.
+    /// Joins `parts` into one datagram, and queues it at the endpoint `to`.
     fn leave(&mut self, to: SocketAddr, parts: [&[u8]; 3]) {
         let version = self.place.version.load(Ordering::Acquire);
         if version != self.version {
@@ -210,7 +212,7 @@ impl End {
             return;
         };
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        // What is too long for the other end is as lost as what finds no free buffer there.
+        // The datagram is dropped if it is too long for the receiver, or no buffer is free.
         let Some(mut buffer) = (length <= port.bytes).then(|| port.free.try_recv().ok()).flatten()
         else {
             self.counters.send_failures += 1;
@@ -226,7 +228,7 @@ impl End {
             self.counters.bytes_sent += length as u64;
             port.wake.wake();
         } else {
-            self.counters.send_failures += 1; // it has just gone
+            self.counters.send_failures += 1; // the receiver has just closed
         }
     }
 

@@ -1,4 +1,4 @@
-//! Catch-up connections with TLS 1.3 around them, on which both sides show a certificate.
+//! Catch-up connections over TLS 1.3, on which both sides present a certificate.
 
 use core::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -13,15 +13,15 @@ use crate::runtime::environment::catch_up::{CatchUpNet, CatchUpStream, TcpCatchU
 use crate::runtime::security::certificates::{Credentials, explain};
 use crate::types::NodeId;
 
-/// Bytes taken from a socket at once.
+/// The most bytes of one socket read.
 const READ_BYTES: usize = 64 * 1024;
-/// Bytes that wait in a connection to go out, at most.
+/// The most unsent bytes that a connection buffers.
 const WAITING_BYTES_MAX: usize = 256 * 1024;
-/// Bytes that a TLS record begins with when a side greets, and when it refuses the other's greeting.
+/// The first bytes of a TLS handshake record, and of an alert record.
 const GREETING: [u8; 2] = [22, 3];
 const ALERT: [u8; 2] = [21, 3];
 
-/// Why nobody is listened to on a connection. The text goes on from who is at the other end.
+/// Why a TLS connection failed. It displays as the rest of a sentence whose subject is the peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum TlsFault {
     /// Only this node has a certificate.
@@ -63,7 +63,7 @@ impl From<TlsFault> for io::Error {
     }
 }
 
-/// Whether these first bytes, which are no frame, are of TLS.
+/// Whether the first bytes of a connection look like a TLS record.
 pub(crate) fn is_tls(bytes: &[u8]) -> bool {
     bytes.starts_with(&GREETING) || bytes.starts_with(&ALERT)
 }
@@ -91,7 +91,7 @@ impl Write for NoSigpipe<'_> {
     }
 }
 
-/// TCP with TLS around it.
+/// The catch-up transport over TLS.
 #[derive(Debug)]
 pub(crate) struct TlsCatchUp {
     tcp: TcpCatchUp,
@@ -137,16 +137,16 @@ impl CatchUpNet for TlsCatchUp {
     }
 }
 
-/// One connection. What TLS itself has to say goes out and comes in while somebody reads.
+/// A non-blocking TLS connection. Reading from it also drives the handshake.
 pub(crate) struct TlsStream {
     tcp: TcpStream,
     tls: Connection,
-    /// By which it is judged who the other side is; none: somebody else does that.
+    /// Used to check the peer's identity. `None` if the caller authenticates the peer itself.
     credentials: Option<Arc<Credentials>>,
-    /// Bytes of the socket that TLS has not seen yet.
+    /// Bytes that were read from the socket. Those in `waiting` have not been passed to TLS yet.
     input: Box<[u8]>,
     waiting: core::ops::Range<usize>,
-    /// Something came from the other side.
+    /// The peer has sent at least one byte.
     heard: bool,
 }
 
@@ -161,7 +161,7 @@ impl TlsStream {
         Self { tcp, tls, credentials, input, waiting: 0..0, heard: false }
     }
 
-    /// What both ends of this connection, and nobody else, can make of its keys. None: they have not agreed on them yet.
+    /// Exports keying material that only the two ends know. Returns `None` during the handshake.
     pub(crate) fn exported(&self, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {
         if self.tls.is_handshaking() {
             return None;
@@ -174,7 +174,7 @@ impl TlsStream {
         self.tls.alpn_protocol()
     }
 
-    /// Sends what TLS has ready, as far as the socket takes it.
+    /// Writes the pending TLS records until the socket would block.
     fn send(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
             match self.tls.write_tls(&mut NoSigpipe(&self.tcp)) {
@@ -186,7 +186,8 @@ impl TlsStream {
         Ok(())
     }
 
-    /// Lets TLS have more bytes of the socket. False: the other side has ended.
+    /// Passes more bytes from the socket to TLS. Returns false if the peer has closed the
+    /// connection.
     fn fill(&mut self) -> io::Result<bool> {
         if self.waiting.is_empty() {
             let piece = background::piece(self.input.len());
@@ -205,7 +206,7 @@ impl TlsStream {
         let taken = self.tls.read_tls(&mut &self.input[self.waiting.clone()])?;
         self.waiting.start += taken;
         if let Err(error) = self.tls.process_new_packets() {
-            // The other side is told why, if it still listens.
+            // Try to send the alert that tells the peer why.
             let _ = self.send();
             return Err(self.fault(&error).into());
         }
@@ -243,7 +244,7 @@ impl Read for TlsStream {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
-            // A socket that takes nothing may still have something to say, if only why.
+            // Read even if sending fails, because the peer may have sent an alert with the cause.
             let sent = match self.send() {
                 // The socket reports a failed connect only once; afterwards it reads as closed.
                 Err(error) if is_connect_failure(&error) => return Err(error),
@@ -266,7 +267,7 @@ impl Write for TlsStream {
         let sent = self.send();
         let count = self.tls.writer().write(bytes)?;
         if count == 0 {
-            // There is no room before the socket takes more, or the other side has said who it is.
+            // The buffer stays full until the socket accepts more, or the handshake completes.
             return sent.and(Err(ErrorKind::WouldBlock.into()));
         }
         match self.send() {
