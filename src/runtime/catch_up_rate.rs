@@ -12,26 +12,27 @@ use crate::journal::segment::files::{LogFiles, gone_below};
 use crate::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
 use crate::types::{Nanos, Position};
 
-/// What may be sent at once after a pause, ns at the full rate; at least one piece.
+/// The burst allowed after a pause, in nanoseconds at the full rate. It is at least one chunk.
 const BURST_NS: u64 = 10 * Nanos::MILLISECOND;
-/// Who was sent nothing for so long does not catch up from here, ns.
+/// A reader that was sent nothing for this many nanoseconds no longer counts as catching up.
 const SERVED_NS: u64 = Nanos::SECOND;
-/// Of the log's growth so much is saved up for each, at most, bytes.
+/// The most credit for log growth that accumulates for each reader.
 const SAVED_BYTES_MAX: u64 = 4 * LANE_AHEAD_BYTES;
-/// Who hands its CPU over every few microseconds does not reach this, bytes a second.
+/// A thread that yields its CPU every few microseconds cannot reach this rate.
 const HURRIED_BYTES_PER_SECOND: u64 = 256 * 1024 * 1024;
 
-/// The pace, for takers named by a `Who`. Time is spent, not bytes: what was sent moves the moment at which more may be.
+/// A rate limiter for readers that a `Who` identifies. Each send postpones the time at which the
+/// next one is allowed.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace<Who> {
     bytes_per_second: u64,
-    /// Everything that was sent so far is paid for then.
+    /// The time at which the rate will have covered everything sent so far.
     paid_at: Nanos,
-    /// Where the log ended at the last look.
+    /// The commit position at the last update.
     end: Position,
-    /// Bytes that cost no time.
+    /// Credit from the log's growth: bytes that do not count towards the rate.
     saved: u64,
-    /// Who was sent something lately, and when last.
+    /// The recent readers, each with the time of its last chunk.
     served: Vec<(Who, Nanos)>,
 }
 
@@ -41,7 +42,7 @@ impl<Who: PartialEq> Pace<Who> {
         Self { bytes_per_second, paid_at: Nanos(0), end: Position(0), saved: 0, served }
     }
 
-    /// What is committed ends here now.
+    /// Records the commit position, and credits its growth to each recent reader.
     pub(crate) fn log_ends_at(&mut self, now: Nanos, end: Position) {
         let grown = end.0.saturating_sub(self.end.0).min(SAVED_BYTES_MAX);
         self.served.retain(|(_, at)| now.since(*at) < SERVED_NS);
@@ -50,7 +51,7 @@ impl<Who: PartialEq> Pace<Who> {
         self.end = end;
     }
 
-    /// Whether it is low enough to be kept as background work.
+    /// Whether the rate is low enough to be reached by a thread that yields its CPU.
     pub(crate) fn leaves_time(&self) -> bool {
         self.bytes_per_second < HURRIED_BYTES_PER_SECOND
     }
@@ -61,7 +62,7 @@ impl<Who: PartialEq> Pace<Who> {
         u64::try_from(cost).unwrap_or(u64::MAX)
     }
 
-    /// When the next piece may be sent; not later than `now`: at once.
+    /// When the next chunk may be sent. Returns `now` if it need not wait.
     pub(crate) fn next_at(&self, now: Nanos) -> Nanos {
         let ahead = BURST_NS.max(self.cost_ns(LANE_PIECE_BYTES));
         let at_once = self.saved >= LANE_PIECE_BYTES || self.paid_at.since(now) < ahead;
@@ -75,7 +76,7 @@ impl<Who: PartialEq> Pace<Who> {
         self.paid_at = self.paid_at.max(now).plus(self.cost_ns(bytes - free));
     }
 
-    /// So many were sent to that one.
+    /// Counts bytes that were sent to the reader `to`.
     pub(crate) fn spend(&mut self, now: Nanos, to: Who, bytes: u64) {
         self.charge(now, bytes);
         self.served.retain(|(who, _)| *who != to);
@@ -83,8 +84,8 @@ impl<Who: PartialEq> Pace<Who> {
     }
 }
 
-/// What this node has of a range and answers for. A disk that cannot be read has none of it.
-/// It is read into `buffer`, which is made anew only if it is of another length, or an earlier answer still has it.
+/// Reads the part of a requested range that this node may serve. A read error gives an empty
+/// answer. `buffer` is reused, unless its length differs or an earlier answer still holds it.
 pub(crate) fn read_range<D: Disk>(
     disk: &D,
     segment_bytes: u64,
@@ -112,13 +113,14 @@ pub(crate) fn read_range<D: Disk>(
 mod tests {
     use super::*;
 
-    /// Bytes that go out in the two seconds from `second` on, to `takers` in turn, while the log grows by `growth` in each.
+    /// The bytes sent in the two seconds from `second` on, to `takers` readers in turn, while the
+    /// log grows by `growth` bytes a second.
     fn sent(pace: &mut Pace<u64>, second: u64, takers: u64, growth: u64) -> u64 {
         let (mut now, mut pieces) = (Nanos(second * Nanos::SECOND), 0);
         while now.0 < (second + 2) * Nanos::SECOND {
             pace.log_ends_at(now, Position(now.0 / Nanos::MILLISECOND * growth / 1000));
             if pace.next_at(now) > now {
-                now = pace.next_at(now).max(now.plus(Nanos::MILLISECOND)); // as a poll sleeps
+                now = pace.next_at(now).max(now.plus(Nanos::MILLISECOND)); // poll granularity
             } else {
                 pace.spend(now, pieces % takers, LANE_PIECE_BYTES);
                 pieces += 1;
@@ -132,7 +134,7 @@ mod tests {
         const RATE: u64 = 16 << 20;
         for (takers, growth) in [(1, 1 << 20), (1, 200 << 20), (3, 50 << 20)] {
             let mut pace = Pace::new(RATE);
-            // The second time all have been away, and nothing was saved up meanwhile.
+            // Before the second round all readers have been idle, and have gained no credit.
             for second in [100, 200] {
                 let closer = sent(&mut pace, second, takers, growth) - 2 * takers * growth;
                 let about = 2 * RATE / 10 * 8..2 * RATE / 10 * 11;

@@ -36,36 +36,37 @@ pub enum IdleKind {
     Adaptive,
 }
 
-/// When something must be done even if nothing comes in.
+/// The times at which a thread has work even without input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Deadlines {
-    /// Repairs and hand-overs: a sleep must not come near, since it may end late.
+    /// A deadline that must be met precisely, as for a retransmission. The thread wakes well before
+    /// it, because a sleep may end late.
     pub sharp: Option<Nanos>,
-    /// Heartbeats and expiry: 2 ms late is fine.
+    /// A deadline that may be missed by 2 ms, as for a heartbeat or an expiry.
     pub soft: Option<Nanos>,
 }
 
-/// What to do now.
+/// What a thread does before its next duty cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IdleAction {
-    /// Go on: there was work.
+    /// Start the next cycle at once, because the last one did work.
     Continue,
-    /// Try again at once.
+    /// Busy-spin.
     Spin,
-    /// Let others run first.
+    /// Yield the CPU.
     Yield,
-    /// Sleep until woken or until then; `None`: until woken.
+    /// Sleep until woken, or until a deadline.
     Park {
-        /// When to wake up by oneself.
+        /// The deadline. `None` sleeps until woken.
         until: Option<Nanos>,
     },
 }
 
 /// Sharp deadlines closer than this keep the thread awake: sleeps end late by up to a time slice.
 const SHARP_GUARD_NS: u64 = 2 * Nanos::MILLISECOND;
-/// Sleeps shorter than this are not worth the two switches.
+/// A shorter sleep is not worth two context switches.
 const PARK_MIN_NS: u64 = 50 * Nanos::MICROSECOND;
-/// Silence before a sleep, after traffic and without.
+/// How long a thread stays awake after its last work: under traffic, and otherwise.
 const LINGER_TRAFFIC_NS: u64 = 2 * Nanos::MILLISECOND;
 const LINGER_QUIET_NS: u64 = 5 * Nanos::MICROSECOND;
 /// Backoff: rounds of spinning, then of yielding, then the first and the longest sleep.
@@ -74,13 +75,14 @@ const BACKOFF_YIELDS: u32 = 100;
 const BACKOFF_PARK_MIN_NS: u64 = 50 * Nanos::MICROSECOND;
 const BACKOFF_PARK_MAX_NS: u64 = 2 * Nanos::MILLISECOND;
 
-/// A yield that took this long met a thread that does not give way.
+/// A yield that takes this long suggests a CPU-bound thread on the same CPU.
 const YIELD_LONG_NS: u64 = 800 * Nanos::MICROSECOND;
-/// So many of them, none further from the last than this, are no hiccup of the machine.
+/// This many long yields, each within the gap below of the last, confirm such a thread.
 const YIELDS_LONG_MAX: u32 = 4;
 const YIELDS_LONG_GAP_NS: u64 = 10 * Nanos::MILLISECOND;
-/// Then it does not yield for a while, at first a short one: most such threads are of a program that starts or ends, and to be
-/// woken is slower than to poll. One more long yield soon after that while doubles it.
+/// The thread then sleeps instead of yielding for this long. The period starts short, because most
+/// CPU-bound neighbours are programs that are starting or exiting, and waking up is slower than
+/// polling. Another long yield soon after the period doubles it.
 const CROWDED_NS_MIN: u64 = 8 * Nanos::MILLISECOND;
 const CROWDED_DOUBLINGS_MAX: u32 = 6;
 
@@ -89,7 +91,7 @@ pub struct Idle {
     kind: IdleKind,
     shared_cpu: bool,
     traffic: Traffic,
-    /// Start of the silence.
+    /// When the thread last did work.
     quiet_since: Nanos,
     /// Idle cycles in a row.
     rounds: u32,
@@ -116,12 +118,12 @@ impl Idle {
         }
     }
 
-    /// Whether others want the CPU too (judged from the run queue).
+    /// Sets whether other threads compete for this thread's CPU.
     pub fn set_shared_cpu(&mut self, shared: bool) {
         self.shared_cpu = shared;
     }
 
-    /// A yield began at `left`, and the CPU came `back` then.
+    /// Records a yield that began at `left` and returned at `back`.
     pub fn yielded(&mut self, left: Nanos, back: Nanos) {
         if back.since(left) < YIELD_LONG_NS {
             return;
@@ -184,10 +186,11 @@ fn park(deadlines: Deadlines, now: Nanos, until: Option<Nanos>) -> IdleAction {
     }
 }
 
-/// Tells traffic from heartbeats: by the number of recent milliseconds in which something happened, and by bursts.
+/// Distinguishes traffic from heartbeats, by the number of recent busy milliseconds and by bursts.
 ///
-/// Heartbeats each 10 ms, from five peers that are not in step, touch half of them; a thousand messages a second at random
-/// touch 63 %. A burst of more busy cycles than an exchange of heartbeats in the largest group has is traffic at once.
+/// Heartbeats every 10 ms from five unsynchronized peers keep half of all milliseconds busy. A
+/// thousand messages a second at random times keep 63 % busy. A burst counts as traffic at once if
+/// it has more busy cycles than a heartbeat exchange in the largest cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Traffic {
     /// One bit per millisecond; bit 0: the current one.
@@ -198,7 +201,8 @@ struct Traffic {
 }
 
 const SLOT_NS: u64 = Nanos::MILLISECOND;
-/// Busy milliseconds that are traffic: of the last 64, and, so that a start is seen soon, of the last 16.
+/// This many busy milliseconds of the last 64 count as traffic. The second threshold, of the last
+/// 16, detects the start of traffic sooner.
 const HEAVY_OF_64: u32 = 36;
 const HEAVY_OF_16: u32 = 12;
 const HEAVY_CYCLES: u32 = NODES_MAX as u32 + 2;
@@ -236,17 +240,17 @@ impl Traffic {
 /// What an [`Idler`] did so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct IdleCounters {
-    /// Times the CPU was given away.
+    /// The number of yields.
     pub yields: u64,
-    /// Sleeps.
+    /// The number of sleeps.
     pub parks: u64,
-    /// Sleeps that did not begin, because mail came in.
+    /// Sleeps that were skipped because a message had arrived.
     pub parks_avoided: u64,
     /// Sleeps that a waker ended.
     pub rung: u64,
 }
 
-/// Carries the decision out.
+/// Spins, yields or sleeps as an `Idle` decides.
 #[derive(Debug)]
 pub struct Idler {
     idle: Idle,
@@ -262,8 +266,9 @@ impl Idler {
         Self { idle: Idle::new(kind), parker, shared_cpu, counters: IdleCounters::default() }
     }
 
-    /// Does what is right after a duty cycle that did `work` and ended at `now`. A sleep ends when one of `descriptors` has
-    /// something, or a waker rings; `mail` tells whether something waits in a mailbox.
+    /// Spins, yields or sleeps after a duty cycle that did `work` and ended at `now`. A sleep ends
+    /// when one of `descriptors` is readable or a waker is called. `mail` returns whether a message
+    /// is waiting, which prevents the sleep.
     pub fn idle<'a>(
         &mut self,
         work: usize,
@@ -295,7 +300,7 @@ impl Idler {
         }
     }
 
-    /// What was done so far.
+    /// The counts of yields and sleeps so far.
     #[must_use]
     pub fn counters(&self) -> IdleCounters {
         self.counters
@@ -329,7 +334,7 @@ mod tests {
                     let Some(&at) = events.get(next) else { break };
                     asleep += 1;
                     now = at.max(now);
-                    // Falling asleep and waking up.
+                    // The cost of falling asleep and waking up.
                     awake += 5 * US;
                 }
                 IdleAction::Yield => assert!(idle.shared_cpu),
@@ -342,7 +347,8 @@ mod tests {
 
     #[test]
     fn heartbeats_alone_leave_the_thread_asleep() {
-        // Four peers and control, each every 10 ms at its own phase, and the own heartbeat answered by all at once.
+        // Four peers and the control thread each send every 10 ms, out of phase. All peers answer
+        // this node's heartbeat at once.
         let mut events: Vec<u64> = (0..100)
             .flat_map(|n| {
                 [0, 40, 45, 50, 55, 2_000, 3_700, 6_100, 7_900].map(|us| n * 10 * MS + us * US)
@@ -362,7 +368,7 @@ mod tests {
             let (_, asleep) = second(&mut idle, &events);
             assert!(asleep < allowed, "{asleep} of the events each {interval} ns found it asleep");
         }
-        // At random moments some of them find it asleep, but few.
+        // With random arrival times, only a few messages find the thread asleep.
         let mut prng = Prng::new(3);
         let mut random: Vec<u64> = (0..1_000).map(|_| prng.below(Nanos::SECOND)).collect();
         random.sort_unstable();

@@ -57,7 +57,8 @@ pub(super) enum Status {
     Searching,
     /// The session uses the channel with this number, to a leader of this term.
     Attached(SessionId, (u64, Leadership)),
-    /// Changes of the channel are no news: the session is closing, or is retrying for lack of space.
+    /// Changes of the channel cause no events: the session is closing, or is retrying for lack of
+    /// space.
     Quiet,
     /// The session is lost, as this event says.
     Lost(ClientEvent),

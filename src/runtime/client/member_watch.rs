@@ -54,7 +54,8 @@ fn watch(config: &ClientConfig, live: &Weak<LiveMembers>) {
                 known.learn(data_endpoints(&list));
             }
             Some(Err(ReadError::Unanswered(ReadOutcome::Silent, _))) | None => {
-                // A new reader also gets the current key file. Waiting for silence was pause enough.
+                // A new reader also loads the current key file. The timeout has already served as a
+                // pause.
                 if reader.take().is_some() {
                     pause = Duration::ZERO;
                 }

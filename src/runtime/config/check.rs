@@ -64,7 +64,7 @@ pub(super) fn check(mut layers: ConfigBuilder) -> Result<Settings, ConfigErrors>
     Ok(Settings { values, effective })
 }
 
-/// Names of all keys, those of the members once for each.
+/// The names of all keys. Each `members.*` key appears once for every member.
 fn names(members: usize) -> Vec<String> {
     let is_member = |key: &&Key| key.section() == "members";
     let mut names = Vec::new();
@@ -237,7 +237,7 @@ fn address_rules(layers: &ConfigBuilder, values: &Values) -> Vec<(String, Rule)>
     wrong
 }
 
-/// Reads values that are known to be there and of their type.
+/// Reads values that have already been checked for presence and type.
 struct Reader<'a>(&'a ConfigBuilder);
 
 impl Reader<'_> {

@@ -730,7 +730,7 @@ pub const KEYS: &[Key] = &[
 pub const VARIABLE_PREFIX: &str = "QUORATE_";
 
 impl Key {
-    /// The environment variable that sets it; `*` stands for the place in the member list.
+    /// The environment variable that sets this key. `*` stands for the index in the member list.
     #[must_use]
     pub fn variable(&self) -> String {
         variable(self.name)
@@ -750,7 +750,7 @@ pub fn variable(name: &str) -> String {
     variable
 }
 
-/// The key of this full name, in which `members.3.data` is a `members.*.data`.
+/// Looks a key up by its full name. `members.3.data` finds `members.*.data`.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
     let general;
     let name = match member_place(name) {

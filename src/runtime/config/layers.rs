@@ -432,7 +432,7 @@ pub fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathB
     }
 }
 
-/// `node.toml`, `node-7.toml`.
+/// Whether a file name has the form `node.toml` or `node-7.toml`.
 fn is_node_file(name: &str) -> bool {
     let id = |name: &str| name.strip_prefix('-').is_some_and(|id| id.parse::<u16>().is_ok());
     name.strip_prefix("node")

@@ -100,7 +100,7 @@ fn write_toml(settings: &Settings, all: bool, folder: Option<&Path>) -> String {
     text
 }
 
-/// A path below `folder`, relative to it; anything else as it is.
+/// Makes a path below `folder` relative to it. Other values are unchanged.
 fn relative(value: &Value, folder: Option<&Path>) -> Value {
     match (value, folder) {
         (Value::Path(path), Some(folder)) => match path.strip_prefix(folder) {

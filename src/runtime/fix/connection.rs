@@ -93,7 +93,7 @@ impl Display for Link<'_> {
     }
 }
 
-/// A stranger gets no Logout, because only the cluster may assign a sequence number.
+/// An unauthenticated peer gets no Logout, because only the cluster may assign a sequence number.
 pub(super) fn serve(
     shared: &Shared,
     stranger: Arc<Stranger>,

@@ -80,7 +80,7 @@ impl Directory {
         Sequence(self.0.applied.load(Ordering::Acquire))
     }
 
-    /// The word in which the core announces [`Directory::last_applied`].
+    /// The shared counter in which the core publishes [`Directory::last_applied`].
     pub(crate) fn applied_word(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.0.applied)
     }

@@ -1,4 +1,4 @@
-//! Who a login is, and which streams it may read.
+//! Authenticates subscribers, and decides which streams each may read.
 
 use core::hint::black_box;
 

@@ -16,9 +16,9 @@ use crate::text::escape;
 #[doc(hidden)]
 pub use self::CountersError as Trouble;
 
-/// How often is looked again, where that is wanted.
+/// The refresh interval of a watched display.
 const WATCH: Duration = Duration::from_secs(1);
-/// Words that do not grow by what the node does: they have no rate.
+/// Gauges and other values that are not running totals, and so have no rate.
 const STATES: [&str; 30] = [
     "cut_epoch",
     "generation",
@@ -51,11 +51,12 @@ const STATES: [&str; 30] = [
     "run_found",
     "old_client_count",
 ];
-/// What an operator looks at first: positions and what they were called in.
+/// The log positions and sequence numbers, which are printed first.
 const POSITIONS: [&str; 6] =
     ["verified", "durable", "commit", "applied", "tail_sequence", "applied_sequence"];
 
-/// All that a page of shared words tells: `words`, and each table by its name; of single entries only a summary.
+/// Converts a page of counters to JSON: the single values under `words`, and each table under its
+/// name. The latency traces are only summarized.
 #[must_use]
 pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
     let names = layout.names().iter().zip(values);
@@ -73,16 +74,17 @@ pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
     all
 }
 
-/// Why there is nothing to show.
+/// Why the counters cannot be read.
 #[derive(Debug)]
 pub struct CountersError {
     pub text: String,
-    /// Exit code of a program that ends for it.
+    /// The exit code for this failure.
     pub code: u8,
 }
 
-/// Shows what `look` finds, once, or again and again with rates until stdout has no reader: as JSON, else with what `head`
-/// says of it in front. Returns the exit code.
+/// Prints the counters that `look` returns, as JSON or as text after the heading that `head`
+/// writes. With `watch`, it repeats every second, with rates, until stdout is closed. Returns the
+/// exit code.
 pub fn show(
     json: bool,
     watch: bool,
@@ -122,7 +124,7 @@ pub fn show(
                     grown = rates(&now, &all);
                     now = all;
                 }
-                // It may come back: what it said last stays.
+                // The node may come back, so keep showing its last counters.
                 Err(failure) => complain(&failure.text),
             }
         }
@@ -158,7 +160,7 @@ fn describe_cell(name: &str, cell: Cell) -> (String, Value) {
     (name.to_owned(), value)
 }
 
-/// How far behind it is, and how long silent.
+/// Adds a follower's lag and the time since it was last heard to its row.
 fn follower(row: &mut Map<String, Value>, words: &Map<String, Value>) {
     let number = |value: Option<&Value>| value.and_then(Value::as_u64).unwrap_or(0);
     let node = number(row.get("node")) - 1;
@@ -176,7 +178,7 @@ fn time(ns: u64) -> String {
     format!("{time:.3}")
 }
 
-/// What grew between two such descriptions, per second of the node's own time.
+/// The growth of each counter between two results of `describe`, per second of the node's clock.
 #[must_use]
 pub fn rates(before: &Map<String, Value>, now: &Map<String, Value>) -> Map<String, Value> {
     let word = |of: &Map<String, Value>, name: &str| of["words"][name].as_u64();
@@ -194,10 +196,10 @@ pub fn rates(before: &Map<String, Value>, now: &Map<String, Value>) -> Map<Strin
     rates
 }
 
-/// For people: positions, followers, threads, events, and every counter that is not 0.
+/// Prints the positions, followers, threads, events and all non-zero counters as text.
 ///
 /// # Errors
-/// Those of `out`.
+/// Writing to `out` fails.
 pub fn print(
     out: &mut dyn Write,
     all: &Map<String, Value>,
@@ -271,7 +273,7 @@ fn print_threads(out: &mut dyn Write, threads: &Value) -> io::Result<()> {
     Ok(())
 }
 
-/// Of a node that has done something.
+/// Prints the latency summary, if any entries were traced.
 fn print_stages(out: &mut dyn Write, stages: &Value) -> io::Result<()> {
     let columns = ["p50_ns", "p90_ns", "p99_ns", "longest_ns"];
     for (place, row) in list(stages).iter().enumerate() {

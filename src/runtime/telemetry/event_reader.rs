@@ -62,7 +62,7 @@ impl EventReader {
             if !next {
                 return Ok(None);
             }
-            // It may have grown between the look at its end and the look at its successor.
+            // The file may have grown just before it was rotated, so read it once more.
             if !core::mem::replace(&mut self.left, true) {
                 continue;
             }
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(all(&mut reader), ["one"]);
         assert!(reader.is_torn());
         fs::write(path("more"), "one\ntwo\nthree\n").expect("written");
-        // The same file grows, and is set aside.
+        // The open file grows, and is then rotated.
         let mut same = File::options().append(true).open(path(EVENTS_NAME)).expect("there");
         io::Write::write_all(&mut same, b"o\nthree\n").expect("written");
         fs::rename(path(EVENTS_NAME), path(EVENTS_ASIDE_NAME)).expect("renamed");

@@ -5,12 +5,15 @@ use serde_json::{Map, Value, json};
 use crate::link::{EntryStages, Layout, Stage};
 use crate::types::{Chain, Nanos, Sequence};
 
-/// When the node received the entry, ns since the Unix epoch, among what is [`told`] of it; null: its clock was not read yet.
+/// The key in the result of [`told`] for the time at which the node received the entry, in
+/// nanoseconds since the Unix epoch. Its value is null if the node has not read its wall clock yet.
 pub const TIME_KEY: &str = "time_ns";
 
-/// What a page with these values tells of one entry: [`TIME_KEY`], by the clock of that node's host, and for each later stage
-/// how long after that it was reached, in ns. Of an entry that was not chosen, or is gone from the page: of which
-/// entries that is recorded (`recorded_every`, `recorded_first`, `recorded_last`).
+/// The latency trace of one entry, from a page of counters. It has [`TIME_KEY`], by the node's wall
+/// clock, and the nanoseconds from then until each later stage.
+///
+/// If the entry was not sampled or has been overwritten, the result instead says which entries are
+/// recorded: `recorded_every`, `recorded_first` and `recorded_last`.
 #[must_use]
 pub fn told(
     layout: &Layout,
@@ -51,8 +54,8 @@ pub fn told(
     told
 }
 
-/// How long after their arrival entries reached each stage, of all that a page with these values has: the middle one, 90 and 99
-/// of 100, the longest.
+/// For each stage, the latency from an entry's arrival over all traces in a page of counters: the
+/// 50th, 90th and 99th percentile, and the maximum.
 #[must_use]
 pub fn summary(layout: &Layout, values: &[u64]) -> Value {
     let all = EntryStages::all(layout, values);
@@ -70,7 +73,8 @@ pub fn summary(layout: &Layout, values: &[u64]) -> Value {
     Stage::ALL[1..].iter().filter_map(of).collect()
 }
 
-/// A moment of the monotonic clock, ns since the Unix epoch: both clocks were read at one moment.
+/// Converts a monotonic time to nanoseconds since the Unix epoch. `time` and `clock` are
+/// simultaneous readings of the wall clock and the monotonic clock.
 fn by_the_wall(at: Nanos, time: u64, clock: u64) -> u64 {
     let since = at.0.wrapping_sub(clock).cast_signed();
     time.saturating_add_signed(since)

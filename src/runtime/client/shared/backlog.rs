@@ -44,7 +44,7 @@ impl Backlog {
         self.is_below(ROOM_BYTES / 2)
     }
 
-    /// Nobody waits for a client that has stopped, because it refuses commands at once.
+    /// Always true for a stopped client, which refuses commands at once, so that no sender waits.
     fn is_below(&self, bytes: usize) -> bool {
         self.bytes() < bytes || self.stop.get().is_some()
     }

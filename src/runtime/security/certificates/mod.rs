@@ -120,7 +120,8 @@ pub struct Credentials {
     pub(crate) expiry: Expiry,
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
-    /// For edges of locations, which show no certificate: they sign the connection.
+    /// The server configuration for edges. They present no certificate, and sign a challenge
+    /// instead.
     pub(crate) edges: Arc<ServerConfig>,
 }
 
@@ -395,9 +396,9 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Before the group's number, in the first line of a file.
+    /// The prefix of the cluster ID, in the first line of a trust file.
     const GROUP: &str = "group ";
-    /// Before a member's id and DNS name, in a later line.
+    /// The prefix of each later line that has a member's ID and DNS name.
     const MEMBER: &str = "member ";
 
     /// The text of a trust file with the authorities in a node's file, for nodes whose
@@ -609,7 +610,7 @@ mod tests {
         assert!(refused(&text, GroupId(1), 3).contains("issued to"));
         let own = CertificateDer::from_pem_slice(text.as_bytes()).unwrap();
         assert!(good.is_of(&own, NodeId(3)) && !good.is_of(&own, NodeId(4)));
-        // Over and done with, it is still read: the node that has it starts, and says so.
+        // An expired certificate is still read, so that its node can start and report the expiry.
         let old = SystemTime::now() - YEAR * DAY;
         let text = authority.certify(NodeId(3), old, 10).unwrap();
         assert!(Credentials::parse(&text, GROUP, NodeId(3)).unwrap().until() < SystemTime::now());
