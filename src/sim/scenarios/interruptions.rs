@@ -33,6 +33,5 @@ fn recovery_and_discard_survive_a_crash_at_every_step() {
         }
     }
     let counts = INTERRUPTED_STATES.map(|step| (step, total.of(step)));
-    println!("{counts:?}");
     assert!(counts.iter().all(|(_, count)| *count > 0), "{counts:?}");
 }
