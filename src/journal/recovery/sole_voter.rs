@@ -13,7 +13,7 @@
 //! * Accepting the loss is an ordinary recorded truncation. A crash leaves either the evidence, or a
 //!   truncation that the next start finishes. Nothing readable is deleted.
 
-use super::by_hand::{TruncationError, cut_by_hand};
+use super::by_hand::{TruncationError, cut_and_report};
 use super::members::readable_members;
 use super::scan::{self, Scan};
 use super::{
@@ -112,9 +112,8 @@ fn refuse_loss<D: Disk, M, V>(
     scan: &Scan<M, V>,
     hints: VoterHints,
 ) -> Result<(), RecoveryError> {
-    if let Some(state) = previous
-        && let Some(evidence) = evidence(disk, settings, state, scan)?
-        && is_sole_voter(disk, settings, state, scan, hints)?
+    if let Some(evidence) = evidence(disk, settings, previous, scan)?
+        && is_sole_voter(disk, settings, previous, scan, hints)?
     {
         let (last, end) = (scan.tail.sequence, scan.tail.position);
         return Err(RecoveryError::SyncedEntriesLost { last, end, evidence });
@@ -126,7 +125,7 @@ fn refuse_loss<D: Disk, M, V>(
 fn evidence<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
-    state: &NodeState,
+    state: Option<&NodeState>,
     scan: &Scan<M, V>,
 ) -> Result<Option<String>, RecoveryError> {
     if scan.decision == Decision::Damage {
@@ -138,7 +137,10 @@ fn evidence<D: Disk, M, V>(
     }
     // A snapshot covers only synced entries. It may instead belong to a discarded history, but then
     // the log ends at the truncation or has continued under a later leadership.
-    if !state.founded || state.truncation.is_some_and(|cut| cut.at.position >= scan.tail.position) {
+    let is_discarded = |state: &NodeState| {
+        !state.founded || state.truncation.is_some_and(|cut| cut.at.position >= scan.tail.position)
+    };
+    if state.is_some_and(is_discarded) {
         return Ok(None);
     }
     let last = Leadership { generation: scan.generation(), term: scan.tail.term };
@@ -161,7 +163,7 @@ fn snapshots_after<D: Disk>(disk: &D, end: Position) -> Result<Vec<Position>, Re
 fn is_sole_voter<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
-    state: &NodeState,
+    state: Option<&NodeState>,
     scan: &Scan<M, V>,
     hints: VoterHints,
 ) -> Result<bool, RecoveryError> {
@@ -169,7 +171,9 @@ fn is_sole_voter<D: Disk, M, V>(
     let is_damaged = scan.decision == Decision::Damage;
     let end = scan.tail.position.max(scan.marks.certain.position);
     // The lost entries may include the member list that made this node the only voter.
-    let older = ![state.leadership.generation, Generation::default()].contains(&scan.generation());
+    let older = state.is_some_and(|state| {
+        ![state.leadership.generation, Generation::default()].contains(&scan.generation())
+    });
     if hints.opened_generation && older && !is_damaged {
         return Ok(true);
     }
@@ -183,25 +187,29 @@ fn is_sole_voter<D: Disk, M, V>(
 
 /// Makes the log of a sole voter usable again, with as little loss as possible. Returns `None` and
 /// changes nothing if no synced entry is missing.
+///
+/// `report` is called before entries are given up, so a crash can repeat the report but cannot lose it.
 pub(crate) fn accept_loss<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,
     store: &NodeStateStore<D::File>,
     (boot, hints): (Boot, VoterHints),
+    report: impl FnOnce(&AcceptedLoss),
 ) -> Result<Option<AcceptedLoss>, AcceptError> {
-    let state = store.state().ok_or(TruncationError::NoState)?;
-    let same_tier = is_same_tier(Some(&state), hot, boot);
+    let previous = store.state();
+    let state = previous.as_ref();
+    let same_tier = is_same_tier(state, hot, boot);
     let mut superseded: Option<AcceptedLoss> = None;
     // Each round but the last moves at least one segment away.
     loop {
-        let mut scan = scan::examine(disk, hot, settings, Some(&state), same_tier)?;
-        rollback::compare(disk, settings, Some(&state), &mut scan)?;
+        let mut scan = scan::examine(disk, hot, settings, state, same_tier)?;
+        rollback::compare(disk, settings, state, &mut scan)?;
         let (at, last, end) = (scan.tail, scan.tail.sequence, scan.tail.position);
-        let Some(evidence) = evidence(disk, settings, &state, &scan)? else {
-            return Ok(superseded.map(|loss| AcceptedLoss { last, end, ..loss }));
+        let Some(evidence) = evidence(disk, settings, state, &scan)? else {
+            return Ok(superseded.map(|loss| AcceptedLoss { last, end, ..loss }).inspect(report));
         };
-        if !is_sole_voter(disk, settings, &state, &scan, hints)? {
+        if !is_sole_voter(disk, settings, state, &scan, hints)? {
             return Err(AcceptError::NotAlone);
         }
         let superseded_segments = superseded.map_or(0, |loss| loss.superseded_segments);
@@ -224,13 +232,24 @@ pub(crate) fn accept_loss<D: Disk, H: HotTier>(
             superseded = Some(loss);
             continue;
         }
-        erase_lost_seals(disk, &scan)?;
-        drop(scan);
-        let (taken, _) = cut_by_hand(disk, hot, settings, store, boot, at)?;
+        loss.truncated = true;
+        if state.is_some() {
+            erase_lost_seals(disk, &scan)?;
+            drop(scan);
+            cut_and_report(disk, hot, settings, store, boot, at, |taken| {
+                loss.kept_at.clone_from(&taken.kept_at);
+                report(&loss);
+            })?;
+        } else if scan.decision == Decision::Damage {
+            return Err(TruncationError::NoState.into());
+        } else {
+            // Only the snapshots show this loss, so there is no truncation to record.
+            report(&loss);
+        }
         for position in snapshots_after(disk, end)? {
             set_aside(disk, position).map_err(io_error("moving", snapshot_name(position)))?;
         }
-        return Ok(Some(AcceptedLoss { truncated: true, kept_at: taken.kept_at, ..loss }));
+        return Ok(Some(loss));
     }
 }
 

@@ -9,6 +9,7 @@ use crate::frame::members::{ListedMember, MemberList, MemberRole};
 use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
 use crate::journal::segment::header::SEAL_OFFSETS;
 use crate::journal::snapshot::SNAPSHOT_FOLDER;
+use crate::journal::state::node_state::NODE_STATE_NAME;
 use crate::types::{Generation, Term};
 
 const ALONE: VoterHints = VoterHints { configured_alone: true, opened_generation: false };
@@ -31,8 +32,16 @@ fn is_refused(rig: &mut Rig, hints: VoterHints) -> bool {
 }
 
 fn accept(rig: &mut Rig, hints: VoterHints) -> Result<Option<AcceptedLoss>, AcceptError> {
+    accept_and_report(rig, hints, |_| {})
+}
+
+fn accept_and_report(
+    rig: &mut Rig,
+    hints: VoterHints,
+    report: impl FnOnce(&AcceptedLoss),
+) -> Result<Option<AcceptedLoss>, AcceptError> {
     let (store, boot) = (NodeStateStore::open(&rig.disk, GROUP, NodeId(0)).unwrap(), boot(rig));
-    accept_loss(&rig.disk, &mut rig.tier, &rig.settings, &store, (boot, hints))
+    accept_loss(&rig.disk, &mut rig.tier, &rig.settings, &store, (boot, hints), report)
 }
 
 /// Grows the log into its second segment, in two batches, and cuts the power.
@@ -107,6 +116,17 @@ fn sole_voter_starts_only_after_the_loss_is_accepted() {
 }
 
 #[test]
+fn snapshot_shows_the_loss_without_a_node_state() {
+    let mut rig = stopped_in_second_segment(Rig::started());
+    write_snapshot(&rig.disk, entry_below(&rig, SEGMENT + 15_000));
+    rig.disk.remove(&name(SEGMENT)).unwrap();
+    rig.disk.remove(NODE_STATE_NAME).unwrap();
+    assert!(is_refused(&mut rig, ALONE));
+    assert!(accept(&mut rig, ALONE).unwrap().unwrap().truncated);
+    assert_eq!(start(&mut rig, ALONE).unwrap().0, SEGMENT);
+}
+
+#[test]
 fn accepted_loss_does_not_excuse_the_next_one() {
     let mut rig = stopped_in_second_segment(Rig::started());
     zero_start_of_newest(&rig);
@@ -123,9 +143,11 @@ fn interrupted_acceptance_can_be_repeated() {
         let mut rig = stopped_in_second_segment(Rig::started());
         zero_start_of_newest(&rig);
         rig.disk.stop_after(changes);
-        let finished = accept(&mut rig, ALONE).is_ok();
+        let mut reports = 0;
+        let finished = accept_and_report(&mut rig, ALONE, |_| reports += 1).is_ok();
         rig.power_loss(changes);
-        accept(&mut rig, ALONE).unwrap();
+        accept_and_report(&mut rig, ALONE, |_| reports += 1).unwrap();
+        assert!(reports > 0, "no report after {changes} changes");
         assert_eq!(start(&mut rig, ALONE).unwrap().0, SEGMENT, "after {changes} changes");
         if finished {
             break;

@@ -27,7 +27,7 @@ pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> Vot
 #[cfg(feature = "main")]
 pub(crate) fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
     let folder = FileDisk::open_unchanged(&settings.node.data_dir).map_err(NodeError::Disk)?;
-    accept_on(&super::dry_run::DryRun, &folder, settings)
+    accept_on(&super::dry_run::DryRun, &folder, settings, |_| {})
 }
 
 /// Accepts the loss in the name of the operator `by`. Returns `None` if nothing is lost.
@@ -40,8 +40,11 @@ pub(crate) fn accept(
     let folder = FileDisk::open(&node.data_dir).map_err(NodeError::Disk)?;
     let events = EventSink::open(&node.data_dir, node.id, true);
     let mut events = events.map_err(host("opening events.jsonl"))?;
-    let Some(loss) = accept_on(storage, &folder, settings)? else { return Ok(None) };
-    let AcceptedLoss { evidence, last, end, truncated, kept_at, superseded_segments } = &loss;
+    accept_on(storage, &folder, settings, |loss| record(loss, by, &mut events))
+}
+
+fn record(loss: &AcceptedLoss, by: &str, events: &mut EventSink) {
+    let AcceptedLoss { evidence, last, end, truncated, kept_at, superseded_segments } = loss;
     let what = if *truncated {
         format!("the entries after entry {last}")
     } else {
@@ -57,19 +60,20 @@ pub(crate) fn accept(
         superseded,
         &format!("{what}: {evidence}"),
     );
-    Ok(Some(loss))
+    events.flush();
 }
 
 fn accept_on(
     storage: &impl Storage,
     folder: &FileDisk,
     settings: &Settings,
+    report: impl FnOnce(&AcceptedLoss),
 ) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
     let disk = storage.disk(folder)?;
     let (mut hot, _) = storage.hot_tier(folder, settings)?;
     let store = NodeStateStore::open(&disk, settings.group.id, settings.node.id)
         .map_err(NodeError::NodeState)?;
     let start = (boot()?, voter_hints(settings, store.state().as_ref()));
-    accept_loss(&disk, &mut hot, &recovery(settings), &store, start)
+    accept_loss(&disk, &mut hot, &recovery(settings), &store, start, report)
         .map_err(|error| ForcedRecoveryError::Log(Box::new(error)))
 }
