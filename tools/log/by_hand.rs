@@ -24,6 +24,7 @@ use quorate::journal::recovery::{
     Boot, InOrder, RecoveryError, RecoveryReport, RecoverySettings, Taken, TruncationError,
     bring_in_order, check_for_loss, cut_by_hand, foresee, foresee_cut,
 };
+use quorate::journal::snapshot::{set_aside, snapshots};
 use quorate::journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore, TOOL_NODE};
 use quorate::journal::{Disk, HeapHotTier, HotTier, segment_name};
 use quorate::runtime::node::{MARKER_NAMES, OWN_NAMES};
@@ -255,8 +256,19 @@ impl Work for Cutting {
         store: &NodeStateStore<DiskFile>,
         hot: &mut H,
     ) -> Result<Taken, TruncationError> {
-        Ok(cut_by_hand(disk, hot, &dead.settings, store, dead.boot, self.0)?.0)
+        let (taken, _) = cut_by_hand(disk, hot, &dead.settings, store, dead.boot, self.0)?;
+        set_aside_after(disk, self.0.position).map_err(|error| RecoveryError::Io {
+            action: "moving the snapshots of the removed entries".to_owned(),
+            error,
+        })?;
+        Ok(taken)
     }
+}
+
+/// Moves the snapshots beyond `end` to `quarantine/`. They would show that the log has lost entries.
+fn set_aside_after(disk: &FileDisk, end: Position) -> std::io::Result<()> {
+    let mut later = snapshots(disk)?.into_iter().filter(|&at| at > end);
+    later.try_for_each(|at| set_aside(disk, at).map(drop))
 }
 
 impl Dead {

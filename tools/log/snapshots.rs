@@ -95,6 +95,15 @@ fn read_all(
     Ok(positions(path)?.into_iter().map(read).collect())
 }
 
+/// Whether a node can start from one of the snapshots if its log begins at `first`. Every block of
+/// that snapshot is read.
+pub(crate) fn cover(path: &Path, reader: &LogReader, first: Position) -> bool {
+    let disk = BesideDisk::new(path);
+    let is_usable =
+        |at: Position| at >= first && verify(&disk, reader.group(), at, &mut |_| Ok(())).is_ok();
+    snapshots(&disk).is_ok_and(|all| all.into_iter().rev().any(is_usable))
+}
+
 /// Verifies every block of the snapshots and prints the result, for `verify --deep`.
 pub(crate) fn verify_all(
     out: &mut dyn Write,

@@ -11,14 +11,12 @@ use serde_json::{Value, json};
 use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
-use quorate::io::disk::read_only::BesideDisk;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
 use quorate::journal::backup::RESTORE_MARK;
 use quorate::journal::segment::header::HeaderError;
 use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
 use quorate::journal::state::node_state::NODE_STATE_NAME;
-use quorate::journal::state::recorded_end::newest_snapshot;
 use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::text::counted;
 use quorate::types::Position;
@@ -331,7 +329,7 @@ fn bad_headers(reader: &mut LogReader, end: End) -> Vec<Problem> {
 /// The start of a node's log, if it is gone and no snapshot replaces it. An archive or a copy of some
 /// segments has no node state, and may begin anywhere.
 fn lost_start(path: &Path, reader: &LogReader, first: Position) -> Option<Problem> {
-    let is_covered = || newest_snapshot(&BesideDisk::new(path), reader.group()) >= Some(first);
+    let is_covered = || snapshots::cover(path, reader, first);
     // A first file whose header is damaged is reported as such.
     let is_first = reader.segments().first().is_some_and(|segment| segment.base >= first);
     let is_node = path.join(NODE_STATE_NAME).exists();

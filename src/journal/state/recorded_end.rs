@@ -26,9 +26,13 @@ impl RecordedEnd {
     /// The highest such position. Files that are unreadable or of another group are ignored.
     #[must_use]
     pub fn read(disk: &impl Disk, group: GroupId) -> Option<Self> {
-        let of_state =
-            in_node_state(disk, group).map(|position| (position, NODE_STATE_NAME.to_owned()));
-        let of_snapshot = newest_snapshot(disk, group).map(|at| (at, snapshot_name(at)));
+        let stored = stored_state(disk, group);
+        let of_state = stored.as_ref().and_then(|(state, extent)| end_in(state, extent.as_ref()));
+        let of_state = of_state.map(|position| (position, NODE_STATE_NAME.to_owned()));
+        // The snapshots of truncated entries may stay until the next start.
+        let is_truncated = stored.is_some_and(|(state, _)| stopped_at_truncation(&state));
+        let of_snapshot = newest_snapshot(disk, group).filter(|_| !is_truncated);
+        let of_snapshot = of_snapshot.map(|at| (at, snapshot_name(at)));
         of_state.max(of_snapshot).map(|(position, file)| Self { position, file })
     }
 }
@@ -45,11 +49,20 @@ pub fn newest_snapshot(disk: &impl Disk, group: GroupId) -> Option<Position> {
     snapshots(disk).ok()?.into_iter().rfind(|&at| SnapshotReader::open(disk, group, at).is_ok())
 }
 
-fn in_node_state(disk: &impl Disk, group: GroupId) -> Option<Position> {
+fn stored_state(disk: &impl Disk, group: GroupId) -> Option<(NodeState, Option<Extent>)> {
     let file = disk.open(NODE_STATE_NAME).ok()?;
     let state = newest_state(&file).filter(|state| state.group == group)?;
+    Some((state, Extent::read(&file)))
+}
+
+fn stopped_at_truncation(state: &NodeState) -> bool {
+    let marks = state.clean_mark.zip(state.truncation);
+    marks.is_some_and(|(mark, cut)| mark.tail.position == cut.at.position)
+}
+
+fn end_in(state: &NodeState, extent: Option<&Extent>) -> Option<Position> {
     // A later truncation makes the extent obsolete.
-    let extent = Extent::read(&file).filter(|extent| extent.epoch >= state.cut_epoch());
+    let extent = extent.filter(|extent| extent.epoch >= state.cut_epoch());
     extent.map(|extent| extent.end).max(state.clean_mark.map(|mark| mark.tail.position))
 }
 

@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use quorate::io::disk::files::FileDisk;
 use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
+use quorate::journal::snapshot::snapshot_name;
 use quorate::types::{Commit, CutEpoch};
 
 use super::tell::snapshot;
@@ -25,7 +27,7 @@ fn assert_missing(folder: &Folder, why: &str) {
 #[test]
 fn log_that_is_shorter_than_its_snapshot_is_not_good() {
     let (folder, made) = written();
-    let disk = quorate::io::disk::files::FileDisk::open(&folder.0).unwrap();
+    let disk = FileDisk::open(&folder.0).unwrap();
     snapshot(&disk, made.before(2490));
     assert_eq!(json(&["verify", &folder.file("")]).1, 0);
     fs::remove_file(folder.0.join(segment_name(made.starts[3].position))).unwrap();
@@ -39,6 +41,32 @@ fn log_of_a_node_needs_its_start_or_a_snapshot() {
     assert_eq!(json(&["verify", &folder.file("")]).1, 0, "an archive may begin anywhere");
     write_state(&folder.0);
     assert_missing(&folder, "no valid snapshot covers it");
+    let at = made.before(2490);
+    snapshot(&FileDisk::open(&folder.0).unwrap(), at);
+    assert_eq!(json(&["verify", &folder.file("")]).1, 0);
+    folder.change(&snapshot_name(at.position), |bytes| bytes[5000] ^= 1);
+    assert_missing(&folder, "no valid snapshot covers it");
+}
+
+#[test]
+fn log_that_was_truncated_below_a_snapshot_is_good() {
+    for has_state in [false, true] {
+        let (folder, made) = written();
+        let path = folder.file("");
+        let add_snapshot = || snapshot(&FileDisk::open(&folder.0).unwrap(), made.before(2490));
+        add_snapshot();
+        if has_state {
+            write_state(&folder.0);
+        }
+        let truncated = log(&["truncate", &path, "--after", "300", "--below-commit", "--apply"]);
+        assert_eq!(code(&truncated), 0, "{truncated:?}");
+        assert_eq!(json(&["verify", &path]).1, 0);
+        if has_state {
+            // Release 0.1.2 left the snapshot in place.
+            add_snapshot();
+            assert_eq!(json(&["verify", &path]).1, 0);
+        }
+    }
 }
 
 #[test]
