@@ -65,11 +65,15 @@ impl Waker {
     pub fn wake(&self) {
         fence(Ordering::SeqCst);
         if self.0.parked.load(Ordering::Relaxed) && self.0.parked.swap(false, Ordering::SeqCst) {
-            let one = 1_u64.to_ne_bytes();
-            // SAFETY: the pointer and the length are those of a live value, which the kernel only
-            // reads. The write fails only if the counter is full, and that wakes the sleeper too.
-            unsafe { libc::write(self.0.event.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+            self.ring();
         }
+    }
+
+    fn ring(&self) {
+        let one = 1_u64.to_ne_bytes();
+        // SAFETY: the pointer and the length are those of a live value, which the kernel only
+        // reads. The write fails only if the counter is full, and that wakes the sleeper too.
+        unsafe { libc::write(self.0.event.as_raw_fd(), one.as_ptr().cast(), one.len()) };
     }
 }
 
@@ -112,7 +116,10 @@ impl Parker {
         }
         poll(&mut waits[..count], timeout_ns);
         let rung = waits[0].revents != 0;
-        self.finish();
+        // A write that came too late for the last `finish` has no cleared flag to announce it.
+        if self.clear_flag() || rung {
+            self.drain();
+        }
         if rung {
             Woke::Bell
         } else if waits[1..count].iter().any(|wait| wait.revents != 0) {
@@ -122,18 +129,29 @@ impl Parker {
         }
     }
 
-    /// First step for a thread that sleeps by other means (with [`Parker`]'s descriptor among what it waits for): raises the
-    /// flag. Then look for mail, sleep if there is none, and call [`Parker::finish`] in any case.
+    /// Sets the flag. Then check for mail, and call [`Parker::sleep`] or [`Parker::finish`].
     pub fn prepare(&self) {
         self.0.parked.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
     }
 
-    /// Clears the flag, and consumes any pending wake-up.
+    /// Clears the flag, and consumes the wake-up if there was one.
+    ///
+    /// A waker's write may arrive after this call, and leave the descriptor readable.
+    /// [`Parker::sleep`] consumes such a write. A thread that sleeps in a poller of its own must
+    /// register the descriptor as edge-triggered.
     pub fn finish(&self) {
-        if self.0.parked.swap(false, Ordering::SeqCst) {
-            return; // no waker has cleared the flag
+        if self.clear_flag() {
+            self.drain();
         }
+    }
+
+    /// Returns whether a waker had cleared the flag already.
+    fn clear_flag(&self) -> bool {
+        !self.0.parked.swap(false, Ordering::SeqCst)
+    }
+
+    fn drain(&self) {
         let mut count = [0_u8; 8];
         // SAFETY: the pointer and the length are those of a live buffer, to which the kernel may
         // write. If the waker has not written yet, the read fails and the eventfd becomes readable
@@ -240,6 +258,18 @@ mod tests {
     fn a_waker_does_nothing_while_nobody_sleeps() {
         let (parker, waker) = parking().unwrap();
         waker.wake();
+        assert_eq!(parker.park(empty(), Some(1), || false), Woke::Timeout);
+    }
+
+    #[test]
+    fn a_late_write_ends_only_one_sleep() {
+        let (parker, waker) = parking().unwrap();
+        // The waker clears the flag, and is preempted before its write.
+        parker.prepare();
+        waker.0.parked.store(false, Ordering::SeqCst);
+        parker.finish();
+        waker.ring();
+        assert_eq!(parker.park(empty(), SECOND, || false), Woke::Bell);
         assert_eq!(parker.park(empty(), Some(1), || false), Woke::Timeout);
     }
 
