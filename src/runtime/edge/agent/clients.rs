@@ -241,15 +241,12 @@ impl EdgeAgent<'_> {
     pub(super) fn take_judgement(&mut self, answer: &Response<TaskReport>) -> bool {
         let Some(TaskReport { end, .. }) = &answer.result else { return false };
         let taken = matches!(end, TaskEnd::Done(_));
-        let change = match self.records.judged(&self.options.data_dir, answer.id, taken) {
-            Ok(None) => return false,
-            Ok(Some(change)) => change,
-            Err(error) => {
-                // The change is sent again after the next start, which is harmless.
-                (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
-                return true;
-            }
-        };
+        let verdict = self.records.judged(&self.options.data_dir, answer.id, taken);
+        let Some((change, saved)) = verdict else { return false };
+        if let Err(error) = saved {
+            // The change is sent again after the next start, which is harmless.
+            (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
+        }
         if let TaskEnd::Untaken(why) | TaskEnd::Failed(why) = end {
             let Change { target, by, fields, .. } = change;
             (self.tell)(&format!(

@@ -490,9 +490,10 @@ impl EdgeAgent<'_> {
         match self.records.take(&self.options.data_dir, record) {
             Ok(true) => self.drive_anew(),
             Ok(false) => {}
-            // The records stay in memory, but will be missing after a restart.
+            // The records are in effect, but will be missing after a restart.
             Err(error) => {
                 (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
+                self.drive_anew();
             }
         }
     }

@@ -114,6 +114,9 @@ impl EdgeRecords {
     }
 
     /// Adds a received record. Returns true once the list is complete and saved.
+    ///
+    /// # Errors
+    /// The list is complete and in effect, but cannot be saved.
     pub(crate) fn take(&mut self, folder: &Path, record: &Record) -> io::Result<bool> {
         let Some((count, coming)) = &mut self.coming else { return Ok(false) };
         coming.push(*record);
@@ -156,29 +159,29 @@ impl EdgeRecords {
         self.changes.send().cloned()
     }
 
-    /// Removes and returns a change that the cluster has accepted or rejected. Returns `None` if it
-    /// is not queued.
+    /// Removes a change that the cluster has accepted or rejected, and returns it with the result of
+    /// saving. The verdict is in effect even if saving fails. Returns `None` if it is not queued.
     pub(crate) fn judged(
         &mut self,
         folder: &Path,
         order: u64,
         taken: bool,
-    ) -> io::Result<Option<Change>> {
-        let Some(change) = self.changes.judged(|change| change.order == order) else {
-            return Ok(None);
-        };
+    ) -> Option<(Change, io::Result<()>)> {
+        let change = self.changes.judged(|change| change.order == order)?;
         let has_it = |record: &Record| {
             is_about(&change, record) && record.head().order.get() == change.order
         };
-        if !taken {
+        let saved = if !taken {
             self.renew();
-        } else if !self.reported.iter().any(has_it) {
+            Ok(())
+        } else if self.reported.iter().any(has_it) {
+            Ok(())
+        } else {
             // Keep the change in effect until the leader sends the updated record.
             let _ = change_records(&mut self.reported, &change);
-            self.write_reported(folder)?;
-        }
-        self.write_changes(folder)?;
-        Ok(Some(change))
+            self.write_reported(folder)
+        };
+        Some((change, saved.and_then(|()| self.write_changes(folder))))
     }
 
     fn write_reported(&self, folder: &Path) -> io::Result<()> {
@@ -307,11 +310,16 @@ mod tests {
         assert_eq!((index(&again), again.known()), (3, records.known()));
         let sent = again.send().expect("the oldest");
         assert_eq!((sent.order, sent.base, again.send()), (7, 5, None));
-        assert!(again.judged(folder.path(), 8, true).expect("it may write").is_none());
-        assert!(again.judged(folder.path(), 7, true).expect("it may write").is_some());
+        assert!(again.judged(folder.path(), 8, true).is_none());
+        assert!(matches!(again.judged(folder.path(), 7, true), Some((_, Ok(())))));
         let sent = again.send().expect("the next one");
         assert_eq!((sent.order, sent.base, index(&again)), (8, 7, 3));
-        assert!(again.judged(folder.path(), 8, false).expect("it may write").is_some());
+        let (mut unsaved, _) = read_all(&folder);
+        assert_eq!(unsaved.send().map(|change| change.order), Some(8));
+        let verdict = unsaved.judged(&folder.path().join("missing"), 8, false);
+        assert!(matches!(verdict, Some((_, Err(_)))));
+        assert_eq!(index(&unsaved), 2, "a rejection holds although it cannot be saved");
+        assert!(matches!(again.judged(folder.path(), 8, false), Some((_, Ok(())))));
         assert_eq!((index(&again), index(&read_all(&folder).0)), (2, 2), "the group's holds");
         fs::write(folder.path().join(CHANGES_NAME), "torn").expect("it is ours");
         let (last, reported) = read_all(&folder);
