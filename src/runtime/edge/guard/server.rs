@@ -52,7 +52,8 @@ struct GuardServer {
 }
 
 /// Runs a guard on the calling thread until [`GuardOptions::stop`] is set. `tell` receives one line
-/// with the listening address and one for each new highest token.
+/// with the listening address, one for each new highest token, and one for each connection that is
+/// closed because no thread can be created.
 ///
 /// # Errors
 /// The state file is locked or damaged, or the address cannot be bound.
@@ -81,11 +82,16 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
                 Ok((stream, _)) if post.callers.load(Ordering::Relaxed) < CALLERS_MAX => {
                     post.callers.fetch_add(1, Ordering::Relaxed);
                     let (post, stop) = (&post, &options.stop);
-                    scope.spawn(move || {
+                    let started = std::thread::Builder::new().spawn_scoped(scope, move || {
                         // An error closes the connection, which the caller sees.
                         let _ = post.serve(&stream, stop, tell);
                         post.callers.fetch_sub(1, Ordering::Relaxed);
                     });
+                    if let Err(error) = started {
+                        post.callers.fetch_sub(1, Ordering::Relaxed);
+                        tell(&format!("closed a connection: cannot create a thread: {error}"));
+                        std::thread::sleep(LOOK_INTERVAL);
+                    }
                 }
                 // There are too many connections, so this one is closed.
                 Ok(_) => {}
