@@ -1,4 +1,19 @@
-//! The public interface of the polled client.
+//! The low-level client: one session, which its owner polls with a network and a clock.
+//! `quorate::Client` is a different type, whose background thread polls this one.
+//!
+//! # The path of a command
+//!
+//! Commands that are queued between two polls are packed into one message, a *run*.
+//!
+//! | Step | File | Function |
+//! |---|---|---|
+//! | Write the first command as an ordinary message | `session.rs` | `claim`, `put` |
+//! | Append each further command to that message | `session.rs` | `continue_run`, `join` |
+//! | End the run, at the next poll or when it is full | `outbox.rs` | `seal` |
+//! | Send it, and keep it until it is answered | `session.rs` | `transmit` |
+//! | Replicate and apply it, on the nodes | `src/replica/mod.rs` | see the table there |
+//! | Receive the replies | `session.rs` | `on_datagram` |
+//! | Pass each reply to the handler | `session/delivery.rs` | `deliver`, `deliver_packed` |
 
 use core::net::SocketAddr;
 
@@ -13,7 +28,7 @@ use crate::stream::channel::message::RequestKind;
 use crate::stream::transport::network::Network;
 use crate::types::{ClientSequence, Nanos, SessionId};
 
-/// Batches of datagrams taken in one poll.
+/// The most batches of datagrams that one poll receives.
 const BATCHES_MAX: usize = 8;
 
 /// A polled client session over the network `N`. See the [module documentation](crate::client).
@@ -206,7 +221,7 @@ impl<N: Network> Client<N> {
         let mut claim = self.session.claim(bytes, RequestKind::Batch)?;
         let mut rest = &mut claim[..];
         for command in commands {
-            // A command longer than u32 can say was refused above.
+            // `claim` has refused a command whose length does not fit into a `u32`.
             let length = (command.len() as u32).to_le_bytes();
             for part in [&length[..], command] {
                 let (now, behind) = rest.split_at_mut(part.len());

@@ -154,7 +154,8 @@ impl Outbox {
         self.run.joined = self.run.joined.wrapping_add(1);
         self.unanswered = self.unanswered.wrapping_add(1);
     }
-    /// Ends the run. It must precede any other use of the last message. Returns whether that has grown.
+    /// Ends the run. Call it before any other use of the last message. Returns whether that message
+    /// may have grown.
     #[inline(always)]
     pub(crate) fn seal(&mut self) -> bool {
         let is_open = self.run.limit != 0;

@@ -8,12 +8,12 @@ use crate::stream::channel::packed::ANSWER_RUN;
 use crate::types::{ClientSequence, Nanos};
 
 impl Session {
-    /// Hands out the answers that are whole.
+    /// Passes each completely received answer to `handler`.
     #[inline(always)]
     pub(in crate::client) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         while self.is_open() && self.end.has_message() {
             match self.deliver_singles(now, handler) {
-                // The node breaks the protocol: another channel may do better.
+                // The node has violated the protocol, so try a new channel.
                 None => self.search(now.plus(self.scout.retry_ns()), None),
                 Some(Verdict::Final(_, Outcome::TooLong)) => {
                     self.end_with(CloseCause::TooLong, handler);
@@ -34,8 +34,8 @@ impl Session {
         }
     }
 
-    /// Hands out answers in place, up to and including the first that changes the connection, and
-    /// moves the window once. Returns the verdict on the last one; `None` if there was none.
+    /// Delivers unpacked answers without copying them, until one needs other handling, and moves
+    /// the window once. Returns the verdict on the last one, or `None` if there was none.
     #[inline(never)]
     fn deliver_singles(
         &mut self,
@@ -80,7 +80,7 @@ impl Session {
         last
     }
 
-    /// Hands out the run of replies at the front of the channel.
+    /// Delivers the packed replies at the front of the channel.
     #[inline(never)]
     fn deliver_packed(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         let Some(message) = self.end.messages(&self.pool).next() else { return };

@@ -261,7 +261,8 @@ impl AdminClient<'_> {
         self.commit_change(&Request::Member(Box::new(MemberRequest { action, wait_ms })), timeout)
     }
 
-    /// As [`AdminClient::change_member`], for any command that changes the member list.
+    /// Sends a request that changes the member list, and polls the leader until the change has ended.
+    /// Returns the id of the member concerned, and the new list as JSON.
     pub(crate) fn commit_change(
         self,
         request: &Request,

@@ -101,7 +101,7 @@ impl FromStr for Request {
     }
 }
 
-/// A request that one node passes to another, after it has authorized `who`.
+/// An authorized request of `who`. It is run on this node, or encoded and passed to another.
 pub(crate) struct Forward<'a> {
     pub(crate) who: &'a str,
     /// The request as the caller wrote it, for the audit trail.

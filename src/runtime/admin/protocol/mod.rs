@@ -11,6 +11,16 @@
 //! 3. The handler returns an [`Answer`], which is audited and encoded.
 //! 4. The channel decodes a refusal, and `AdminClient` decodes the response that its caller expects.
 //!
+//! The control thread never waits, so the caller polls in two cases. The answer to a forwarded
+//! request is a number, with which `AdminChannel::await_relay` fetches the real answer. The answer
+//! to a change says only that it has begun, and `AdminClient` then asks until it has ended.
+//!
+//! For example, `Engine::change_member` and `quorate member add` both call
+//! `AdminClient::change_member`, which sends `Request::Member`. On the leader, the handler
+//! `member_request::request` gives the change to `control::membership::changes`, and returns its
+//! number. `AdminClient::commit_change` then sends `Request::Members` until the change with that
+//! number has committed or failed.
+//!
 //! To add a command, add a row to the table in `request`, an arm to `ControlThread::execute`, and a
 //! row to `docs/reference/status.md`.
 

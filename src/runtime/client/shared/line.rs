@@ -340,6 +340,7 @@ impl Line {
         }
     }
 
+    /// Completes the job that `answer` belongs to, unless that has timed out.
     pub(super) fn hear(&mut self, answer: &Answer<'_>) {
         self.session.gate.hear(answer);
         if answer.outcome == Outcome::Unknown {

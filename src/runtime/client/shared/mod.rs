@@ -1,4 +1,21 @@
 //! A client that threads and async tasks share. A background thread polls its session.
+//!
+//! A call becomes a *job*. The jobs of one client wait in its *line*, in order. A *carrier* takes
+//! them to the cluster: either one session with its own socket, or a gateway for many lines.
+//!
+//! # The path of a command
+//!
+//! | Step | Thread | File | Function |
+//! |---|---|---|---|
+//! | Make a job, and return its `Pending` | caller | `mod.rs` | `Client::execute`, `queue` |
+//! | Pass it to the background thread | caller | `driver.rs` | `Link::submit` |
+//! | Add it to the client's line | background | `driver.rs` | `Driver::receive` |
+//! | Give it to the carrier, which numbers it | background | `line.rs` | `Line::send` |
+//! | Send it, and receive the answer | background | `carrier.rs` | `Carrier::poll` |
+//! | Find the job that the answer belongs to | background | `line.rs` | `Line::hear` |
+//! | Complete the `Pending` | background | `operation.rs` | `Responder::end` |
+//!
+//! The carrier runs a state machine from `src/client`, where `core.rs` traces the next steps.
 
 mod backlog;
 mod carrier;

@@ -16,9 +16,10 @@ use crate::runtime::admin::protocol::{
 use crate::runtime::names::Endpoint;
 use crate::types::{Nanos, NodeId};
 
-/// Longest wait for a change, ms.
+/// The longest time for which the leader keeps a change open.
 const WAIT_MS_MAX: u64 = 600_000;
 
+/// Starts the change. The caller learns its result from `members`, by the number in the answer.
 pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Controller) -> Answer {
     let list = controller.members().list();
     let change = change_of(&request.action, list)?;
