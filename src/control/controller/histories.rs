@@ -71,7 +71,7 @@ impl Controller {
             && !self.mutants.has(Mutant::KeepSecondBootstrap);
         let weight = is_whole.then(|| self.weight());
         let peer_votes = self.members.list().votes(envelope.from);
-        let listener = Listener { generation, weight, peer_votes };
+        let listener = Listener { generation, weight, leads: self.election.leads(), peer_votes };
         if let Some(successor) = listener.successor(envelope, notice) {
             self.election.leave_for(now, successor);
         }

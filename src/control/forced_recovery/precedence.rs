@@ -12,6 +12,8 @@
 //!
 //! * Only a generation that has entries supersedes another. A vote or a poll in it does not.
 //! * Only a clean voter weighs its own history, because another node may have just a part of it.
+//! * Only a leader compares the lengths of the logs. A voter that lags would give up the longer
+//!   history, and the other nodes would follow it.
 
 use zerocopy::FromBytes;
 
@@ -130,6 +132,8 @@ pub(crate) struct Listener {
     pub(crate) generation: Generation,
     /// The weight of that generation, if this node is a clean voter with entries of it.
     pub(crate) weight: Option<Weight>,
+    /// This node leads, so its log is the whole history.
+    pub(crate) leads: bool,
     /// The peer is a voter by this node's member list.
     pub(crate) peer_votes: bool,
 }
@@ -144,7 +148,13 @@ impl Listener {
         let is_rival = notice.established && theirs.is_first() && theirs != own;
         // A voter without a leader and with another log has merely been given a wrong disk.
         let counts = matches!(peer.message, Message::Lead { .. }) || !self.peer_votes;
-        let is_heavier = self.weight.is_some_and(|weight| (notice.weight, theirs) > (weight, own));
+        let is_heavier = self.weight.is_some_and(|weight| {
+            if self.leads {
+                (notice.weight, theirs) > (weight, own)
+            } else {
+                notice.weight.voters_changed && !weight.voters_changed
+            }
+        });
         let loses = (is_rival && counts && is_heavier) || notice.abandoned == Some(own);
         (own.is_first() && loses).then_some(Generation::ABANDONED)
     }
@@ -192,7 +202,7 @@ mod tests {
     }
 
     fn voter(generation: Generation, weight: Weight) -> Listener {
-        Listener { generation, weight: Some(weight), peer_votes: false }
+        Listener { generation, weight: Some(weight), leads: true, peer_votes: false }
     }
 
     fn notice(weight: Weight) -> HistoryNotice {
@@ -255,9 +265,18 @@ mod tests {
     }
 
     #[test]
+    fn voter_that_does_not_lead_yields_to_changed_voters_but_not_to_a_longer_log() {
+        let own = Listener { leads: false, ..voter(generation(1, 1), weight(false, 64)) };
+        let heard = |message, weight| verdict(own, generation(1, 9), message, notice(weight));
+        assert_eq!(heard(announce(640), weight(false, 640)), None);
+        assert_eq!(heard(LEAD, weight(false, 640)), None);
+        assert_eq!(heard(LEAD, weight(true, 32)), ABANDONED);
+    }
+
+    #[test]
     fn abandonment_spreads_only_within_its_history() {
         let (own, other) = (generation(1, 1), generation(1, 2));
-        let listener = Listener { generation: own, weight: None, peer_votes: true };
+        let listener = Listener { generation: own, weight: None, leads: false, peer_votes: true };
         for (abandoned, expected) in [(own, ABANDONED), (other, None)] {
             let notice = HistoryNotice { abandoned: Some(abandoned), ..notice(weight(true, 640)) };
             assert_eq!(verdict(listener, Generation::ABANDONED, announce(640), notice), expected);
