@@ -66,7 +66,7 @@ enum Fault {
     ChangesItsIdentity,
     PublishesNothing,
     PublishesTheWordOnly,
-    PublishesTheFirstOfARun,
+    PublishesTheFirstOfABurst,
     HasASmallHeader,
     Moves,
     // Transports.
@@ -482,7 +482,7 @@ impl SegmentMemory for BadMemory {
     }
     fn publish_run(&mut self, offset: u64, word: u32, bytes: u64) {
         self.publish(offset, word);
-        if self.fault != Fault::PublishesTheFirstOfARun {
+        if self.fault != Fault::PublishesTheFirstOfABurst {
             self.inner.publish_run(offset, word, bytes);
         }
     }
@@ -516,8 +516,8 @@ fn hot_tiers_that_break_a_rule_are_caught() {
     judge(Fault::None).unwrap();
     let cases: [Case<Named>; 9] = [
         (
-            Fault::PublishesTheFirstOfARun,
-            |failure| matches!(failure, Named::Bytes { step, .. } if step.contains("run")),
+            Fault::PublishesTheFirstOfABurst,
+            |failure| matches!(failure, Named::Bytes { step, .. } if step.contains("burst")),
         ),
         (Fault::PopulatesNothing, |failure| {
             matches!(failure, Named::Bytes { .. } | Named::NotRefused { .. })

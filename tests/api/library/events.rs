@@ -167,13 +167,15 @@ fn every_code_is_emitted_and_none_as_a_bare_number() {
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
             let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-            assert!(!text.contains("events.line("), "{}: use `emit`", path.display());
+            assert!(!text.contains("events.line("), "{}: declare the event", path.display());
             code.extend(text.lines().filter(|line| !line.trim_start().starts_with("//")));
         }
     }
     let names = EventCode::CATALOGUE.iter().map(|info| info.name);
-    let unused: Vec<_> =
-        names.filter(|name| !code.contains(&format!("EventCode::{name}"))).collect();
+    // A row of an event table ends in `=> CODE`. The compiler reports a row that nothing uses.
+    let is_used =
+        |name| ["EventCode::", "=> "].iter().any(|by| code.contains(&format!("{by}{name}")));
+    let unused: Vec<_> = names.filter(|name| !is_used(*name)).collect();
     assert_eq!(unused, [""; 0]);
 }
 
