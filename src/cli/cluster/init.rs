@@ -103,7 +103,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         members,
         settings,
     };
-    let first = founding.settings(&dir, 0)?;
+    let first = with_certificate(args, &dir, &founding, 0).settings(&dir, 0)?;
     if let Some(why) = first.sites_in_other_case() {
         return Err(Failure::usage(format!("{why}. Nothing was written")));
     }
@@ -124,6 +124,16 @@ pub(crate) fn run(args: &Args) -> Outcome {
         }
         Ok(EXIT_DONE)
     }))
+}
+
+/// Adds the path of the certificate that `node` gets. Some settings are invalid without one.
+fn with_certificate(args: &Args, dir: &Path, founding: &Bootstrap, node: usize) -> Bootstrap {
+    let mut own = founding.clone();
+    if !args.no_keys {
+        let certificate = dir.join(certificate_name(NodeId(node as u16)));
+        own.settings.insert(0, path_setting("keys.certificate", &certificate));
+    }
+    own
 }
 
 /// A setting for a literal path, in which `$` does not start a variable.
@@ -338,11 +348,7 @@ fn write_all(
 ) -> Result<(Vec<PathBuf>, usize), Failure> {
     let (mut files, mut voters) = (Vec::new(), 0);
     for node in 0..founding.members.len() {
-        let mut own = founding.clone();
-        if !args.no_keys {
-            let certificate = dir.join(certificate_name(NodeId(node as u16)));
-            own.settings.insert(0, path_setting("keys.certificate", &certificate));
-        }
+        let own = with_certificate(args, dir, founding, node);
         let settings = own.settings(dir, node)?;
         voters += usize::from(settings.starts_as_voter(settings.own()));
         let text = own.file(dir, node)?;
