@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use crate::group::{Group, SMALL, out};
+use crate::group::{Group, SMALL, out, quorate};
 use crate::host_faults::support::{Mount, assert_serves, run, wait_for, with_private_mounts};
 
 const SMALL_DISK: &[&str] = &["disk.low_bytes=2MiB", "disk.full_bytes=256KiB", "threads.idle=park"];
@@ -16,18 +16,16 @@ fn synced(group: &Group) -> String {
 #[test]
 fn absent_member_does_not_fill_the_disk_and_returns_with_a_snapshot() {
     with_private_mounts(|| {
-        let set = [
-            "members.1.observer=true",
-            "snapshot.interval_bytes=256KiB",
-            "retention.size_bytes=512KiB",
-        ];
-        let mut group = Group::found(2, "echo", &[SMALL, SMALL_DISK, &set].concat());
+        let set = ["members.1.observer=true", "retention.size_bytes=512KiB"];
+        let mut group = Group::found(2, "sequencer", &[SMALL, SMALL_DISK, &set].concat());
         let _disk = Mount::memory("6m", group.data(0));
         group.start_and_elect();
         group.kill(1);
         let mut caller = group.client("one");
         for _ in 0..8 {
             caller.load(256, 4000);
+            // Only log below the two newest snapshots can be deleted.
+            run(quorate().args(["snapshot", "--config"]).arg(&group.nodes[0].file));
             group.wait_until("the disk has room", |all| {
                 all[0]["disk"]["free_bytes"].as_u64() > Some(2 << 20)
             });
