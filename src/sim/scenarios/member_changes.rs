@@ -116,8 +116,9 @@ fn interrupt_change(
 ) -> Result<(), Violation> {
     let mut script = Script::of(4).priorities(&[1, 1, 1, 0]);
     (script.plan.chaos_ns, script.plan.clients, script.plan.commands) = (2500 * MS, 1, 100);
-    script.plan.members_change = true;
     let mut stage = script.serving();
+    // Set any earlier, this would also schedule random changes.
+    stage.world.plan.members_change = true;
     earlier.map_or(Ok(()), |earlier| stage.change(SUBJECT, earlier))?;
     let role_on = |stage: &Stage, node: usize| {
         let list = &stage.process(node).core.list().list;

@@ -3,13 +3,13 @@
 use core::cell::Cell;
 use std::rc::Rc;
 
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use super::rules::busy;
 use super::stage::Stage;
 use super::{Fault, MS, Played, Script};
-use crate::control::constants::GroupConstants;
-use crate::control::message::{Envelope, Message};
+use crate::control::forced_recovery::precedence::HistoryNotice;
+use crate::control::message::{ControlDatagram, Envelope, Message};
 use crate::mutants::Mutant;
 use crate::sim::check::Violation;
 use crate::sim::host::machine::{GROUP, Part};
@@ -92,6 +92,15 @@ fn history(seed: u64, rule: Option<Mutant>) -> Stage {
     script.on(1000, Fault::Crash, (0, 0), 1000).stage()
 }
 
+/// Removes the end of the log from a leader's announcement, as an older release sends it. With it,
+/// the cluster with the shorter log would stop.
+fn without_log_end(bytes: Rc<[u8]>) -> Rc<[u8]> {
+    let Ok((envelope, _)) = Envelope::decode(&bytes, GROUP) else { return bytes };
+    let mut wire = ControlDatagram::read_from_bytes(&bytes).unwrap();
+    HistoryNotice::default().write(&envelope.message, &mut wire);
+    wire.as_bytes().into()
+}
+
 /// Delivers another cluster's recent traffic to this one, during and after its election. Both have the
 /// same addresses, node ids and terms.
 fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Violation> {
@@ -109,6 +118,7 @@ fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Vi
                 here.arrives(from, node, &bytes);
             }
             for bytes in said.control_datagrams() {
+                let bytes = without_log_end(bytes);
                 here.world.schedule(here.world.now, Event::Control { to: node, bytes });
             }
         }
@@ -149,7 +159,10 @@ fn late_chunk(rule: Option<Mutant>) -> Result<(Stage, u64), Violation> {
     let leadership = Leadership { term: Term(before.fence.term.0 + 9), ..before.fence };
     let call = Message::Lead { founder: None, covers: false };
     let call = Envelope { from: NodeId(1), leadership, message: call };
-    let bytes: Rc<[u8]> = call.encode(GROUP, &GroupConstants::from_fn(|_| 0)).as_bytes().into();
+    let heard = stage.world.faults.captured[0].control_datagrams();
+    let (_, constants) =
+        heard.iter().rev().find_map(|bytes| Envelope::decode(bytes, GROUP).ok()).unwrap();
+    let bytes: Rc<[u8]> = call.encode(GROUP, &constants).as_bytes().into();
     stage.world.schedule(stage.world.now, Event::Control { to: 0, bytes });
     let most = Cell::new(before.tail.position);
     stage.until_so(|stage| {
