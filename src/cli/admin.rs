@@ -83,13 +83,11 @@ impl Target {
 
     /// The health of a node that runs but cannot answer commands.
     pub(crate) fn outage(&self) -> Option<Health> {
-        match &self.settings {
-            Some(settings) => health_socket::outage(settings),
-            None => {
-                let answer = self.channel.send(&Request::Outage, Route::Direct).ok()?;
-                serde_json::from_value(answer.get("health")?.clone()).ok()
-            }
+        if let Some(settings) = &self.settings {
+            return health_socket::outage(settings);
         }
+        let answer = self.channel.send(&Request::Outage, Route::Direct).ok()?;
+        serde_json::from_value(answer.get("health")?.clone()).ok()
     }
 
     /// The socket's path or the server's URL, for messages.

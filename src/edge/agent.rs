@@ -185,7 +185,7 @@ impl Agent {
         {
             match output {
                 WatchOutput::Beat => {
-                    self.out.push_back(AgentOutput::Say(HandoffMessage::Beat(now.0)))
+                    self.out.push_back(AgentOutput::Say(HandoffMessage::Beat(now.0)));
                 }
                 WatchOutput::Close => self.close(),
                 WatchOutput::Dial => self.out.push_back(AgentOutput::Dial),

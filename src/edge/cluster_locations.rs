@@ -361,7 +361,7 @@ impl ClusterLocations {
                 self.handle_input(now, number, ClusterInput::Greeted(hello));
             }
             HandoffMessage::Agree(epoch) => {
-                self.handle_input(now, number, ClusterInput::Agreed(epoch))
+                self.handle_input(now, number, ClusterInput::Agreed(epoch));
             }
             HandoffMessage::Facts(_) | HandoffMessage::Offer(_) | HandoffMessage::Replaced => {
                 self.out.push_back(LocationsOutput::Close(link));

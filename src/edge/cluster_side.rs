@@ -475,14 +475,14 @@ mod tests {
         for _ in 0..20 {
             match cluster_side.poll() {
                 Some(ClusterOutput::Log(record)) => {
-                    cluster_side.handle(ClusterInput::Logged(record))
+                    cluster_side.handle(ClusterInput::Logged(record));
                 }
                 Some(ClusterOutput::Offer(next)) => {
                     assert_eq!(next.owner, Side::Edge, "it is not taken back");
                     cluster_side.handle(ClusterInput::Agreed(next.epoch));
                 }
                 Some(ClusterOutput::Drive(token)) => {
-                    cluster_side.handle(ClusterInput::Drives(token))
+                    cluster_side.handle(ClusterInput::Drives(token));
                 }
                 Some(ClusterOutput::Decided(..) | ClusterOutput::AskGuards(_)) | None => {}
             }

@@ -576,7 +576,7 @@ mod tests {
                             supervisor.ended(now, &id);
                         }
                         SupervisorOutput::Stopped => {
-                            assert!(runs.is_empty(), "seed {seed}: {runs:?}")
+                            assert!(runs.is_empty(), "seed {seed}: {runs:?}");
                         }
                         _ => {}
                     }

@@ -305,7 +305,7 @@ impl Controller {
                 self.members.weighed(&progress, |node| self.election.is_present(node));
             }
             CoreToControl::Lane(progress) => {
-                self.catch_up.handle(now, CatchUpInput::Core(progress))
+                self.catch_up.handle(now, CatchUpInput::Core(progress));
             }
             CoreToControl::Fenced { leadership, .. } => {
                 self.catch_up.handle(now, CatchUpInput::Fenced(leadership));

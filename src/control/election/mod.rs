@@ -345,7 +345,7 @@ impl Election {
         }
         match input {
             Input::Glance(core_status) if !self.keeps_old_positions() => {
-                self.core_status = core_status
+                self.core_status = core_status;
             }
             Input::Glance(_) => {}
             Input::Tick => self.check_hint(now),

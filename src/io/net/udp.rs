@@ -527,10 +527,12 @@ impl Sockets {
                 }
                 Recipients::Destination(Destination::Node(node)) => self.send_to_node(node, &train),
                 Recipients::Nodes(nodes) => {
-                    nodes.iter().for_each(|n| self.send_to_node(*n, &train))
+                    for node in nodes {
+                        self.send_to_node(*node, &train);
+                    }
                 }
                 Recipients::Destination(Destination::Address(to)) => {
-                    self.send_to_client(to, &train)
+                    self.send_to_client(to, &train);
                 }
             }
             if unsent.bytes.is_empty() {

@@ -208,10 +208,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Decision::Record if !opened => return Admission::Later,
             Decision::Record => self.start_takeover(now, session, hello),
             Decision::Replaced => {
-                self.refuse_claim(now, from, nonce, REFUSE_REPLACED, 0, sender.client)
+                self.refuse_claim(now, from, nonce, REFUSE_REPLACED, 0, sender.client);
             }
             Decision::RaiseTo(epoch) => {
-                self.refuse_claim(now, from, nonce, REFUSE_LOW_EPOCH, 0, epoch)
+                self.refuse_claim(now, from, nonce, REFUSE_LOW_EPOCH, 0, epoch);
             }
             Decision::Stall { may_be_replaced } => {
                 if may_be_replaced && self.clients.stalled.only_reconnects(now.at, session, sender)

@@ -14,7 +14,7 @@ const FIX: &str = "remove the limit (systemd: CPUQuota=, Docker: --cpus, Kuberne
 /// CPU time that a control group may use in each period.
 #[derive(PartialEq, Eq, Debug)]
 struct Quota {
-    quota_us: u64,
+    limit_us: u64,
     period_us: u64,
     group: PathBuf,
 }
@@ -29,11 +29,11 @@ pub(super) fn check(settings: &Settings, node_runs: bool) -> Check {
     let Some(groups) = of_node.or_else(|| read(Path::new("/proc/self/cgroup"))) else {
         return Check::unknown(NAME, "not reported by the kernel");
     };
-    let Some(Quota { quota_us, period_us, group }) = tightest(&groups, read) else {
+    let Some(Quota { limit_us, period_us, group }) = tightest(&groups, read) else {
         return Check::good(NAME, format!("none for {whose}"));
     };
     let detail = format!(
-        "{whose} is paused once it has used {quota_us} us of CPU time in {period_us} us ({}), which \
+        "{whose} is paused once it has used {limit_us} us of CPU time in {period_us} us ({}), which \
          delays commits and can cause an election",
         group.display()
     );
@@ -63,14 +63,14 @@ fn tightest(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<Quot
             // Without a quota, the first word is `max` or -1.
             let mut numbers =
                 text.iter().flat_map(|text| text.split_whitespace()).map(str::parse::<u64>);
-            if let (Some(Ok(quota_us)), Some(Ok(period_us @ 1..))) =
+            if let (Some(Ok(limit_us)), Some(Ok(period_us @ 1..))) =
                 (numbers.next(), numbers.next())
             {
-                quotas.push(Quota { quota_us, period_us, group });
+                quotas.push(Quota { limit_us, period_us, group });
             }
         }
     }
-    quotas.into_iter().min_by_key(|of| of.quota_us.saturating_mul(1000) / of.period_us)
+    quotas.into_iter().min_by_key(|of| of.limit_us.saturating_mul(1000) / of.period_us)
 }
 
 #[cfg(test)]
@@ -83,7 +83,7 @@ mod tests {
                 files.iter().find(|(name, _)| Path::new("/sys/fs/cgroup").join(name) == path);
             file.map(|(_, text)| (*text).to_owned())
         };
-        tightest(groups, read).map(|quota| quota.quota_us)
+        tightest(groups, read).map(|quota| quota.limit_us)
     }
 
     #[test]

@@ -76,7 +76,7 @@ impl World {
                     self.handle_catch_up_input(node, CatchUpInput::Answered { from: peer, answer });
                 }
                 CatchUpMessage::Broken => {
-                    self.handle_catch_up_input(node, CatchUpInput::Broken(peer))
+                    self.handle_catch_up_input(node, CatchUpInput::Broken(peer));
                 }
             }
         }

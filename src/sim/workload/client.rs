@@ -133,8 +133,8 @@ impl SimClient {
     pub(crate) fn new(number: usize, plan: &Plan, clock: Clock, seed: u64) -> Self {
         let port = SharedPort::default();
         let mut random = Prng::new(seed);
-        let (seed, seen) = (random.next_u64(), SeenHistory::default());
-        let library = library((number, None), plan, &port, seed, (Entry::Open, seen.clone()));
+        let (seed, history) = (random.next_u64(), SeenHistory::default());
+        let library = library((number, None), plan, &port, seed, (Entry::Open, history.clone()));
         Self {
             number,
             clock,
@@ -159,7 +159,7 @@ impl SimClient {
             first_ticket: None,
             opened: None,
             mismatched: false,
-            seen,
+            seen: history,
         }
     }
 
@@ -400,7 +400,7 @@ fn library(
     plan: &Plan,
     port: &SharedPort,
     seed: u64,
-    (entry, seen): (Entry, SeenHistory),
+    (entry, history): (Entry, SeenHistory),
 ) -> Library {
     let members = (0..plan.nodes).map(|node| Endpoint::Node(node).address()).collect();
     let network = SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(port), guard(plan, 0));
@@ -412,7 +412,7 @@ fn library(
         settings.forward_after_ns = u64::MAX;
     }
     Library::new(
-        (settings, entry, seen),
+        (settings, entry, history),
         network,
         credential.map(|id| prover(plan, number, id)),
         plan.has_gateway(number),

@@ -367,7 +367,7 @@ impl EdgeAgent<'_> {
     fn answer_caller(&self, by: CalledBy, end: End<TaskReport>) {
         match (by, &self.supervisor, &self.clients) {
             (CalledBy::Module(number), Some(supervisor), _) => {
-                supervisor.order(called(number, end))
+                supervisor.order(called(number, end));
             }
             (CalledBy::Client(link, id), _, Some(clients)) => clients.answer(link, id, end),
             _ => {}

@@ -265,7 +265,7 @@ impl LocationHandler {
                     core.propose(&record);
                 }
                 LocationsOutput::Drive(place, token) => {
-                    self.drive_or_warn(now, place, token, events)
+                    self.drive_or_warn(now, place, token, events);
                 }
                 LocationsOutput::Say(link, word) => self.say(now, link, word),
                 LocationsOutput::Close(link) => {

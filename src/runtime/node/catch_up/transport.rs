@@ -487,7 +487,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 return Err(Ending::Refused(Refused::Stranger));
             }
             CatchUpMessage::Order { number, text } => {
-                self.pass(Passed::Order { from, number, text })
+                self.pass(Passed::Order { from, number, text });
             }
             CatchUpMessage::Said { number, text } => self.pass(Passed::Said { from, number, text }),
             CatchUpMessage::OutputRequest { number, body } => {
@@ -496,7 +496,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 }
             }
             CatchUpMessage::OutputAnswer { number, body } => {
-                self.output_answered(from, number, &body)
+                self.output_answered(from, number, &body);
             }
             CatchUpMessage::Request(CatchUpRequest::Match(question)) => {
                 self.tell(CatchUpInput::Asked { asker: from, question });

@@ -145,8 +145,8 @@ mod tests {
         let mut file = disk.create(&format!("quarantine/0-{:016x}-{:016x}", from.0, to.0))?;
         file.write_at(&[&header.encode()[..], &[0xEE; 64]].concat(), 0)?;
         let (counter, _) = losses(disk);
-        let counted = counter.count(Cut { from, to, promised: from })?;
-        assert!(matches!(counted, Some((_, Some(Uncounted::Unreadable(64))))));
+        let found = counter.count(Cut { from, to, promised: from })?;
+        assert!(matches!(found, Some((_, Some(Uncounted::Unreadable(64))))));
         let error = counter.count(Cut { from, to, promised: to }).expect_err("it cannot count");
         assert!(error.to_string().ends_with("may have been acknowledged"), "{error}");
         Ok(())

@@ -148,7 +148,7 @@ pub(crate) fn wire(
     let schema = state.schema().build().map_or(&[][..], BuildSchema::json);
 
     let primary_second_ns = Nanos::SECOND << options.alone_tries.min(SOLO_DOUBLINGS_MAX);
-    let node = NodeSettings { multicast, primary_second_ns, ..node_settings(settings) };
+    let node = NodeSettings { primary_second_ns, multicast, ..node_settings(settings) };
     let markers = level_markers(settings);
     let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers };
     let connections = Connections {

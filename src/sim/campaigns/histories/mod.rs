@@ -245,9 +245,10 @@ impl Campaign {
     /// Waits until one of `nodes` takes commands, and returns its generation.
     fn leader_among(
         &mut self,
-        nodes: impl IntoIterator<Item = usize> + Clone,
+        nodes: impl IntoIterator<Item = usize>,
     ) -> Result<Generation, Violation> {
-        let served = |it: &Self| nodes.clone().into_iter().find_map(|node| it.serves(node));
+        let nodes: Vec<_> = nodes.into_iter().collect();
+        let served = |it: &Self| nodes.iter().find_map(|node| it.serves(*node));
         self.require("a leader", |it| served(it).is_some())?;
         Ok(served(self).expect("it was just seen"))
     }

@@ -216,7 +216,9 @@ impl Campaign {
     }
 
     fn crash(&mut self, nodes: &[usize]) {
-        nodes.iter().for_each(|node| self.world.crash(*node));
+        for node in nodes {
+            self.world.crash(*node);
+        }
     }
 
     fn any(&mut self, nodes: &[usize]) -> usize {
