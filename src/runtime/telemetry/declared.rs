@@ -31,6 +31,7 @@ macro_rules! events {
             $({ $($key:ident: $value:expr),+ })? $text:literal $(, $argument:expr)*;
     )*) => {
         #[allow(clippy::too_many_arguments)] // one for each field
+        #[cfg_attr(not(feature = "main"), allow(dead_code))] // some come from subcommands
         impl EventSink {$(
             pub(crate) fn $name(&mut self $(, $field: $type)* $($(, $other: $other_type)+)?) {
                 let text = format!($text $(, $argument)*);
