@@ -23,6 +23,7 @@ use super::history::{Claim, History, NOT_STARTED, NoStart, Start, tag_digits};
 use super::notice::{Reason, Refusal};
 use super::sessions;
 use super::soup::SESSION_BYTES;
+use crate::control::forced_recovery::precedence;
 use crate::frame::lineage::{Fingerprint, Lineage, Stamp, TERMS_KEPT, derived_tag};
 use crate::frame::output::StreamName;
 use crate::types::{Generation, Sequence};
@@ -124,16 +125,15 @@ impl View {
     /// Whether `claimed`, whose last message read has the stamp `read`, supersedes this history.
     ///
     /// A restored cluster cannot know the generations after its backup, and may have a lower one. It
-    /// began after their messages, which a superseded history did not.
+    /// began after their messages, which a superseded history did not. The streams also start a
+    /// generation after a power loss, with the same counter and an arbitrary second part.
     fn is_superseded_by(&self, claimed: Generation, read: Stamp) -> bool {
         let terms = self.lineage.terms();
         let own = terms.last().map_or(self.history.generation, |term| term.generation);
         let began = terms.iter().find(|term| term.generation == own).map(|term| term.time);
-        let began_later = match began {
-            Some(began) if read.time.0 > 0 => began > read.time,
-            _ => own.random > claimed.random,
-        };
+        let began_later = began.is_none_or(|began| began > read.time);
         claimed.outranks(own)
+            && (claimed.counter > own.counter || precedence::may_be_chosen_by(read.time, claimed))
             && own != NOT_STARTED
             && self.generation_of(Claim::Generation(claimed)).is_none()
             && !(own.counter > 1 && began_later)

@@ -55,6 +55,11 @@ pub(crate) fn may_be_forced_on(node: NodeId, generation: Generation) -> bool {
     generation.random % NODE_BASE == u32::from(node.0)
 }
 
+/// Whether an operator can have chosen `generation` at `time` or earlier.
+pub(crate) fn may_be_chosen_by(time: Timestamp, generation: Generation) -> bool {
+    generation.random <= timed(NODE_BASE - 1, time, u32::MAX)
+}
+
 fn timed(digit: u32, time: Timestamp, drawn: u32) -> u32 {
     let tick = match (time.0 / Nanos::SECOND).checked_sub(EPOCH_S) {
         Some(seconds) => UNTIMED_TICKS + (seconds / TICK_S % u64::from(TIMED_TICKS)) as u32,

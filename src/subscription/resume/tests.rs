@@ -170,8 +170,9 @@ fn subscriber_of_a_superseding_generation_is_neither_served_nor_cut_except_after
     assert_eq!([after(95, 3, 0), after(95, 2, 51)], [Answer::NotYet, Answer::NotYet]);
     assert_eq!(after(95, 2, 49), Answer::Cut(0), "the subscriber's history has lost");
     assert_eq!(after(80, 3, 0), Answer::Cut(0), "this history began after that message");
+    assert_eq!(after(95, 2, u32::MAX), Answer::Cut(0), "a power loss started that generation");
     let later = Claim::Generation(Generation { counter: 3, random: 60 });
-    assert_eq!(node.claiming(0, later), Answer::NotYet);
+    assert_eq!(node.claiming(36, later), Answer::Cut(0), "this history may be a restored one");
 }
 
 #[test]
