@@ -17,13 +17,15 @@ fn synced(group: &Group) -> String {
 fn absent_member_does_not_fill_the_disk_and_returns_with_a_snapshot() {
     with_private_mounts(|| {
         let set = ["members.1.observer=true", "retention.size_bytes=512KiB"];
-        let mut group = Group::found(2, "sequencer", &[SMALL, SMALL_DISK, &set].concat());
+        let mut group = Group::found(2, "echo", &[SMALL, SMALL_DISK, &set].concat());
         let _disk = Mount::memory("6m", group.data(0));
         group.start_and_elect();
         group.kill(1);
         let mut caller = group.client("one");
         for _ in 0..8 {
             caller.load(256, 4000);
+            // This acknowledges the replies, which would otherwise fill the snapshot.
+            caller.load(1, 8);
             // Only log below the two newest snapshots can be deleted.
             run(quorate().args(["snapshot", "--config"]).arg(&group.nodes[0].file));
             group.wait_until("the disk has room", |all| {
