@@ -2,12 +2,13 @@
 //! killed and removed when the test ends, also after a failure.
 #![allow(dead_code)] // each test program uses a part of it
 
+#[path = "ports.rs"]
+pub(crate) mod ports;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate::cli::launcher::{self, Process};
@@ -23,6 +24,8 @@ use quorate::session::State;
 use quorate::types::{ClientSequence, Nanos, Sequence, SessionId};
 use serde_json::Value;
 use zerocopy::FromBytes;
+
+use self::ports::Ports;
 
 /// How long anything may take before the test fails: the host may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
@@ -112,38 +115,6 @@ pub(crate) fn market_data(name: &str) -> Option<PathBuf> {
     );
     let path = folder.join(name);
     path.exists().then_some(path)
-}
-
-/// A range of ports below the ephemeral ones, reserved for one cluster even while its nodes are down.
-/// Listening on the first port is the lock on the range.
-struct Ports {
-    lock: TcpListener,
-    given: AtomicU16,
-}
-
-/// Ports of one group: sixteen nodes, multicast, and some for nodes that come later.
-const PORTS: u16 = 64;
-/// Where they begin.
-const PORTS_FROM: u16 = 10_000;
-/// `quorate init` and `quorate demo` take theirs from there on.
-const PORTS_TO: u16 = 20_000;
-
-impl Ports {
-    fn reserve() -> Self {
-        let places = u32::from((PORTS_TO - PORTS_FROM) / PORTS);
-        // Tests of several checkouts begin at places of their own, so that they seldom ask for the same one.
-        let tried = (0..places).map(|place| (std::process::id().wrapping_mul(17) + place) % places);
-        let firsts = tried.map(|place| PORTS_FROM + place as u16 * PORTS);
-        let mut locks = firsts.filter_map(|first| TcpListener::bind(("127.0.0.1", first)).ok());
-        let lock = locks.next().expect("fewer groups run at once");
-        Self { lock, given: AtomicU16::new(0) }
-    }
-    /// Takes `count` ports, and returns the first.
-    fn take(&self, count: u16) -> u16 {
-        let given = self.given.fetch_add(count, Ordering::Relaxed);
-        assert!(given + count < PORTS, "there are ports left");
-        self.lock.local_addr().unwrap().port() + 1 + given
-    }
 }
 
 /// The group.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::UdpSocket;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +23,8 @@ use quorate::runtime::{Ended, EngineBuilder, EngineError, ExecuteError, UdpClien
 use quorate::service::hash::Fingerprint;
 use quorate::service::{CloseReason, Context, Rejection, Reply, Role, Service};
 use quorate::types::{GroupId, Nanos, NodeId};
+
+use crate::ports::Ports;
 
 /// Long enough for a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -442,12 +444,9 @@ fn an_engine_that_was_stopped_from_outside_says_so() {
 #[test]
 fn three_engines_are_a_group() {
     let folder = Folder::new();
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
-    let members = sockets.iter().map(|(data, control)| BootstrapMember {
-        data: data.local_addr().unwrap(),
-        control: control.local_addr().unwrap(),
-    });
+    let ports = Ports::reserve();
+    let members =
+        (0..3).map(|_| BootstrapMember { data: ports.address(), control: ports.address() });
     let founding = Bootstrap {
         group: GroupId(0x00C0_FFEE),
         transport: TransportKind::Unicast,
@@ -455,7 +454,6 @@ fn three_engines_are_a_group() {
         members: members.collect(),
         settings: Vec::new(),
     };
-    drop(sockets);
     fs::create_dir_all(folder.0.path()).unwrap();
     let open = |node: usize| {
         let file = folder.0.path().join(Bootstrap::file_name(node));

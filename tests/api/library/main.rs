@@ -10,6 +10,8 @@ mod datagram_feed;
 mod lane_feed;
 #[path = "../../support/lane_world.rs"]
 mod lane_world;
+#[path = "../../support/ports.rs"]
+mod ports;
 #[path = "../../support/programs.rs"]
 mod programs;
 #[path = "../../repo/lib.rs"]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::group::STEADY;
+use crate::group::ports::Ports;
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
 use quorate::client::Outcome;
@@ -208,12 +208,9 @@ fn send(client: &mut UdpClient, command: &[u8]) {
 #[test]
 fn a_timer_and_events_survive_a_killed_leader() {
     let folder = Folder::new();
-    let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
-    let members = sockets.iter().map(|(data, control)| BootstrapMember {
-        data: data.local_addr().unwrap(),
-        control: control.local_addr().unwrap(),
-    });
+    let ports = Ports::reserve();
+    let members =
+        (0..3).map(|_| BootstrapMember { data: ports.address(), control: ports.address() });
     let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let founding = Bootstrap {
         group: GroupId(0x00C0_FFEF),
@@ -222,7 +219,6 @@ fn a_timer_and_events_survive_a_killed_leader() {
         members: members.collect(),
         settings: STEADY.iter().filter_map(|pair| pair.split_once('=')).map(owned).collect(),
     };
-    drop(sockets);
     fs::create_dir_all(folder.0.path()).unwrap();
     let files = [0, 1, 2].map(|node| {
         let file = folder.0.path().join(Bootstrap::file_name(node));

@@ -1,0 +1,40 @@
+//! Ports that no other test takes, and that the host gives to no client socket.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicU16, Ordering};
+
+/// A range of ports below the ephemeral ones, reserved for one cluster even while its nodes are down.
+/// Listening on the first port is the lock on the range.
+pub(crate) struct Ports {
+    lock: TcpListener,
+    given: AtomicU16,
+}
+
+/// Ports of one group: sixteen nodes, multicast, and some for nodes that come later.
+const PORTS: u16 = 64;
+/// Where they begin.
+const PORTS_FROM: u16 = 10_000;
+/// `quorate init` and `quorate demo` take theirs from there on.
+const PORTS_TO: u16 = 20_000;
+
+impl Ports {
+    pub(crate) fn reserve() -> Self {
+        let places = u32::from((PORTS_TO - PORTS_FROM) / PORTS);
+        // Tests of several checkouts begin at places of their own, so that they seldom ask for the same one.
+        let tried = (0..places).map(|place| (std::process::id().wrapping_mul(17) + place) % places);
+        let firsts = tried.map(|place| PORTS_FROM + place as u16 * PORTS);
+        let mut locks = firsts.filter_map(|first| TcpListener::bind(("127.0.0.1", first)).ok());
+        let lock = locks.next().expect("fewer groups run at once");
+        Self { lock, given: AtomicU16::new(0) }
+    }
+    /// Takes `count` ports, and returns the first.
+    pub(crate) fn take(&self, count: u16) -> u16 {
+        let given = self.given.fetch_add(count, Ordering::Relaxed);
+        assert!(given + count < PORTS, "there are ports left");
+        self.lock.local_addr().unwrap().port() + 1 + given
+    }
+    /// Takes one port on loopback.
+    pub(crate) fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.take(1)).into()
+    }
+}
