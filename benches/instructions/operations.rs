@@ -128,7 +128,7 @@ pub(crate) const OPERATIONS: &[Operation] = &[
     Operation {
         name: "leader, not packing",
         what: "Leader, per command with 256 in flight and `node.pack_runs=false`",
-        times: 6_400,
+        times: 5_120, // whole batches, also with the 10 % that `--plant` adds
         run: |times| Group::start().without_packing().run(times, 256, Party::Leader),
     },
 ];
