@@ -225,7 +225,7 @@ pub enum Mutant {
     OwnMemberFirst,
     /// A node that has a leader stays in its generation although another supersedes it.
     OutliveSuccessor,
-    /// A node does not store that it has left its generation.
+    /// A node does not store that its generation is superseded.
     ForgetSuccessor,
     /// A cluster that was bootstrapped a second time keeps serving beside the first.
     KeepSecondBootstrap,

@@ -106,7 +106,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
 
         let start = Start {
             fence: recovered.state.leadership,
-            // A snapshot holds only committed entries, even if no sync marker says so yet.
+            // A snapshot holds only committed entries, even if no sync marker covers them yet.
             commit: recovered.known_commit.max(Commit(applied.0)),
             applied,
             durable: recovered.durable,

@@ -22,7 +22,7 @@ pub(crate) enum Surplus {
 }
 
 impl Controller {
-    /// Why this node does not serve, if it has left the history of its log.
+    /// Why this node does not serve, if the history in its log is superseded.
     pub(crate) fn superseded(&self) -> Option<Superseded> {
         self.election.superseded_by().map(|successor| Superseded { successor })
     }

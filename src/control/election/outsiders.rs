@@ -80,7 +80,7 @@ impl Election {
         self.successor > self.current_term.generation
     }
 
-    /// The generation for which this node has left the history of its log, until it has taken
+    /// The generation that supersedes the history in this log, until this node has received
     /// anything from a leader of that generation. It follows from the durable state, so it outlasts a
     /// restart.
     pub(crate) fn superseded_by(&self) -> Option<Generation> {

@@ -209,7 +209,7 @@ impl Election {
     }
 
     pub(super) fn own_pre_vote_response(&self, now: Nanos, round: u64) -> PreVoteReply {
-        // A voter that has left its history elects nobody, and an abandoned log is worth nothing.
+        // A voter with a superseded history does not vote, and an abandoned log counts as empty.
         let is_out = self.is_voter() && self.superseded_by().is_some();
         PreVoteReply {
             round,

@@ -36,7 +36,7 @@ pub(crate) struct Rival {
     pub(crate) generation: Generation,
 }
 
-/// Why a node does not serve: it has left the history of its log for `successor`.
+/// Why a node does not serve: `successor` supersedes the history in its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Superseded {
     pub(crate) successor: Generation,

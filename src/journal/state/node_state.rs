@@ -249,7 +249,7 @@ impl NodeState {
         })
     }
 
-    /// Records that the node's bootstrapped history gives way to another one.
+    /// Records that the node's bootstrapped history is superseded by another one.
     #[cfg(any(test, feature = "io"))]
     pub(crate) fn abandon(&mut self) -> Result<(), Refused> {
         let abandoned = Leadership { generation: Generation::ABANDONED, ..Leadership::default() };

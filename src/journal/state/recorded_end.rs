@@ -12,7 +12,7 @@ use crate::journal::snapshot::{SnapshotReader, snapshot_name, snapshots};
 use crate::journal::storage::{Disk, DurableFile};
 use crate::types::{GroupId, Position};
 
-/// A position up to which a log was once on disk, and the file that says so.
+/// A position up to which a log was once on disk, and the file that records it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RecordedEnd {
