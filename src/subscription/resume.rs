@@ -132,7 +132,7 @@ impl View {
         let own = terms.last().map_or(self.history.generation, |term| term.generation);
         let began = terms.iter().find(|term| term.generation == own).map(|term| term.time);
         let began_later = began.is_none_or(|began| began > read.time);
-        // A restore can keep the counter, but its terms then begin in the backup's generation.
+        // A restore by 0.1.2 can keep the counter, but its terms then begin in the backup's generation.
         let may_be_restored = own.counter > 1 || terms.iter().any(|term| term.generation != own);
         claimed.outranks(own)
             && (claimed.counter > own.counter || precedence::may_be_chosen_by(read.time, claimed))

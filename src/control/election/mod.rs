@@ -886,8 +886,9 @@ impl Election {
         let log = self.core_status.recency.last;
         // Decoding rejects a term of `u32::MAX`, so no message can saturate this.
         let term = Term(base.term.0.max(log.term.0).saturating_add(1));
-        if base.generation.counter == 0 || (!self.is_founded() && base.generation <= log.generation)
-        {
+        // Only the counters are compared, because an empty voter may have proposed the log's counter.
+        let is_restored = !self.is_founded() && base.generation.counter <= log.generation.counter;
+        if base.generation.counter == 0 || is_restored {
             let random = self.settings.generation_random.min(Generation::ABANDONED.random - 1);
             return Leadership { generation: next_generation(log.generation, random), term };
         }

@@ -161,3 +161,14 @@ fn founders_elect_no_leader_that_lacks_the_end_of_a_restored_backup() {
         assert_eq!(rig.settle(), 0);
     }
 }
+
+/// Only node 0 has the backup, and it has heard an empty voter propose the backup's counter.
+#[test]
+fn restored_cluster_outranks_its_backup_after_an_empty_voter_has_campaigned() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    rig.nodes[0].recency = recency(3, 6400);
+    rig.nodes[0].recency.last.generation.random = 0;
+    rig.deliver(0, 1, 1, Message::Canvass { round: 1 });
+    assert_eq!(rig.settle(), 0);
+    assert_eq!(rig.leaders[0].0.generation.counter, 2);
+}
