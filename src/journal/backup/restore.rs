@@ -32,6 +32,7 @@ use crate::journal::segment::files::Presence;
 use crate::journal::segment::header::SegmentHeader;
 use crate::journal::segment::reader::FrameWalker;
 use crate::journal::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_name};
+use crate::journal::state::description::{Description, OF_BACKUP};
 use crate::journal::state::node_state::NODE_STATE_NAME;
 use crate::journal::state::replay_hashes::{HASHES_NAME, read_records};
 use crate::journal::storage::small_file;
@@ -94,6 +95,7 @@ pub fn restore<S: Disk, T: Disk>(
     }
     let mut work = Work { from, to, manifest: &manifest, group: restoring.group, pace };
     let end = if restoring.as_new_group { work.chain_anew()? } else { work.copy_all()? };
+    Description::record_restored_end(to, end.position).map_err(failed("writing", OF_BACKUP))?;
     finish(to)?;
     Ok(Restored { manifest, end })
 }

@@ -12,6 +12,7 @@ use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings,
 use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
 use crate::journal::snapshot::{snapshot_name, verify};
 use crate::journal::state::node_state::{BootId, NodeStateStore};
+use crate::journal::state::recorded_end::RecordedEnd;
 use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::journal::storage::{Disk, parse_segment_name, segment_name};
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
@@ -110,6 +111,18 @@ fn backup_starts_at_the_older_of_two_snapshots_and_restores_to_a_stateless_node_
     assert_eq!(node.state.vote, None);
     assert!(node.report.rewritten.is_empty() && node.report.cut.is_none(), "{}", node.report);
     assert!(disk.changes() > changes, "it has a node state of its own now");
+}
+
+#[test]
+fn restored_log_that_loses_its_newest_segment_is_refused() {
+    let (backup, manifest) = take_all(&mut source(2, &[]));
+    for group in [GROUP, NEW_GROUP] {
+        let (disk, _) = restored(&backup, group);
+        disk.remove(&segment_name(Position(2 * SEGMENT))).unwrap();
+        assert_eq!(RecordedEnd::read(&disk, group).unwrap().position, manifest.end.position);
+        let refusal = start(&disk, group).map(drop).unwrap_err();
+        assert!(matches!(refusal, RecoveryError::RestoredLogShort { .. }), "{refusal}");
+    }
 }
 
 /// A backup holds nothing above the committed limit, so no later truncation can invalidate it.

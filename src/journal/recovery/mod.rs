@@ -87,6 +87,7 @@ use self::table::{Decision, Finding};
 use super::backup::RESTORE_MARK;
 use super::hot::terms::TermStartAt;
 use super::segment::header::HeaderError;
+use super::state::description::Description;
 use super::state::node_state::{
     BootId, NodeState, NodeStateError, NodeStateStore, StartDecision, StartInput, Truncation,
 };
@@ -251,6 +252,18 @@ pub enum RecoveryError {
         /// What shows that the log was longer.
         evidence: String,
     },
+    /// A restored log has lost its newest segments before the first start. No file was changed.
+    #[error(
+        "the log was restored up to position {restored}, but now ends at {end}. Empty the data \
+         directory, and restore the backup again"
+    )]
+    #[non_exhaustive]
+    RestoredLogShort {
+        /// The end of the log that is left.
+        end: Position,
+        /// The end of the log that was restored.
+        restored: Position,
+    },
     /// The node state cannot be used.
     #[error("{0}")]
     NodeState(#[source] NodeStateError),
@@ -398,6 +411,12 @@ fn judge<D: Disk, H: HotTier>(
     let rollback = rollback::compare(disk, settings, previous, &mut scan)?;
     if scan.decision == Decision::Damage {
         return Err(damaged(disk, settings, &scan));
+    }
+    let end = scan.tail.position;
+    if previous.is_none()
+        && let Some(restored) = Description::restored_end(disk).filter(|&restored| restored > end)
+    {
+        return Err(RecoveryError::RestoredLogShort { end, restored });
     }
     let input = StartInput {
         boot_id: boot.boot_id,

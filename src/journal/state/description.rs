@@ -10,11 +10,14 @@ use std::io::{self, ErrorKind};
 use crate::journal::Disk;
 use crate::journal::storage::small_file;
 use crate::text::escape;
+use crate::types::Position;
 
 const OF_NODE: &str = "snapshots/.replay-settings";
 pub(in crate::journal) const OF_BACKUP: &str = "snapshots/.backup-description";
 /// The key for the number of output messages that a backup lacks.
 pub(in crate::journal) const MISSING_MESSAGES: &str = "missing_messages";
+/// The key for the position up to which a restore has written the log.
+const RESTORED_END: &str = "restored_end";
 /// Settings that do not change a result, but that a new cluster needs in order to hold the log.
 const SIZE_KEYS: [&str; 2] = ["group.window_bytes", "group.command_bytes_max"];
 
@@ -44,7 +47,25 @@ impl Description {
     /// # Errors
     /// The file is unreadable or malformed.
     pub fn of_backup(disk: &impl Disk) -> io::Result<Option<Self>> {
-        Self::in_file(disk, OF_BACKUP)
+        let mut found = Self::in_file(disk, OF_BACKUP)?.unwrap_or_default();
+        found.0.retain(|(key, _)| key != RESTORED_END);
+        Ok((!found.0.is_empty()).then_some(found))
+    }
+
+    /// Records where a restored log ends. Until the first start has written a node state, nothing
+    /// else shows that its newest segments are missing.
+    pub(in crate::journal) fn record_restored_end(
+        disk: &impl Disk,
+        end: Position,
+    ) -> io::Result<()> {
+        let mut description = Self::of_backup(disk)?.unwrap_or_default();
+        description.set(RESTORED_END, end.0);
+        small_file::replace(disk, OF_BACKUP, description.encode().as_bytes())
+    }
+
+    /// Where the log ended when it was restored, unless a node has replayed it since.
+    pub(in crate::journal) fn restored_end(disk: &impl Disk) -> Option<Position> {
+        Self::in_file(disk, OF_BACKUP).ok()??.get(RESTORED_END)?.parse().ok().map(Position)
     }
 
     fn in_file(disk: &impl Disk, name: &str) -> io::Result<Option<Self>> {

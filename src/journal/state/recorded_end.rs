@@ -1,10 +1,11 @@
 //! How far a log must reach, according to the files beside its segments.
 //!
 //! A seal is lost together with its segment, so the segments alone cannot show that the newest ones
-//! are missing. The node state and the snapshots can.
+//! are missing. The node state and the snapshots can, and so can the record that a restore leaves.
 
 use core::fmt;
 
+use super::description::{Description, OF_BACKUP};
 use super::node_state::{
     Extent, NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeState, decode_node_state,
 };
@@ -29,6 +30,8 @@ impl RecordedEnd {
         let stored = stored_state(disk, group);
         let of_state = stored.as_ref().and_then(|(state, extent)| end_in(state, extent.as_ref()));
         let of_state = of_state.map(|position| (position, NODE_STATE_NAME.to_owned()));
+        let restored = stored.is_none().then(|| Description::restored_end(disk)).flatten();
+        let of_state = of_state.or(restored.map(|position| (position, OF_BACKUP.to_owned())));
         // The snapshots of truncated entries may stay until the next start.
         let is_truncated = stored.is_some_and(|(state, _)| stopped_at_truncation(&state));
         let of_snapshot = newest_snapshot(disk, group).filter(|_| !is_truncated);
