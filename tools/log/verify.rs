@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
+use quorate::io::disk::files::LOCK_NAME;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
 use quorate::journal::backup::RESTORE_MARK;
 use quorate::journal::segment::header::HeaderError;
@@ -28,6 +29,10 @@ use crate::problem::{Problem, What, contradiction};
 use crate::render;
 use crate::snapshots;
 use crate::walk::{End, Step, Why};
+
+/// Ends the verdict on segments that came without the files that record the length of their log.
+const SEGMENTS_ONLY: &str =
+    "; this is neither a backup nor a data directory, so segments may be missing from either end";
 
 /// Check a log or backup for corruption
 ///
@@ -174,6 +179,9 @@ fn verify(
         render::problem(out, json, problem)?;
     }
     let seal = reader.seal();
+    // Only the files beside a node's segments record where its log begins and ends.
+    let is_node = |name: &str| args.source.path().join(name).exists();
+    let segments_only = !reader.is_live() && ![NODE_STATE_NAME, LOCK_NAME].into_iter().any(is_node);
     let verdict = match code {
         EXIT_DONE => "good",
         EXIT_FINDINGS => "findings",
@@ -193,13 +201,14 @@ fn verify(
             "certain": seal.map(|seal| seal.certain.position.0),
             "claimed": seal.map(|seal| seal.claimed.position.0),
             "problems": problems.len(),
+            "segments_only": segments_only,
         });
         writeln!(out, "{summary}")?;
         return Ok(code);
     }
     writeln!(
         out,
-        "{name}: {verdict}: {}, positions {} to {}, sequences {} to {}; {}",
+        "{name}: {verdict}: {}, positions {} to {}, sequences {} to {}; {}{}",
         counted(entries, "entry"),
         first.position,
         end.at.position,
@@ -210,7 +219,8 @@ fn verify(
             Why::Undecodable => "stopped at undecodable data".to_owned(),
             Why::Cut => "stopped at a truncation".to_owned(),
             Why::Nothing | Why::Enough => counted(problems.len(), "problem"),
-        }
+        },
+        if segments_only { SEGMENTS_ONLY } else { "" }
     )?;
     Ok(code)
 }
