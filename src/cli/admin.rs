@@ -90,6 +90,23 @@ impl Target {
         serde_json::from_value(answer.get("health")?.clone()).ok()
     }
 
+    /// Whether the node runs. A local node that is starting or restarting is waited for, so that it
+    /// is not taken for a stopped one.
+    pub(crate) fn runs(&self, deadline: &Deadline) -> Result<bool, Failure> {
+        const START_TIME: Duration = Duration::from_secs(30);
+        const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+        let Some(settings) = &self.settings else { return Ok(true) };
+        let mut answers = false;
+        let is_known = deadline.poll_at_most(START_TIME, POLL_INTERVAL, || {
+            answers = self.admin().reply(&Request::Members, Route::Direct).is_ok();
+            answers || !health_socket::is_open(settings)
+        });
+        is_known.then_some(answers).ok_or_else(|| {
+            Failure::failed("the node runs, but does not answer; check `quorate health`")
+        })
+    }
+
     /// The socket's path or the server's URL, for messages.
     pub(crate) fn address(&self) -> &std::path::Path {
         self.channel.address()

@@ -7,8 +7,8 @@ use quorate::io::disk::files::DiskError;
 use quorate::io::net::peer::Peer;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::admin::protocol::response::OfferedPlan;
-use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate::runtime::config::{Settings, units};
 use quorate::runtime::node::survivor::{
@@ -78,6 +78,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     if args.accept_loss {
         return super::accept_loss::run(target.local_settings("--accept-loss")?, args);
     }
+    let runs = target.runs(&deadline)?;
     if args.discard {
         let settings = target.local_settings("--discard")?;
         if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
@@ -87,7 +88,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     let node = target.admin();
     let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
-    if target.settings().is_none() || node.reply(&Request::Members, Route::Direct).is_ok() {
+    if runs {
         let request = PlanRequest {
             required: args.required_nodes,
             overwrite: args.overwrite,

@@ -71,12 +71,25 @@ impl Drop for HealthSocket {
 #[cfg(feature = "main")]
 pub(crate) fn outage(settings: &Settings) -> Option<super::status::Health> {
     use std::io::Read;
+
+    const ANSWER_BYTES_MAX: u64 = 4096;
+
+    serde_json::from_reader(io::BufReader::new(connect(settings)?.take(ANSWER_BYTES_MAX))).ok()?
+}
+
+/// Whether the node's process runs in this network namespace. It may be starting or restarting.
+#[cfg(feature = "main")]
+pub(crate) fn is_open(settings: &Settings) -> bool {
+    connect(settings).is_some()
+}
+
+#[cfg(feature = "main")]
+fn connect(settings: &Settings) -> Option<Socket> {
     use std::os::unix::fs::MetadataExt;
 
     use crate::io::net::peer::Peer;
 
     const TIMEOUT: Option<Duration> = Some(Duration::from_secs(1));
-    const ANSWER_BYTES_MAX: u64 = 4096;
 
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None).ok()?;
     socket.set_read_timeout(TIMEOUT).and(socket.set_write_timeout(TIMEOUT)).ok()?;
@@ -84,8 +97,5 @@ pub(crate) fn outage(settings: &Settings) -> Option<super::status::Health> {
     // Any user can bind an abstract name.
     let user = Peer::of(&socket).ok()?.user;
     let is_owner = || settings.node.data_dir.metadata().is_ok_and(|found| found.uid() == user);
-    if ![0, Peer::own().user].contains(&user) && !is_owner() {
-        return None;
-    }
-    serde_json::from_reader(io::BufReader::new(socket.take(ANSWER_BYTES_MAX))).ok()?
+    ([0, Peer::own().user].contains(&user) || is_owner()).then_some(socket)
 }
