@@ -72,12 +72,15 @@ pub(super) fn check(
 
 /// Restricts a socket for `address` to its address family and to the groups it joins itself.
 pub(super) fn hear_only_own_groups(socket: &Socket, address: SocketAddr) -> io::Result<()> {
-    if address.is_ipv4() {
-        return socket.set_multicast_all_v4(false);
-    }
-    socket.set_only_v6(true)?;
-    match socket.set_multicast_all_v6(false) {
-        // Linux before 4.20 lacks the option. Foreign datagrams are then dropped when parsed.
+    let restricted = if address.is_ipv4() {
+        socket.set_multicast_all_v4(false)
+    } else {
+        socket.set_only_v6(true)?;
+        socket.set_multicast_all_v6(false)
+    };
+    match restricted {
+        // Linux before 4.20 lacks the option for IPv6, and qemu-user lacks it for both families.
+        // Foreign datagrams are then dropped when parsed.
         Err(error) if error.raw_os_error() == Some(libc::ENOPROTOOPT) => Ok(()),
         result => result,
     }
