@@ -224,12 +224,12 @@ impl Payload {
     }
 
     #[inline]
-    #[allow(clippy::cast_ptr_alignment)] // checked: the payload starts at a page
+    #[allow(clippy::cast_ptr_alignment)] // checked: the payload starts 4 KiB into a page-aligned mapping
     fn word(&self, offset: u64) -> &AtomicU32 {
         assert!(offset.is_multiple_of(4) && offset < self.bytes, "outside the segment");
         // SAFETY: inside the mapping (above).
         let word = unsafe { self.start.as_ptr().add(offset as usize) }.cast::<u32>();
-        // SAFETY: four bytes inside the mapping (its payload and `offset` are multiples of four), aligned (it starts at a page),
+        // SAFETY: four bytes inside the mapping (its payload and `offset` are multiples of four), aligned (so is the payload),
         // and mapped as long as the holder of `self`. Every access to a publish word that may race with another thread is
         // atomic: other threads and processes look at bytes only below a shared position, and the owner writes those no
         // more.

@@ -9,8 +9,8 @@
 //!   64  their layout as text, zero-filled
 //! 4096  the counters, u64 each
 //! ```
-//! Numbers are little-endian, and the file is a whole number of pages. A reader of another version
-//! finds each counter by its name in the layout.
+//! Numbers are little-endian, and the file's length is a multiple of 4 KiB on every host. A reader of
+//! another version finds each counter by its name in the layout.
 //!
 //! A node holds a shared lock on the file (`F_OFD_SETLK`, fcntl(2)) while it has the file mapped.
 //! Tools test for that lock without taking one. A process id could not show whether the node runs,

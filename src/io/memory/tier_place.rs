@@ -11,6 +11,7 @@ use super::hot_tier::{
 };
 use super::spares::SPARE_NAMES;
 use crate::frame::crc::crc32c;
+use crate::io::disk::file_system::usage;
 use crate::io::disk::files::Held;
 use crate::io::disk::ownership::{Owner, ROOT};
 use crate::io::net::peer::Peer;
@@ -43,8 +44,8 @@ pub(super) fn choose(settings: &HotTierSettings, data: &Path) -> Result<Place, H
         }
         Ok(()) if holds_segments(&instead) => HotTierWarning::Kept { directory: instead.clone() },
         Ok(()) => {
-            let file_bytes = SEGMENT_HEADER_BYTES as u64 + settings.segment_bytes;
-            let needed = settings.segments_min * file_bytes;
+            let block_bytes = usage(&wanted).map_err(host(&wanted))?.f_frsize;
+            let needed = needed(settings, block_bytes);
             let mut available = available(&wanted).map_err(host(&wanted))?;
             let is_tight = (needed..2 * needed).contains(&available);
             let claim = match is_tight.then(|| claim(&wanted)) {
@@ -117,6 +118,12 @@ pub(super) fn prepare(directory: &Path, data: &Path) -> Result<(), HotTierError>
     }
 }
 
+/// Bytes that the fewest segments occupy in whole blocks. On tmpfs a block is a page, which has up to 64 KiB on Arm.
+fn needed(settings: &HotTierSettings, block_bytes: u64) -> u64 {
+    let file_bytes = SEGMENT_HEADER_BYTES as u64 + settings.segment_bytes;
+    settings.segments_min * file_bytes.next_multiple_of(block_bytes.max(1))
+}
+
 /// Bytes that segments may use: the free space, plus what segments and spares already occupy.
 fn available(directory: &Path) -> io::Result<u64> {
     let mut bytes = free_bytes(directory)?;
@@ -125,4 +132,22 @@ fn available(directory: &Path) -> io::Result<u64> {
     }
     let spares = SPARE_NAMES.iter().filter_map(|name| fs::metadata(directory.join(name)).ok());
     Ok(bytes + spares.map(|spare| spare.blocks() * 512).sum::<u64>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn header_of_each_segment_occupies_a_whole_page() {
+        let settings = HotTierSettings {
+            data_directory: PathBuf::new(),
+            directory: None,
+            segment_bytes: 64 << 10,
+            segments_min: 3,
+        };
+        for (page_kib, needed_kib) in [(4, 204), (16, 240), (64, 384)] {
+            assert_eq!(needed(&settings, page_kib << 10), needed_kib << 10);
+        }
+    }
 }
