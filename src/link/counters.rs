@@ -197,8 +197,9 @@ macro_rules! shared_words {
         $($(#[$tdoc:meta])* $table:ident: $row:ident * $rows:expr,)*
     ) => {
         /// Latest values that a node shares with its threads and, through a mapped page, with other processes.
-        /// Each value has one writer, named in its comment. Stores are relaxed, except that `verified`,
-        /// `commit`, `durable` and `cut_epoch` use release ordering, after the log bytes that they cover.
+        /// Each value has one writer, named in its comment. Log positions, the leadership, the role and
+        /// `cut_epoch` are stored with release ordering, after the log bytes and values that they cover. A
+        /// reader that combines them must load them with acquire ordering. Statistics are relaxed.
         #[repr(C, align(64))]
         #[derive(Debug, FromZeros)]
         pub struct SharedWords {

@@ -1,6 +1,6 @@
 //! Typed access to the role, leader and leadership that the core publishes in its counters.
 
-use core::sync::atomic::Ordering::{Acquire, Relaxed};
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::SharedWords;
 use crate::types::{Generation, Leadership, NodeId, Term};
@@ -55,8 +55,9 @@ impl SharedWords {
         Leadership { generation, term: Term(self.term.load(Acquire) as u32) }
     }
 
+    /// A thread that sees the new role also sees its leader, and the leadership that was stored before.
     pub(crate) fn set_role(&self, role: CoreRole, leader: Option<NodeId>) {
         self.leader.store(leader.map_or(0, |node| u64::from(node.0) + 1), Relaxed);
-        self.role.store(role as u64, Relaxed);
+        self.role.store(role as u64, Release);
     }
 }

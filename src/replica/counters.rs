@@ -88,8 +88,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.cut_epoch.store(u64::from(self.as_follower.cut_epoch.0), Release);
         words.tail_sequence.store(tail.sequence.0, Relaxed);
         let last = self.log.last_leadership();
-        words.last_generation.store(last.generation.to_u64(), Relaxed);
-        words.last_term.store(u64::from(last.term.0), Relaxed);
+        words.last_generation.store(last.generation.to_u64(), Release);
+        words.last_term.store(u64::from(last.term.0), Release);
         words.verified.store(tail.position.0, Release);
         words.commit.store(self.commit.0.0, Release);
         self.notifier.wake_sync = true;
@@ -98,7 +98,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Publishes the applied position and the feature level. Also called at start.
     pub(super) fn share_applied(&self) {
         let words = self.shared.words();
-        words.applied.store(self.applied.0.0, Relaxed);
+        words.applied.store(self.applied.0.0, Release);
         words.feature_level.store(self.state.feature_level(), Relaxed);
         words.applied_sequence.store(self.state.sequence().0, Release);
     }
@@ -107,7 +107,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn publish_counters(&mut self) {
         let words = self.shared.words();
         let counters = &self.counters;
-        words.hot_base.store(self.log.hot_base().0, Relaxed);
+        words.hot_base.store(self.log.hot_base().0, Release);
         words.sessions.store(self.state.sessions().count() as u64, Relaxed);
         words.packs_runs.store(self.packs().into(), Relaxed);
         words.cluster_time.store(self.state.time().0, Relaxed);
@@ -141,9 +141,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.local_refusals.store(counters.local_refusals, Relaxed);
         if let Work::Follower(following) = &self.work {
             words.multicasts_received.store(following.multicasts().into(), Relaxed);
-            words.leader_commit.store(following.leader_commit().0, Relaxed);
+            words.leader_commit.store(following.leader_commit().0, Release);
         } else {
-            words.leader_commit.store(0, Relaxed);
+            words.leader_commit.store(0, Release);
         }
     }
 
@@ -174,8 +174,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Publishes the leadership, the leader and this node's role.
     pub(super) fn publish_role(&mut self) {
         let words = self.shared.words();
-        words.generation.store(self.fence.generation.to_u64(), Relaxed);
-        words.term.store(u64::from(self.fence.term.0), Relaxed);
+        words.generation.store(self.fence.generation.to_u64(), Release);
+        words.term.store(u64::from(self.fence.term.0), Release);
         let role = match &self.work {
             Work::Idle | Work::LogSync(_) | Work::Halted => CoreRole::Idle,
             Work::Follower(_) => CoreRole::Follower,
@@ -190,12 +190,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn list_followers(&self, leads: bool) {
         let own = self.settings.identity.node;
         for (row, peer) in self.shared.words().followers.iter().zip(&self.settings.peers) {
-            let listed = leads && peer.node != own;
-            row.node.store(if listed { u64::from(peer.node.0) + 1 } else { 0 }, Relaxed);
             let known = [&row.received, &row.verified, &row.durable, &row.promised];
             for word in known.into_iter().chain([&row.heard, &row.flags, &row.echo]) {
                 word.store(0, Relaxed);
             }
+            // Stored last, so that a reader never credits a peer with the row's earlier progress.
+            let listed = leads && peer.node != own;
+            row.node.store(if listed { u64::from(peer.node.0) + 1 } else { 0 }, Release);
         }
     }
 

@@ -4,7 +4,7 @@
 //! leader recently reported as committed. Readiness, subscriptions and MoldUDP64 share this verdict.
 
 use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::Ordering::Acquire;
 
 use crate::control::controller::Controller;
 use crate::control::monitor::histories::Superseded;
@@ -85,7 +85,7 @@ impl Lag {
 
     /// A leader must apply its own log, and a follower what its leader has committed.
     pub(crate) fn look(&mut self, leads: bool, quorum: bool, words: &SharedWords) {
-        let load = |word: &AtomicU64| word.load(Relaxed);
+        let load = |word: &AtomicU64| word.load(Acquire);
         let (at, commit) = if leads {
             (&words.core_clock, &words.verified)
         } else {

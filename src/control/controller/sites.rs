@@ -1,6 +1,6 @@
 //! Runs the state machines of `control/sites`, and takes the operator's requests about sites.
 
-use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::Controller;
 use crate::control::datagram::Datagram;
@@ -96,7 +96,7 @@ impl Controller {
         let start = self.site_switch_start.unwrap_or_default().min(self.members.list_end());
         let has_synced = |node: NodeId| {
             self.shared.words().followers.iter().any(|row| {
-                row.node.load(Relaxed) == u64::from(node.0) + 1
+                row.node.load(Acquire) == u64::from(node.0) + 1
                     && row.durable.load(Relaxed) >= start.0
             })
         };

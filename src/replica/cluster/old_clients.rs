@@ -3,7 +3,7 @@
 //! Each housekeeping cycle looks at a few channels, so that the work per cycle is bounded.
 
 use core::net::IpAddr;
-use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::Ordering::{Relaxed, Release};
 
 use crate::journal::SegmentMemory;
 use crate::replica::core::Core;
@@ -42,7 +42,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 row.ip_high.store((ip >> 64) as u64, Relaxed);
                 row.ip_low.store(ip as u64, Relaxed);
                 row.port.store(peer.port().into(), Relaxed);
-                row.session.store(ingress.session.0, Relaxed);
+                row.session.store(ingress.session.0, Release);
             }
             pass.found += 1;
         }

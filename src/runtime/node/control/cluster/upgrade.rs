@@ -194,7 +194,7 @@ pub(crate) fn finalize(controller: &mut Controller, is_needed: bool) -> Answer {
 }
 
 fn old_client(row: &OldClientWords) -> Option<OldClient> {
-    let load = |word: &AtomicU64| word.load(Ordering::Relaxed);
+    let load = |word: &AtomicU64| word.load(Ordering::Acquire);
     let session = Some(load(&row.session)).filter(|session| *session != 0)?;
     let ip =
         Ipv6Addr::from_bits(u128::from(load(&row.ip_high)) << 64 | u128::from(load(&row.ip_low)));
