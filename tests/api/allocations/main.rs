@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 mod network;
+#[path = "../../support/ports.rs"]
+mod ports;
 mod service;
 mod shared_memory;
 mod stream;

@@ -1,6 +1,6 @@
 //! After construction the network, its fault layer and the idle strategy allocate nothing.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -17,12 +17,10 @@ use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, NodeId};
 
 use crate::allocations;
+use crate::ports::Ports;
 
-fn pair(change: impl Fn(&mut UdpSettings)) -> [UdpNetwork; 2] {
-    let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-    let members: Vec<_> =
-        (0..2).map(|n| (NodeId(n as u16), sockets[n].local_addr().unwrap())).collect();
-    drop(sockets);
+fn pair(ports: &Ports, change: impl Fn(&mut UdpSettings)) -> [UdpNetwork; 2] {
+    let members: Vec<_> = (0..2).map(|node| (NodeId(node), ports.address())).collect();
     [0, 1].map(|node| {
         let mut settings = UdpSettings::node(NodeId(node), members.clone()).unwrap();
         change(&mut settings);
@@ -57,8 +55,8 @@ type Change<'a> = &'a dyn Fn(&mut UdpSettings);
 
 #[test]
 fn sending_and_receiving_allocate_nothing() {
-    let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let group = SocketAddr::new("239.255.76.1".parse().unwrap(), port);
+    let ports = Ports::reserve();
+    let group = SocketAddr::new("239.255.76.1".parse().unwrap(), ports.take(1));
     let faults = FaultSettings {
         loss: 0.05,
         duplicate: 0.05,
@@ -77,7 +75,7 @@ fn sending_and_receiving_allocate_nothing() {
     ];
     for (name, change) in cases {
         for mode in [None, Some(Encryption::Off), Some(Encryption::Required)] {
-            let [mut one, mut two] = pair(change);
+            let [mut one, mut two] = pair(&ports, change);
             let (to_two, renewed) = crossbeam_channel::bounded(1);
             let of = |keys: &Keyring| mode.map(|_| keys.clone());
             let mut keys = Keyring::default();
@@ -100,7 +98,8 @@ fn sending_and_receiving_allocate_nothing() {
 
 #[test]
 fn idling_and_waking_allocate_nothing() {
-    let [one, _two] = pair(|_| {});
+    let ports = Ports::reserve();
+    let [one, _two] = pair(&ports, |_| {});
     let (parker, waker) = parking().unwrap();
     let mut paced = PacedWaker::new(waker.clone(), 1_000);
     let mut idler = Idler::new(IdleKind::Backoff, parker, Arc::new(AtomicBool::new(true)));

@@ -1,6 +1,5 @@
 //! The project's own transports and storages are held to the suites that others use.
 
-use std::net::UdpSocket;
 use std::path::Path;
 
 use quorate::conformance::{disk, hot_tier, storage, transport};
@@ -11,6 +10,8 @@ use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, Settings, TransportKind};
 use quorate::runtime::environment::{Host, InMemory, InProcess};
 use quorate::types::GroupId;
+
+use crate::ports::Ports;
 
 #[test]
 fn files_conform() {
@@ -98,21 +99,18 @@ fn udp_conforms() {
 
 #[test]
 fn multicast_conforms() {
-    let free = || UdpSocket::bind("127.0.0.1:0").unwrap();
-    let sockets: Vec<_> = (0..7).map(|_| free()).collect();
-    let address = |at: usize| sockets[at].local_addr().unwrap();
+    let ports = Ports::reserve();
     let founding = Bootstrap {
         group: GroupId(0xC0F0),
         transport: TransportKind::Multicast,
-        multicast_port: address(6).port(),
+        multicast_port: ports.take(1),
         members: (0..3)
-            .map(|node| BootstrapMember { data: address(2 * node), control: address(2 * node + 1) })
+            .map(|_| BootstrapMember { data: ports.address(), control: ports.address() })
             .collect(),
         settings: Vec::new(),
     };
     let settings = |node| founding.settings(Path::new("/conformance"), node).unwrap();
     let settings: Vec<Settings> = (0..3).map(settings).collect();
-    drop(sockets);
     let passed = transport::check_group(&Host, &settings);
     let passed = passed.unwrap_or_else(|failure| panic!("{failure}"));
     assert!(passed.wakes, "{passed:?}");

@@ -150,7 +150,9 @@ impl Group {
                 .set("group.segment_bytes", "262144")
                 .set("group.window_bytes", "131072")
                 .set("group.command_bytes_max", "16384")
-                .set("timing.leader_timeout_ms", "500");
+                // Longer than the pauses of a busy host.
+                .set("timing.leader_timeout_ms", "1500")
+                .set("timing.session_timeout_min_ms", "3000");
             let builder = set.iter().fold(builder, |builder, (key, text)| builder.set(key, text));
             builder.environment((place.clone(), disk.clone())).open(Sequencer::new()).unwrap()
         };
@@ -282,10 +284,13 @@ fn setting_disk_full_bytes() {
     let left = 1024 * 1024 + 1000;
     disk.set_space(Some(left));
     // A segment would fit, and take of what is to be left free: it is not made.
-    let refused =
-        std::iter::repeat_with(|| group.nodes[0].execute(&[7; 16_000], Duration::from_millis(500)));
-    assert!(refused.take(200).any(|answer| answer.is_err()), "the log comes to its end");
-    wait_told(&group.nodes[0], 1161);
+    let (events, mut is_full) = (group.nodes[0].events(), false);
+    wait_until("the log comes to its end", || {
+        // A timeout alone may be a pause of the host.
+        let failed = group.nodes[0].execute(&[7; 16_000], Duration::from_millis(500)).is_err();
+        is_full = is_full || events.try_iter().any(|event| event.code() == 1161);
+        failed && is_full
+    });
     // The replay hashes may take two pages of the reserve; a segment would take 256 KiB.
     assert!(disk.space_left().unwrap() >= Some(left - 16 * 1024), "no segment was allocated");
     disk.set_space(None);

@@ -465,17 +465,21 @@ fn three_engines_are_a_group() {
         let builder = builder.set("timing.leader_timeout_ms", "3000");
         builder.set("timing.session_timeout_min_ms", "6000").open(Sum::default()).unwrap()
     };
-    let [leader, second, third] = [0, 1, 2].map(open);
+    let mut engines = [0, 1, 2].map(open);
     // Each asks its own node, and ends up with the leader.
-    assert_eq!(add(&leader, 1).unwrap(), 1);
-    assert_eq!(add(&second, 2).unwrap(), 3);
-    assert_eq!(add(&third, 4).unwrap(), 7);
+    assert_eq!(add(&engines[0], 1).unwrap(), 1);
+    assert_eq!(add(&engines[1], 2).unwrap(), 3);
+    assert_eq!(add(&engines[2], 4).unwrap(), 7);
+    // Node 0 loses the first election if it takes too long to store its vote.
+    let elected = engines.iter().position(|engine| engine.status().role == Some(Role::Leader));
+    engines.rotate_left(elected.unwrap());
+    let [leader, second, third] = engines;
     let applied = |engine: &Engine| engine.status().applied_sequence;
     wait("all have applied it", || {
         [&second, &third].iter().all(|engine| applied(engine) == applied(&leader))
     });
     assert_eq!(second.status().role, Some(Role::Follower));
-    assert_eq!(second.status().leader, Some(NodeId(0)));
+    assert_eq!(second.status().leader, Some(leader.settings().node.id));
     assert_eq!(second.status().leadership, leader.status().leadership);
     drop(second);
     assert_eq!(add(&leader, 1).unwrap(), 8, "two of three are a quorum");

@@ -119,6 +119,8 @@ fn command_that_is_lost_with_its_session_stops_the_later_ones() {
     let mut config = node.relayed();
     config.session_timeout = Duration::from_secs(2);
     let client = connect(config, true);
+    // The count is published at intervals, and a stale zero would look like the expiry.
+    wait_until(|| node.engine.status().sessions == 1);
     node.relay.set_up(false);
     // The program has given up on it long before the session ends.
     assert!(client.with_timeout(BRIEF).execute(b"lost").wait().is_err());

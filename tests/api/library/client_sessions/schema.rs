@@ -4,12 +4,14 @@ use quorate::client::ClientConfig;
 use quorate::{Client, Engine};
 
 use super::PATIENCE;
+use crate::ports::Ports;
 use crate::shared_client::first::Ledger;
 
 #[test]
 fn schema_comes_from_the_data_port_or_else_from_the_output_port() {
     let directory = tempfile::tempdir().unwrap();
-    let output = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let ports = Ports::reserve();
+    let output = ports.address();
     let builder = Engine::builder(directory.path()).set("output.listen", &output.to_string());
     let engine = builder.open(Ledger::default()).unwrap();
     let (settings, file) = (engine.settings(), directory.path().join("client.toml"));
