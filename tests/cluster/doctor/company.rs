@@ -114,6 +114,7 @@ fn node_with_a_server_only_certificate_starts_and_warns() {
         issue(lab, 0, &host_name(0), &root, |it| it.extended_key_usages = vec![ServerAuth]);
         lab.start(0);
         until("node 0 warns", || lab.events(0).contains("for servers only"));
+        until("node 0 answers", || !lab.status(0).is_null());
         let reload = lab.at(0, "quorate key reload").output().unwrap();
         assert!(String::from_utf8_lossy(&reload.stderr).contains("for servers only"), "{reload:?}");
     });

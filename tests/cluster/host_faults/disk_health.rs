@@ -47,6 +47,10 @@ fn lack_of_inodes_is_named() {
         let _disk =
             Mount::new(&["-t", "tmpfs", "-o", "nr_inodes=64"], "none", group.data(0)).unwrap();
         group.start_and_elect();
+        // The node creates the feature level's marker and the next segment in the background.
+        group.wait_for_event(0, "Q-1315");
+        let second = group.data(0).join("0000000000020000.qlog");
+        wait_for("the second segment is allocated", || second.exists());
         let fillers = (0..).map(|number| group.data(0).join(format!(".filler-{number}")));
         let fillers: Vec<_> = fillers.take_while(|path| File::create(path).is_ok()).collect();
         // The log enters the second segment, so the node must allocate another.

@@ -93,6 +93,7 @@ fn members_with_other_transport_settings_get_the_log() {
         group.start_node_with(1, &["transport.kind=unicast"]);
         // Its NAKs would go to a group that the leader has not joined.
         group.start_node_with(2, &["transport.kind=multicast", "transport.group=239.9.9.9:9100"]);
+        group.lead(0);
         commit(&mut group, 300, 2000);
         wait_for_transports(&mut group, ["unicast", "unicast"]);
         assert!(group.word(2, "naks_sent") > 0);

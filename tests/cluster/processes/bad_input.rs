@@ -238,7 +238,7 @@ fn garbage_and_foreign_datagrams_are_counted_and_change_nothing() {
     let mut group = group.start_all();
     let mut caller = group.client("load");
     caller.load(50, 64);
-    let own = group.nodes[0].settings.group.id;
+    let (own, term) = (group.nodes[0].settings.group.id, group.term());
     let members = group.nodes[0].settings.members.clone();
     let newest = Leadership { generation: Generation { counter: 9, random: 9 }, term: Term(99) };
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -306,7 +306,7 @@ fn garbage_and_foreign_datagrams_are_counted_and_change_nothing() {
         assert_eq!(group.events_with(node, "Q-1110"), 2, "each told once: {}", group.events(node));
         // Again whenever the node of that name was heard in between.
         assert_ne!(group.events_with(node, "Q-1008"), 0, "told: {}", group.events(node));
-        assert_eq!(group.word(node, "term"), 1);
+        assert_eq!(group.word(node, "term"), term);
     }
     // Four of noise and three of data's own format are garbage to control.
     let expected = serde_json::json!({
@@ -373,7 +373,12 @@ fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space() {
     let mut caller = group.client("load");
     let mut deadline = Instant::now() + PATIENCE;
     let mut sent = 0;
-    while group.events_with(0, "Q-1108") == 0 || caller.host.client.unanswered() > 0 {
+    // The others have room, so one of them takes over.
+    let has_given_way = |group: &Group| {
+        ["Q-1108", "Q-1161"].iter().all(|code| group.events_with(0, code) > 0)
+            && group.status(0).expect("it runs")["role"] != "leader"
+    };
+    while !has_given_way(&group) || caller.host.client.unanswered() > 0 {
         assert!(Instant::now() < deadline, "{sent} sent\n{}", group.told(0));
         // Room for more than the disk has, and for no more than that.
         if sent < 1000 && caller.host.client.send(&numbered(sent, 4000)).is_ok() {
@@ -381,13 +386,10 @@ fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space() {
         }
         caller.turn();
     }
-    // The others have room, and one of them leads.
-    assert_ne!(group.status(0).expect("it runs")["role"], "leader", "{}", group.told(0));
-    assert!(group.events_with(0, "Q-1161") > 0, "{}", group.told(0));
     fs::remove_file(&filler).unwrap();
     group.settle();
     assert_eq!(caller.done.len() as u64, sent);
-    assert!(group.events_with(0, "Q-1162") > 0, "{}", group.told(0));
+    group.wait_for_event(0, "Q-1162");
     caller.assert_all_applied();
     caller.close();
     group.settle();

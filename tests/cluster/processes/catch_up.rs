@@ -84,6 +84,7 @@ fn a_follower_that_fell_behind_catches_up_while_traffic_goes_on() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 20, 64);
+    let term = group.term();
     for round in 0..3 {
         if round == 1 {
             group.kill(2);
@@ -109,7 +110,7 @@ fn a_follower_that_fell_behind_catches_up_while_traffic_goes_on() {
     assert!(served(1) > served(0), "from the other follower first: {} {}", served(0), served(1));
     for node in 0..3 {
         let status = group.status(node).unwrap();
-        assert_eq!((&status["term"], &status["catch_up"]["behind"]), (&1.into(), &false.into()));
+        assert_eq!((&status["term"], &status["catch_up"]["behind"]), (&term.into(), &false.into()));
         assert_eq!(status["catch_up"]["taking"], Value::Null);
     }
     finish(group, caller);
@@ -371,9 +372,7 @@ fn strangers_garbage_and_half_open_connections_are_refused_and_counted() {
 #[test]
 fn setting_members_catch_up() {
     let mut group = Group::found(2, "echo", &[SMALL, CALM].concat());
-    let own = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = own.local_addr().unwrap();
-    drop(own);
+    let address = group.free_address();
     group.start_node_with(0, &[&format!("members.0.catch_up={address}")]);
     group.start_node(1);
     group.settle();
@@ -398,9 +397,16 @@ fn setting_catch_up_bytes_per_second() {
         group.load(&mut caller, 20, 64);
         group.stop(2);
         caller.load(RANGE / 3000, 3000);
+        // The last moment at which it had certainly not begun: this thread may see the event late.
+        let mut started = Instant::now();
         group.start_node(2);
-        wait(&group, "it has begun", || group.events_with(2, "Q-1119") > 0);
-        let started = Instant::now();
+        wait(&group, "it has begun", || {
+            let (asked, has_begun) = (Instant::now(), group.events_with(2, "Q-1119") > 0);
+            if !has_begun {
+                started = asked;
+            }
+            has_begun
+        });
         wait(&group, "it has caught up", || group.events_with(2, "Q-1120") > 0);
         passed.push(started.elapsed());
         group.settle();

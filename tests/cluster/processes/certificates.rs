@@ -171,10 +171,10 @@ fn authorities_and_certificates_change_while_the_group_runs() {
             run(&group, node, &["key", "reload"]);
             if node == 1 {
                 // The last node has the files of before.
+                let before = catch_up(&group, 2, "taken_bytes");
                 group.signal(2, "STOP");
                 caller.load(600, 3000);
                 group.signal(2, "CONT");
-                let before = catch_up(&group, 2, "taken_bytes");
                 group.settle();
                 assert!(catch_up(&group, 2, "taken_bytes") > before, "{step:?}");
             }

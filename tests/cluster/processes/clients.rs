@@ -230,6 +230,7 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     let guest = client(&site, "guest", &secret, &at, &wired);
     site.start_edge();
     site.until("the edge has it", edge_has);
+    site.until_told("granted", 1);
     let set = |file: &Path, module: &str, fields: &[&str]| {
         let mut command = quorate();
         command.args(["client", "set", module, "--json"]).args(fields).arg("--file").arg(file);

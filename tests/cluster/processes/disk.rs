@@ -150,10 +150,10 @@ fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
     group.wait_until("it is counted", |statuses| {
         statuses.iter().any(|status| status["words"]["no_space_refusals"].as_u64() > Some(0))
     });
-    let statuses = group.wait_until("all say so", |statuses| {
-        statuses.iter().all(|status| status["disk"]["state"] == "full")
+    // The first leader may be handing over to a node that has not noticed its own disk yet.
+    group.wait_until("all say so, and keep a role", |statuses| {
+        statuses.iter().all(|status| status["disk"]["state"] == "full" && status["role"] != "none")
     });
-    assert!(statuses.iter().all(|status| status["role"] != "none"), "{statuses:#?}");
     (0..3).for_each(|node| make_room(&group, node));
     caller.drain();
     caller.load(100, 1000);

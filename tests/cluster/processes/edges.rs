@@ -39,6 +39,7 @@ fn a_link_that_is_down_or_carries_one_way_only_is_a_lost_one() {
     let mut site = Site::new("24h");
     site.start_edge();
     site.until("the edge has it", edge_has);
+    site.until_told("granted", 1);
     for (round, way) in [None, Some((EDGE, GROUP)), Some((GROUP, EDGE))].into_iter().enumerate() {
         let Some(hosts) = site.hosts() else { return };
         match way {
@@ -145,6 +146,7 @@ fn a_link_is_cut_and_an_edge_dies() {
     let mut site = Site::new("10s");
     site.start_edge();
     let first = site.until("the edge has it", edge_has);
+    site.until_told("granted", 1);
     assert!(site.edge_says().contains("granted"), "{}", site.edge_says());
 
     // Another leader: the edge finds it, and nothing changes hands.

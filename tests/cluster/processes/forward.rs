@@ -74,7 +74,9 @@ fn a_client_that_reaches_a_follower_alone_outlives_leader_and_follower() {
         caller.drain();
         caller.load(50, 64);
         assert_eq!(at(&group, &caller), Some(first));
-        assert!(group.word(first, "forwarded") > 0);
+        group.wait_until("the other follower has counted them", |statuses| {
+            statuses[first]["words"]["forwarded"].as_u64() > Some(0)
+        });
         assert_eq!(caller.host.client.session(), Some(session), "and it is the same session");
         group.start_node(2);
 

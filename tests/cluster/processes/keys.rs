@@ -159,6 +159,8 @@ fn what_was_captured_before_a_restart_is_refused_after_it() {
     group.kill(0);
     group.start_node(0);
     wait_together(&mut group);
+    // Node 1 must have heard the new process on the data port too.
+    group.settle();
     let before = refused(&group.status(1).unwrap(), "replayed");
     let receiver = group.nodes[1].settings.own().clone();
     let sent = captured.iter().map(Vec::len).sum::<usize>() as u64;
@@ -251,11 +253,9 @@ fn a_copy_of_a_node_at_another_address_does_not_silence_it() {
     let text = fs::read_to_string(&group.nodes[2].file).unwrap().replace("node-2", "node-3");
     let lines = text.lines().filter(|line| !line.starts_with("hot_dir"));
     let mut copy = lines.collect::<Vec<_>>().join("\n");
-    let free = [own.data, own.control].map(|_| UdpSocket::bind("127.0.0.1:0").unwrap());
-    for (own, free) in [own.data, own.control].iter().zip(&free) {
-        copy = copy.replace(&own.to_string(), &free.local_addr().unwrap().to_string());
+    for own in [own.data, own.control] {
+        copy = copy.replace(&own.to_string(), &group.free_address());
     }
-    drop(free);
     fs::write(group.nodes[2].file.with_file_name("node-3.toml"), copy).unwrap();
     group.add_node(3);
     let (from, to) = (group.data(2).to_owned(), group.data(3).to_owned());

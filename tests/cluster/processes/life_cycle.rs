@@ -81,10 +81,15 @@ fn a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over() {
     let order = |group: &Group, from: usize, to: usize| {
         group.run(from, "transfer", &["--to", &to.to_string()])
     };
+    // If another node won the first election, the start has made a transfer already.
+    let events = ["Q-1007", "Q-1115", "Q-1116"];
+    let earlier = events.map(|code| told(&group, code));
+    let added = |group: &Group, node: usize| {
+        [0, 1, 2].map(|at| group.events_with(node, events[at]) - earlier[at][node])
+    };
     assert!(order(&group, old, new).status.success());
     assert_eq!(whole(&mut group, 3), new);
-    let events = ["Q-1007", "Q-1115", "Q-1116"];
-    assert_eq!(events.map(|code| group.events_with(old, code)), [1, 1, 0]);
+    assert_eq!(added(&group, old), [1, 1, 0]);
     for (node, before) in roles.into_iter().enumerate() {
         assert!(group.events_with(node, "Q-1010") > before, "{}", group.events(node));
     }
@@ -93,7 +98,7 @@ fn a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over() {
     let refused = order(&group, new, old);
     group.signal(old, "CONT");
     assert_eq!(refused.status.code(), Some(1));
-    assert_eq!(events.map(|code| group.events_with(new, code)), [1, 0, 1], "{}", group.events(new));
+    assert_eq!(added(&group, new), [1, 0, 1], "{}", group.events(new));
     assert_eq!(whole(&mut group, 3), new);
 }
 

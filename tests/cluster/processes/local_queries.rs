@@ -31,10 +31,17 @@ fn ask(
     node: usize,
     demand: ReadConsistency,
 ) -> Result<(u64, Lag), ReadOutcome> {
-    match reader.ask(NodeId(node as u16), b"", demand) {
-        Ok(read) => Ok((u64::from_le_bytes(read.reply[..8].try_into().unwrap()), read.lag)),
-        Err(ReadError::Unanswered(outcome, _)) => Err(outcome),
-        Err(error) => panic!("{error}"),
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        return match reader.ask(NodeId(node as u16), b"", demand) {
+            Ok(read) => Ok((u64::from_le_bytes(read.reply[..8].try_into().unwrap()), read.lag)),
+            // The reader gives up on a node that a busy host has paused for half a second.
+            Err(ReadError::Unanswered(ReadOutcome::Silent, _)) if Instant::now() < deadline => {
+                continue;
+            }
+            Err(ReadError::Unanswered(outcome, _)) => Err(outcome),
+            Err(error) => panic!("{error}"),
+        };
     }
 }
 

@@ -8,6 +8,7 @@ use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use crate::group::ports::Ports;
 use crate::group::{Folder, PATIENCE, err, out, quorate, send_signal};
 use crate::processes::site::{Site, edge_has, is_strict};
 use quorate::runtime::ask;
@@ -342,7 +343,8 @@ fn where_a_guard_stands_only_one_side_acts() {
 fn a_guard_is_asked_on_the_command_line() {
     let folder = Folder::new();
     let [_, key] = guard_keys(folder.path());
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let ports = Ports::reserve();
+    let free = ports.address();
     let mut post = Post::start(folder.path(), &free.to_string(), &key);
     let ask = |token: &str| {
         let mut command = quorate();

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{BRISK, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
+use crate::group::{
+    BRISK, Caller, Group, PATIENCE, SMALL, STEADY, applied_the_same, err, numbered, out,
+};
 use quorate::client::{ClientState, Outcome, Refusal};
 use quorate::runtime::{ConnectError, ConnectOptions, UdpClient};
 use quorate::types::Nanos;
@@ -37,18 +39,20 @@ fn wait_no_quorum(caller: &mut Caller) {
     }
 }
 
-/// What a new client is told.
-fn new_session(group: &Group, node: usize) -> Result<(), ConnectError> {
+/// A new client of `node` gets no session, and is told that there is no quorum.
+fn assert_refused(group: &Group, node: usize) {
     let mut options = ConnectOptions::of(&group.nodes[node].settings, "new");
     options.members.retain(|(member, _)| usize::from(member.0) == node);
-    UdpClient::new(options).unwrap().connect(500 * Nanos::MILLISECOND)
-}
-
-fn assert_refused(group: &Group, node: usize) {
-    let refused = new_session(group, node).expect_err("there is no quorum");
-    let reason = matches!(refused, ConnectError::NoLeader { state: ClientState::NoQuorum, .. });
-    assert!(reason, "{refused}");
-    assert!(refused.to_string().contains("NO_QUORUM"), "{refused}");
+    let (mut client, deadline) = (UdpClient::new(options).unwrap(), Instant::now() + PATIENCE);
+    loop {
+        let refused = client.connect(500 * Nanos::MILLISECOND).expect_err("there is no quorum");
+        if matches!(refused, ConnectError::NoLeader { state: ClientState::NoQuorum, .. }) {
+            assert!(refused.to_string().contains("NO_QUORUM"), "{refused}");
+            return;
+        }
+        // On a busy host the node has not answered yet.
+        assert!(Instant::now() < deadline, "{refused}");
+    }
 }
 
 #[test]
@@ -238,6 +242,8 @@ fn twenty_clients_at_work_while_the_majority_stops_three_times_all_recover() {
 #[test]
 fn a_quorum_that_is_lost_without_any_traffic_is_told_and_so_is_its_return() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
+    // The switch to the feature level is the last entry of the start.
+    group.wait_for_event(0, "Q-1315");
     group.settle();
     let tail = group.word(0, "verified");
     let regained = group.events_with(0, "Q-1101");
@@ -292,8 +298,7 @@ fn nodes_that_are_started_together_are_whole_before_they_take_changes() {
     group.wait_until("it is founded", whole);
     let mut caller = group.client("load");
     caller.load(50, 64);
-    let statuses = group.settle();
-    assert!(statuses.len() == 3 && whole(&statuses), "{statuses:?}");
+    group.wait_until("all three have the commands", |all| whole(all) && applied_the_same(all));
     assert!((0..3).all(|node| group.events_with(node, "Q-1113") == 1));
     caller.assert_all_applied();
 }

@@ -219,6 +219,8 @@ fn the_others_knew_of_commits_and_their_history_is_chosen_in_the_end() {
     let hasty = (leader(&mut group) + 1) % 3;
     group.stop(hasty);
     group.load(&mut caller, 50, 64);
+    // A follower learns of a commit after the client does.
+    group.settle();
     group.stop_all();
 
     go_on_alone(&mut group, hasty);
@@ -252,6 +254,8 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     let hasty = (leader(&mut group) + 1) % 3;
     group.stop(hasty);
     group.load(&mut caller, 50, 64);
+    // A follower learns of a commit after the client does.
+    group.settle();
     group.stop_all();
     go_on_alone(&mut group, hasty);
     let mut alone = group.client("alone");

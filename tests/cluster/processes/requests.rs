@@ -280,9 +280,18 @@ fn order_later(site: &Site, node: usize, what: &str) -> Child {
     command.stdout(Stdio::null()).spawn().unwrap()
 }
 
-/// A call to a module, as another one writes it.
+/// A call to a module, as another one writes it. Its timeout is long enough for a busy host.
 fn call(system: &str, name: &str, method: &str) -> String {
-    format!(r#"{{"system": "{system}", "name": "{name}", "method": "{method}", "within_ms": 500}}"#)
+    call_within(system, name, method, 8000)
+}
+
+/// A call that is expected to time out.
+fn brief_call(system: &str, name: &str, method: &str) -> String {
+    call_within(system, name, method, 500)
+}
+
+fn call_within(system: &str, name: &str, method: &str, within_ms: u32) -> String {
+    json!({"system": system, "name": name, "method": method, "within_ms": within_ms}).to_string()
 }
 
 #[test]
@@ -301,10 +310,14 @@ fn modules_call_each_other_at_the_edge_and_across_the_link() {
     for (from, to, end) in [
         ("rules", call("room", "lamp", "dim"), "done by lamp"),
         ("rules", call("room", "lamp", "refuse"), "failed not today"),
-        ("rules", call("room", "lamp", "sleep"), "unknown the call may have been executed"),
+        ("rules", brief_call("room", "lamp", "sleep"), "unknown the call may have been executed"),
         ("rules", call("office", "Big Ben", "ring"), "done by Big Ben"),
         ("rules", call("office", "Big Ben", "refuse"), "failed not today"),
-        ("rules", call("office", "Big Ben", "sleep"), "unknown the call may have been executed"),
+        (
+            "rules",
+            brief_call("office", "Big Ben", "sleep"),
+            "unknown the call may have been executed",
+        ),
         ("clock", call("room", "rules", "look"), "done by rules"),
         (
             "clock",
@@ -325,7 +338,7 @@ fn a_module_reaches_its_own_location_while_the_link_is_down() {
     let lead = site.leader();
     let socket = site.group.nodes[lead].settings.node.admin_socket.clone();
     // It has all of them before the link is cut, and begins with the calls after that.
-    let calls = [call("room", "lamp", "dim"), call("office", "clock", "ring")];
+    let calls = [call("room", "lamp", "dim"), brief_call("office", "clock", "ring")];
     let tasks = [("wait", ""), ("call", &*calls[0]), ("call", &*calls[1])];
     for (number, (method, text)) in (1..).zip(tasks) {
         let mut order = json!({"module": "rules", "method": method, "text": text});

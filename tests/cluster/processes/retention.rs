@@ -159,7 +159,13 @@ fn setting_retention_member_bytes() {
     grow(&mut group, &mut caller, 2);
     let away = group.settle()[2]["positions"]["durable"].as_u64().unwrap();
     group.kill(2);
-    grow(&mut group, &mut caller, 10);
+    // Retention needs two snapshots, and a slow node may take only one by itself.
+    for _ in 0..2 {
+        grow(&mut group, &mut caller, 5);
+        for node in 0..2 {
+            assert!(group.run(node, "snapshot", &[]).status.success());
+        }
+    }
     group.wait_until("the log is kept for it", |statuses| {
         statuses.iter().all(|status| status["retention"]["member"] == 2)
     });
@@ -277,6 +283,14 @@ fn a_damaged_snapshot_is_not_taken_from_another_node() {
     let away = group.settle()[2]["positions"]["durable"].as_u64().unwrap();
     group.kill(2);
     leave_behind(&mut group, &mut caller, away + SEGMENT);
+    // Retention verifies the snapshots before it deletes, and would set the damaged one aside.
+    group.wait_until("retention has finished with the newest snapshots", |statuses| {
+        statuses.iter().all(|status| {
+            let (retention, newest) = (&status["retention"], &status["snapshot"]["newest"]);
+            let seen = retention["snapshots"].as_array().unwrap();
+            seen.contains(&newest["position"]) && !retention["pinned_by"].is_null()
+        })
+    });
     // The newest of both others rots: an older one is as good.
     for node in 0..2 {
         let folder = group.data(node).join("snapshots");

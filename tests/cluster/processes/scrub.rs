@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::group::{Caller, Group, PATIENCE, SMALL, STEADY};
+use crate::group::{Caller, Group, PATIENCE, SMALL};
 use serde_json::Value;
 
 const SEGMENT: u64 = 131_072;
@@ -21,7 +21,7 @@ fn eager() -> Vec<&'static str> {
 
 /// A group whose log is at least four segments long, and who wrote it.
 fn grown(nodes: u16, set: &[&str]) -> (Group, Caller) {
-    let mut group = Group::start(nodes, "echo", &[set, STEADY].concat());
+    let mut group = Group::start(nodes, "echo", set);
     let mut caller = group.client("one");
     caller.load(400, 1500);
     group.settle();
@@ -64,16 +64,18 @@ fn role(group: &Group, role: &str) -> usize {
 }
 
 /// The group goes on, and all logs hold what its clients were told. The first one's session may have ended meanwhile.
-fn finish(mut group: Group, first: &Caller) {
+fn finish(mut group: Group, mut first: Caller) {
+    // If the session expired while the nodes stop, only some of them would log that.
+    first.close();
     let mut second = group.client("two");
     second.load(50, 300);
     group.settle();
-    for caller in [first, &second] {
+    for caller in [&first, &second] {
         caller.assert_all_applied();
     }
     group.stop_all();
     let replayed = group.replay_all();
-    for caller in [first, &second] {
+    for caller in [&first, &second] {
         replayed.assert_holds(caller);
     }
 }
@@ -106,7 +108,7 @@ fn a_flipped_byte_is_found_and_had_back_while_the_node_runs() {
             "{scrub}"
         );
     }
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 #[test]
@@ -118,7 +120,7 @@ fn a_segment_file_that_is_gone_is_had_back_whole() {
     fs::remove_file(&file).unwrap();
     wait_for(&group, node, "repaired", || group.events_with(node, "Q-1171") == 1);
     assert_eq!(payload(&file), good);
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 /// Nothing is scrubbed here: it is the node that catches up for which the file cannot be read, and that is said and mended.
@@ -138,7 +140,7 @@ fn what_cannot_be_read_for_a_node_that_catches_up_is_named_and_repaired() {
     wait_for(&group, source, "repaired", || group.events_with(source, "Q-1171") == 1);
     assert_eq!(payload(&file), good);
     group.settle();
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 /// Nobody else is there: it is named, with what is missing, and the node goes on with what it has.
@@ -151,7 +153,7 @@ fn a_group_of_one_names_what_it_cannot_have_back() {
     let scrub = group.status(0).unwrap()["scrub"].clone();
     assert_eq!(scrub["flawed_files"], 1, "{scrub}");
     flip(&segment(&group, 0, 1), 60_000);
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 #[test]
@@ -165,7 +167,7 @@ fn a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken() {
     wait_for(&group, 1, "taken again", || group.events_with(1, "Q-1130") == 2);
     let kept = group.data(1).join("quarantine").join(file.file_name().unwrap());
     assert!(kept.exists(), "{}", group.events(1));
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 /// Damage in the middle of the log, and in the file in which it ends, of a node that does not run: it asks the others before it
@@ -191,7 +193,7 @@ fn a_node_that_starts_with_damage_is_repaired_by_the_others_first() {
         assert!(group.events_with(node, "Q-1171") > repaired, "{}", group.events(node));
         assert_eq!(payload(&sealed), good);
     }
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 /// The scrub would wait for a day, if the start had read everything.
@@ -210,7 +212,7 @@ fn rot_in_what_a_start_passes_over_is_found_right_behind_it() {
     wait_for(&group, node, "passed over", || group.events(node).contains("unread_bytes="));
     wait_for(&group, node, "repaired", || group.events_with(node, "Q-1171") > 0);
     assert_eq!(payload(&old), good);
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 /// A missing file, and one of which only the first half is there.
@@ -226,7 +228,7 @@ fn a_node_that_starts_without_one_of_its_files_gets_it_back_first() {
     group.start_node(node);
     group.settle();
     assert_eq!((payload(&gone), payload(&short)), good);
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 /// Two files that adjoin: neither says what the other must begin or end with. While the node runs, and before it starts.
@@ -251,7 +253,7 @@ fn files_that_adjoin_are_had_back_together() {
         group.settle();
         assert!(files.each_ref().map(payload) == good, "running: {running}");
     }
-    finish(group, &caller);
+    finish(group, caller);
 }
 
 #[test]
@@ -297,12 +299,12 @@ fn setting_scrub_bytes_per_second() {
     let set = [SMALL, &["scrub.interval_s=1", "scrub.bytes_per_second=128KiB"]].concat();
     let (mut group, _) = grown(1, &set);
     let log = group.status(0).unwrap()["positions"]["commit"].as_u64().unwrap();
-    wait_for(&group, 0, "a round", || {
-        group.status(0).is_some_and(|status| !status["scrub"]["last_round"].is_null())
+    // An earlier round may have ended before the log had grown.
+    let statuses = group.wait_until("a round has read the whole log", |statuses| {
+        statuses[0]["scrub"]["last_round"]["bytes"].as_u64() >= Some(log)
     });
-    let round = group.status(0).unwrap()["scrub"]["last_round"].clone();
-    let (bytes, took_ms) = (round["bytes"].as_u64().unwrap(), round["took_ms"].as_u64().unwrap());
-    assert!(bytes >= log, "{round}");
+    let round = &statuses[0]["scrub"]["last_round"];
+    let took_ms = round["took_ms"].as_u64().unwrap();
     // The last piece is read, and then waited for.
     assert!(took_ms >= (log - 256 * 1024) * 1000 / (128 * 1024), "{round}");
     group.stop_all();

@@ -2,7 +2,7 @@
 //! node that was configured differently from the others.
 
 use std::fs;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::group::ports::Ports;
 use crate::group::{BRISK, Caller, Folder, Group, PATIENCE, SMALL, numbered, out, quorate};
 use quorate::Engine;
-use quorate::client::{ClientState, Outcome, Refusal};
+use quorate::client::{Outcome, Refusal};
 use quorate::frame::payload::{CommandPrefix, SessionOpen};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
@@ -32,16 +33,12 @@ struct One {
     engine: Option<Engine>,
     settings: Settings,
     folder: Folder,
-}
-
-fn free_address() -> SocketAddr {
-    UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    _ports: Ports,
 }
 
 /// Its settings: everything lies in `folder`.
-fn settings(folder: &Path, set: &[Pair<'_>]) -> Settings {
-    let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-    let [data, control] = sockets.map(|socket| socket.local_addr().unwrap());
+fn settings(folder: &Path, ports: &Ports, set: &[Pair<'_>]) -> Settings {
+    let (data, control) = (ports.address(), ports.address());
     let text = format!(
         "[group]\nid = \"a7\"\n[[members]]\ndata = \"{data}\"\ncontrol = \"{control}\"\n\
          [node]\nid = 0\ndata_dir = \"data\"\nhot_dir = \"hot\"\n"
@@ -60,12 +57,12 @@ fn settings(folder: &Path, set: &[Pair<'_>]) -> Settings {
 
 impl One {
     fn start(set: &[Pair<'_>]) -> Self {
-        let folder = Folder::new();
-        let settings = settings(folder.path(), set);
+        let (folder, ports) = (Folder::new(), Ports::reserve());
+        let settings = settings(folder.path(), &ports, set);
         // What `config show` prints is a configuration: the engine takes it as a file.
         let file = folder.write("shown.toml", quorate::runtime::config::settings_toml(&settings));
         let engine = Engine::node_of(ConfigBuilder::new().file(&file)).open(Echo::new()).unwrap();
-        Self { engine: Some(engine), settings, folder }
+        Self { engine: Some(engine), settings, folder, _ports: ports }
     }
     fn engine(&self) -> &Engine {
         self.engine.as_ref().unwrap()
@@ -115,12 +112,19 @@ fn setting_members_name() {
 
 /// Whether the node has the address that this key gives it.
 fn takes(key: &str) -> bool {
-    let address = free_address();
+    let ports = Ports::reserve();
+    let address = ports.address();
     let one = One::start(&[(key, &address.to_string())]);
     let taken = UdpSocket::bind(address).is_err();
     assert!(one.execute(10).is_ok());
     drop(one);
-    taken && UdpSocket::bind(address).is_ok()
+    // A child that another test is starting holds a copy of the socket until its `exec`.
+    let deadline = Instant::now() + PATIENCE;
+    while UdpSocket::bind(address).is_err() {
+        assert!(Instant::now() < deadline, "the node has not released {address}");
+        std::thread::yield_now();
+    }
+    taken
 }
 
 #[test]
@@ -199,22 +203,17 @@ fn setting_group_command_bytes_max() {
     }
 }
 
-/// Clients that are welcomed, of three.
-fn welcomed(sessions_max: &str) -> usize {
-    let one = One::start(&[("group.sessions_max", sessions_max)]);
-    let mut clients = [(); 3].map(|()| one.client());
-    clients[0].connect(PATIENCE.as_nanos() as u64).unwrap();
-    for client in &mut clients[1..] {
-        // Whoever is refused goes on asking: it need not be waited for.
-        let _ = client.connect(300 * Nanos::MILLISECOND);
-    }
-    clients.iter().filter(|client| client.client.state() == ClientState::Open).count()
-}
-
 #[test]
 fn setting_group_sessions_max() {
-    assert_eq!(welcomed("1"), 1);
-    assert_eq!(welcomed("2"), 2);
+    for sessions_max in [1, 2] {
+        let one = One::start(&[("group.sessions_max", &sessions_max.to_string())]);
+        let mut welcome: Vec<_> = (0..sessions_max).map(|_| one.client()).collect();
+        for client in &mut welcome {
+            client.connect(PATIENCE.as_nanos() as u64).unwrap();
+        }
+        // A refused client keeps asking until its timeout.
+        assert!(one.client().connect(300 * Nanos::MILLISECOND).is_err(), "{sessions_max}");
+    }
 }
 
 /// Commands that a client may send before the first is answered.
@@ -266,7 +265,7 @@ struct Log {
 
 impl Log {
     fn of(set: &[Pair<'_>]) -> Self {
-        let settings = settings(Path::new("/"), set);
+        let settings = settings(Path::new("/"), &Ports::reserve(), set);
         Self { state: State::new(Echo::new(), state_limits(&settings)), time: 1 }
     }
     fn entry(&mut self, kind: Kind, payload: &[u8]) -> Applied {

@@ -89,17 +89,15 @@ fn a_timer_fires_once_after_its_time_and_one_that_was_cancelled_does_not() {
 fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
     let folder = Folder::new();
     let engine = folder.open();
-    for text in ["one", "two", "three"] {
-        engine.execute(&say(text), PATIENCE).unwrap();
-    }
-    engine.execute(&remind(7, 500), PATIENCE).unwrap();
+    let [.., last] =
+        ["one", "two", "three"].map(|text| engine.execute(&say(text), PATIENCE).unwrap().sequence);
     let events = engine.service_events();
     let numbers: Vec<_> = (0..3).map(|_| next(&events).0).collect();
     assert_eq!(numbers, [1, 2, 3]);
     events.taken_through(1);
-    // The cursor stands in the log once its entry is applied, behind the four commands and the entries of the start.
-    let before = engine.status().applied_sequence;
-    wait("the cursor is recorded", || engine.status().applied_sequence > before);
+    // The timer is scheduled afterwards, so that its entry is not taken for the cursor's.
+    wait("the cursor is recorded", || engine.status().applied_sequence > last);
+    engine.execute(&remind(7, 500), PATIENCE).unwrap();
     let _ = engine.stop();
     std::thread::sleep(Duration::from_millis(600));
     let engine = folder.open();
@@ -246,11 +244,10 @@ fn a_timer_and_events_survive_a_killed_leader() {
     children.0[leader].kill().unwrap();
     children.0[leader].wait().unwrap();
     send(&mut client, &say("after"));
-    let fired = |id: u64| {
-        let text = format!("fired {id}");
-        told.lock().unwrap().iter().any(|(_, _, told)| *told == text)
-    };
-    wait("the timer fires", || fired(2));
+    // On a slow host the timer fires before the last command is applied.
+    for text in ["fired 2", "after"] {
+        wait(text, || told.lock().unwrap().iter().any(|(_, _, told)| told == text));
+    }
     let told = told.lock().unwrap().clone();
     let next = told.iter().map(|(node, ..)| *node).find(|node| *node != leader).unwrap();
     // One number, one event, whoever told it; and of each node in order, without a gap to what was told before it.

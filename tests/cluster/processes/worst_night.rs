@@ -79,6 +79,8 @@ fn a_diverged_node_with_the_lower_sequence_is_not_overwritten_silently() {
     let hasty = (leader(&mut group) + 1) % 3;
     group.stop(hasty);
     group.load(&mut caller, 20, 64);
+    // A follower learns of a commit after the client does.
+    group.settle();
     group.stop_all();
     go_on_alone(&mut group, hasty);
     let mut alone = group.client("alone");
@@ -137,6 +139,7 @@ fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
     group.stop(survivor);
     // One of the others is there, and can elect nobody with this one: it may be done.
     group.start_node(others[0]);
+    group.wait_until("it answers", |_| true);
     let asked = group.run(survivor, "recover", &[]);
     assert!(err(&asked).contains("nothing was changed"), "{}", err(&asked));
     // They are not lost after all, and go on: it is nobody's fellow any more.
@@ -146,6 +149,7 @@ fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
     // One of them is in the end, and a person gives up what the two decided.
     group.stop_all();
     group.start_node_with(others[0], SOON);
+    group.wait_until("it answers", |_| true);
     let said = done(&group.run(survivor, "recover", &["--yes", "--overwrite"]));
     assert!(said.contains("created generation"), "{said}");
     group.start_node(survivor);
