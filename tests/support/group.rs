@@ -232,19 +232,23 @@ impl Group {
 
     /// Transfers the leadership to `node`, unless it leads already.
     pub(crate) fn lead(&mut self, node: usize) {
-        // A transfer is refused while its target is behind.
-        let statuses = self.wait_until("all follow one leader and are caught up", |statuses| {
-            let leader = &statuses[0]["leader"];
-            let follows = |status: &Value| status["leader"] == *leader && status["quorum"] == true;
-            statuses.iter().all(follows) && applied_the_same(statuses)
-        });
-        let id = self.nodes[node].settings.node.id.0;
-        if statuses[0]["leader"] != id {
-            let output = self.run(node, "transfer", &["--to", &id.to_string()]);
-            assert!(output.status.success(), "{}", err(&output));
-            self.wait_until("all follow the chosen leader", |statuses| {
-                statuses.iter().all(|status| status["leader"] == id && status["quorum"] == true)
+        let (id, deadline) = (self.nodes[node].settings.node.id.0, Instant::now() + PATIENCE);
+        loop {
+            // A transfer is refused while its target is behind.
+            let statuses = self.wait_until("all follow one leader and are caught up", |statuses| {
+                let leader = &statuses[0]["leader"];
+                let follows =
+                    |status: &Value| status["leader"] == *leader && status["quorum"] == true;
+                statuses.iter().all(follows) && applied_the_same(statuses)
             });
+            if statuses[0]["leader"] == id {
+                return;
+            }
+            // The leader gives up if storing the votes takes longer than its timeout. Exit code 1
+            // reports that.
+            let output = self.run(node, "transfer", &["--to", &id.to_string()]);
+            let may_continue = matches!(output.status.code(), Some(0 | 1));
+            assert!(may_continue && Instant::now() < deadline, "{output:?}");
         }
     }
 
@@ -257,7 +261,7 @@ impl Group {
 
     /// The current term of node 0.
     pub(crate) fn term(&self) -> u64 {
-        self.status(0).expect("it answers")["term"].as_u64().unwrap()
+        answer_of(0, || self.status(0))["term"].as_u64().unwrap()
     }
 
     /// An address for a node that comes later: its port and the next two are free.
@@ -331,7 +335,7 @@ impl Group {
         self.events(node).lines().filter(|line| line.contains(&code)).count()
     }
 
-    /// Waits until a node has said `code`.
+    /// Waits until a node has said `code`, and has finished the duty cycle in which it did.
     pub(crate) fn wait_for_event(&mut self, node: usize, code: &str) {
         let deadline = Instant::now() + PATIENCE;
         while self.events_with(node, code) == 0 {
@@ -342,6 +346,7 @@ impl Group {
             );
             self.wait_until("it answers", |_| true);
         }
+        self.flush_events(node);
     }
 
     /// Kills a node with SIGKILL.
@@ -374,7 +379,7 @@ impl Group {
         }
     }
     pub(crate) fn ask_to_stop(&self, node: usize) {
-        ask(&self.nodes[node].settings.node.admin_socket, "stop").unwrap();
+        answer_of(node, || ask(&self.nodes[node].settings.node.admin_socket, "stop").ok());
     }
     fn wait_stopped(&mut self, node: usize) {
         let status = self.wait_end(node);
@@ -414,7 +419,7 @@ impl Group {
         }
     }
     pub(crate) fn word(&self, node: usize, name: &str) -> u64 {
-        let status = self.status(node).expect("it answers");
+        let status = answer_of(node, || self.status(node));
         status["words"][name].as_u64().unwrap_or_else(|| panic!("no word {name}"))
     }
 
@@ -501,6 +506,18 @@ impl Drop for Group {
             let lines: Vec<_> = told.lines().collect();
             eprintln!("node {node}:\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
         }
+    }
+}
+
+/// Repeats a request until `node` answers it. A node is silent while it starts, or restarts within its process.
+fn answer_of<T>(node: usize, request: impl Fn() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(answer) = request() {
+            return answer;
+        }
+        assert!(Instant::now() < deadline, "node {node} does not answer");
+        std::thread::sleep(ASK_INTERVAL);
     }
 }
 
