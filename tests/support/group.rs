@@ -471,6 +471,16 @@ impl Group {
         }
     }
 
+    /// Has every running node take a snapshot of all entries so far. Retention needs two snapshots, and
+    /// `snapshot.interval_bytes` does not guarantee them: a slow node covers a whole load with one.
+    pub(crate) fn take_snapshots(&mut self) {
+        self.settle();
+        for node in self.runs() {
+            let output = self.run(node, "snapshot", &[]);
+            assert!(output.status.success(), "node {node}: {}", err(&output));
+        }
+    }
+
     pub(crate) fn client(&self, name: &str) -> Caller {
         Caller::new(&self.nodes[0].settings, name)
     }

@@ -69,11 +69,12 @@ fn outputs_are_equal_on_all_nodes_and_rebuilt_after_a_crash_corruption_or_deleti
 
 #[test]
 fn a_node_fetches_the_messages_that_no_log_has() {
-    let trim = ["snapshot.interval_bytes=131072", "retention.size_bytes=262144"];
+    let trim = ["retention.size_bytes=262144"];
     let mut group = Group::start(3, "sequencer", &[SMALL, &trim].concat());
     let mut client = group.client("publisher");
-    for _ in 0..8 {
-        group.load(&mut client, 100, 1000);
+    for _ in 0..2 {
+        group.load(&mut client, 400, 1000);
+        group.take_snapshots();
     }
     for node in 0..3 {
         group.wait_for_event(node, "Q-1150");
@@ -90,11 +91,12 @@ fn a_node_fetches_the_messages_that_no_log_has() {
 
 #[test]
 fn health_and_backup_warn_of_missing_messages() {
-    let trim = ["snapshot.interval_bytes=131072", "retention.size_bytes=262144"];
+    let trim = ["retention.size_bytes=262144"];
     let mut group = Group::start(1, "sequencer", &[SMALL, &trim].concat());
     let mut client = group.client("publisher");
-    for _ in 0..8 {
-        group.load(&mut client, 100, 1000);
+    for _ in 0..2 {
+        group.load(&mut client, 400, 1000);
+        group.take_snapshots();
     }
     group.wait_for_event(0, "Q-1150");
     let warnings = |group: &Group, backup: &str| {

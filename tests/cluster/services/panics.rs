@@ -157,7 +157,11 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
     start_fragile(&mut group, 0..3);
     let first = leader(&mut group);
     let mut caller = group.client("test");
-    group.load(&mut caller, 600, 2000);
+    for _ in 0..2 {
+        group.load(&mut caller, 250, 2000);
+        group.take_snapshots();
+    }
+    group.load(&mut caller, 100, 2000);
     group.wait_until("the logs are trimmed", |statuses| {
         statuses.iter().all(|status| status["retention"]["first"].as_u64() > Some(0))
     });

@@ -237,7 +237,7 @@ fn the_program_and_an_engine_install_a_snapshot_by_themselves() {
     group.stop(2);
     assert_eq!(transfer(&group, 0), 80);
     trim(&mut group);
-    let applied = group.word(0, "applied_sequence");
+    let (applied, end) = (group.word(0, "applied_sequence"), group.word(0, "applied"));
     let engine = embed(&group.nodes[2].file);
     let (words, events) = (engine.words(), engine.node_events());
     for code in [EventCode::SNAPSHOT_INSTALLED, EventCode::NODE_STOPPED, EventCode::NODE_STARTED] {
@@ -247,6 +247,8 @@ fn the_program_and_an_engine_install_a_snapshot_by_themselves() {
     assert!(!engine.is_ended() && engine.status().applied_sequence.0 >= applied);
     assert_eq!(engine_transfer(&engine), "70");
 
+    // A snapshot covers only synced entries.
+    wait("it has synced the log", || group.word(2, "durable") >= end);
     let snapshot = engine.snapshot().unwrap();
     assert!(snapshot.sequence.0 >= applied);
     let replayed = LEDGER.ok(&group, 2, &["replay", "--to", &snapshot.sequence.to_string()], "");

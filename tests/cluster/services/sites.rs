@@ -353,16 +353,17 @@ fn node_that_died_in_its_take_over_rejoins_its_own_site() {
 
 #[test]
 fn take_over_continues_after_installing_a_snapshot() {
-    let trim = [
-        "snapshot.interval_bytes=131072",
-        "retention.size_bytes=262144",
-        "retention.member_bytes=262144",
-    ];
+    let trim = ["retention.size_bytes=262144", "retention.member_bytes=262144"];
     let sites = ["members.0.site=a", "members.1.site=b", "members.2.site=b", "threads.idle=park"];
     let mut group = Group::start(3, "echo", &[STEADY, SMALL, &trim, &sites].concat());
     wait_for_voters(&mut group, &json!([[0], []]));
     group.stop(1);
-    group.client("load").load(1500, 1000);
+    let mut caller = group.client("load");
+    for _ in 0..2 {
+        group.load(&mut caller, 300, 1000);
+        group.take_snapshots();
+    }
+    caller.close();
     group.wait_for_event(2, "Q-1150");
     group.settle();
     group.kill(0);

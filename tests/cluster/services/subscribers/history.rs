@@ -36,11 +36,12 @@ fn purged_history_comes_from_another_node_or_gives_the_oldest_number() {
 
 #[test]
 fn a_subscription_from_the_oldest_message_does_not_skip_a_hole_that_is_being_filled() {
-    let trim = ["snapshot.interval_bytes=131072", "retention.size_bytes=262144"];
+    let trim = ["retention.size_bytes=262144"];
     let mut feed = Feed::start(3, &[SMALL, &trim].concat());
     let mut caller = feed.group.client("publisher");
-    for _ in 0..8 {
-        feed.group.load(&mut caller, 100, 1000);
+    for _ in 0..2 {
+        feed.group.load(&mut caller, 400, 1000);
+        feed.group.take_snapshots();
     }
     for node in 0..3 {
         feed.group.wait_for_event(node, "Q-1150");
@@ -63,11 +64,7 @@ fn a_subscription_from_the_oldest_message_does_not_skip_a_hole_that_is_being_fil
 
 #[test]
 fn oldest_message_follows_the_gap_of_an_absence_longer_than_retention() {
-    let trim = [
-        "snapshot.interval_bytes=131072",
-        "retention.size_bytes=262144",
-        "retention.member_bytes=262144",
-    ];
+    let trim = ["retention.size_bytes=262144", "retention.member_bytes=262144"];
     let mut feed = Feed::found(3, &[SMALL, &trim].concat());
     for node in 0..2 {
         feed.group.start_node_with(node, &["output.retention_bytes=65536"]);
@@ -77,8 +74,9 @@ fn oldest_message_follows_the_gap_of_an_absence_longer_than_retention() {
     publish(&mut caller, 1..=10, 8);
     feed.group.settle();
     feed.group.stop(2);
-    for _ in 0..12 {
-        feed.group.load(&mut caller, 100, 1000);
+    for _ in 0..2 {
+        feed.group.load(&mut caller, 600, 1000);
+        feed.group.take_snapshots();
     }
     for node in 0..2 {
         feed.group.wait_for_event(node, "Q-1150");
@@ -89,7 +87,8 @@ fn oldest_message_follows_the_gap_of_an_absence_longer_than_retention() {
     feed.group.settle();
     feed.group
         .wait_until("the fill has ended", |all| all[2]["output_history"]["state"] == "complete");
-    feed.group.load(&mut caller, 1, 8);
+    // The first session may have expired by now.
+    publish(&mut feed.group.client("publisher"), [1211], 8);
     feed.group.settle();
     let lines =
         feed.stdout(2, "subscribe --stream commands --from oldest --no-follow --timeout 60");
