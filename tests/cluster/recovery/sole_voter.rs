@@ -6,7 +6,7 @@ use std::process::Command;
 use quorate::Engine;
 use quorate::service::Echo;
 
-use crate::group::{Folder, Group, PATIENCE, err, out};
+use crate::group::{CALM, Folder, Group, PATIENCE, err, out};
 use crate::recovery::faults::{assert_nothing_lost, grown, reboot, segments, truncate, write};
 
 /// Empties the newest segment of node 0, which must then refuse to start.
@@ -70,7 +70,8 @@ fn sole_voter_takes_the_lost_entries_from_an_observer() {
     accept(&group);
     // An observer offers its log only once it has given up its leader.
     group.wait_until("the observer has no leader", |all| all[0]["leader"].is_null());
-    group.start_node(0);
+    // The voter waits one leader timeout for the observer, and then continues without it.
+    group.start_node_with(0, CALM);
     write(&mut group, 1);
     group.settle();
     group.stop_all();

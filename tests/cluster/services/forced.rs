@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::group::{Caller, Group, err};
 
-/// A short leader timeout, for nodes that return after a forced recovery.
+/// A short leader timeout, for nodes that return after a forced recovery only to report that they
+/// have diverged. On a busy host it is too short for a node that must lead or vote.
 pub(crate) const SOON: &[&str] = &["timing.leader_timeout_ms=300"];
 
 pub(crate) fn leader(group: &mut Group) -> usize {

@@ -9,7 +9,7 @@ use quorate::subscribe::{Start, Subscriber};
 use serde_json::{Value, json};
 
 use crate::browser::{Browser, http, poll};
-use crate::group::{Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
+use crate::group::{CALM, Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
 use crate::services::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_without_quorum,
 };
@@ -191,7 +191,7 @@ fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
     commit(&group, 4);
     group.kill(0);
     group.start_node_with(1, &[&format!("http.listen={address}")]);
-    group.start_node_with(2, SOON);
+    group.start_node(2);
     wait_without_quorum(&mut group);
 
     says("view", "switch b", 1, "needs the role operate");
@@ -200,7 +200,7 @@ fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
     assert_eq!(group.events_with(1, "Q-1180"), 0);
     says("unsafe", "take-over --yes", 0, "site b: active, ready");
 
-    group.start_node_with(0, SOON);
+    group.start_node(0);
     group.wait_until("the old site answers", |all| {
         all[1]["sites"][0]["other_history"] == json!([0])
     });
@@ -303,7 +303,8 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
     assert!(warning(&new, 3, &["--as-new-group"]).contains("node 3 does not vote"));
     new.start_node(3);
     new.wait_until("the restored node runs", |_| true);
-    (0..3).for_each(|node| new.start_node(node));
+    // Empty voters wait one leader timeout for node 3, and then bootstrap without it.
+    (0..3).for_each(|node| new.start_node_with(node, CALM));
     new.wait_for_event(1, "Q-1112");
     new.kill(0);
     std::fs::remove_dir_all(new.data(0)).unwrap();
@@ -367,7 +368,7 @@ fn take_over_continues_after_installing_a_snapshot() {
     group.wait_for_event(2, "Q-1150");
     group.settle();
     group.kill(0);
-    group.start_node_with(1, SOON);
+    group.start_node(1);
     wait_without_quorum(&mut group);
     succeeds(&group, 1, "site", &["take-over", "--yes"]);
     assert_eq!(group.events_with(1, "Q-1154"), 1, "{}", group.told(1));

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::group::{Group, PATIENCE, PREFERRED_WINS, SMALL, STEADY, err, out, quorate_at};
 use crate::services::forced::{
-    SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole, wait_without_quorum,
+    commit, leader, lost_commands, refused, succeeds, wait_until_whole, wait_without_quorum,
 };
 
 /// Repeats an admin command until the node gives a final answer.
@@ -35,7 +35,7 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
     commit(&group, 6);
     group.settle();
     group.stop_all();
-    group.start_node_with(2, SOON);
+    group.start_node_with(2, STEADY);
     wait_without_quorum(&mut group);
 
     let asked = group.run(2, "recover", &[]);
@@ -49,7 +49,7 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
 
     // Unlike after a start-up overwrite, acknowledged entries wait for the operator.
     for node in [0, 1] {
-        group.start_node_with(node, SOON);
+        group.start_node(node);
     }
     for node in [0, 1] {
         group.wait_for_event(node, "Q-1182");
@@ -121,7 +121,7 @@ fn two_required_survivors_of_four_both_vote_again() {
     wait_until_whole(&mut group);
     group.stop_all();
     group.start_node(2);
-    group.start_node_with(3, SOON);
+    group.start_node(3);
     wait_without_quorum(&mut group);
     let tail = |node| group.status(node).unwrap()["positions"]["tail"].as_u64();
     let newest = if tail(3) > tail(2) { 3 } else { 2 };
