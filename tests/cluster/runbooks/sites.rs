@@ -14,6 +14,9 @@ fn switch_take_over_and_fail_back() {
         .follow(PAGE, "Switch")
         .shell("eventually votes 345; progress; quorate site switch london --config node-5.toml")
         .shell("unload; settle 3 4 5; crash 0 1 2")
+        // A take-over is refused while any node still waits for the old leader.
+        .shell(r#"leaderless() { [[ $(quorate health --config "node-$1.toml") == *"no quorum"* ]]; }"#)
+        .shell("for n in 3 4 5; do eventually leaderless $n; done")
         .follow(PAGE, "Take over")
         .shell("votes 345; load; progress; start 0 1 2")
         .follow(PAGE, "Fail back")

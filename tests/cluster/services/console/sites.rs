@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{Served, button, confirm, log_in, member};
 use crate::browser::Browser;
 use crate::group::{Group, STEADY};
-use crate::services::forced::SOON;
+use crate::services::forced::commit;
 
 #[test]
 fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
@@ -13,7 +13,8 @@ fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
     let mut group = Group::found(2, "echo", &[STEADY, &sites].concat());
     let Some(browser) = Browser::start(group.free_address()) else { return };
     let address = group.free_address();
-    group.start_node_with(0, &[&format!("http.listen={address}")]);
+    let listen = format!("http.listen={address}");
+    group.start_node_with(0, &[&listen]);
     group.start_node(1);
     let mut served = Served { group, addresses: vec![address] };
     let secret = served.operator("otto", "unsafe");
@@ -28,8 +29,12 @@ fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
     confirm(&browser, "paris is the active site");
     assert_eq!(served.leader(), 1);
 
+    // Without a command that London lacks, Paris would later rejoin by itself.
     served.group.settle();
+    served.group.stop(0);
+    commit(&served.group, 1);
     served.group.kill(1);
+    served.group.start_node_with(0, &[&listen]);
     browser.click(&button("#banners", "takeOverSite"));
     browser.click("dialog [type=submit]");
     browser.wait_for("dialog pre", "node-1  no answer");
@@ -40,7 +45,8 @@ fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
     browser.fill("dialog [name=name]", "london");
     confirm(&browser, "london is the active site");
 
-    served.group.start_node_with(1, SOON);
+    served.group.start_node(1);
+    served.group.wait_for_event(1, "Q-1182");
     browser.click(&button("#site-paris", "rejoinSite"));
     browser.fill("dialog [name=name]", "paris");
     confirm(&browser, "paris has rejoined");
