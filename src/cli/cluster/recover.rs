@@ -7,8 +7,8 @@ use quorate::io::disk::files::DiskError;
 use quorate::io::net::peer::Peer;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
-use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::admin::protocol::response::OfferedPlan;
+use quorate::runtime::admin::protocol::{Request, Route};
 use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate::runtime::config::{Settings, units};
 use quorate::runtime::node::survivor::{
@@ -89,6 +89,10 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let node = target.admin();
     let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
     if runs {
+        if target.settings().is_none() {
+            // An unreachable remote node is reported at once.
+            let _members = node.reply(&Request::Members, Route::Direct)?;
+        }
         let request = PlanRequest {
             required: args.required_nodes,
             overwrite: args.overwrite,

@@ -20,15 +20,15 @@ const AFTER_A_CRASH: &str = "A node that has died finishes or undoes the recover
                              again. Repeat the command if `quorate status` then shows no leader";
 const SILENCE_NOTICE: Duration = Duration::from_secs(15);
 
-/// Repeats a request until the node answers with its plan.
+/// Repeats a request until the node answers with its plan. The caller has seen that the node runs.
 pub(super) fn plan(
     node: Admin<'_>,
     request: &Request,
     deadline: &Deadline,
 ) -> Result<OfferedPlan, Failure> {
-    let (begin, mut asked) = (Instant::now(), Ok(node.reply(request, Route::Direct)?));
+    let (begin, mut asked) = (Instant::now(), node.reply(request, Route::Direct));
     loop {
-        // The node does not answer while it restarts to install a peer's snapshot.
+        // The node does not answer while it restarts to install a snapshot or join a generation.
         if let Ok(reply) = &asked
             && !reply.as_ref().is_ok_and(codec::is_waiting)
         {
