@@ -24,6 +24,7 @@ mod outlet;
 mod repair;
 mod role;
 mod stages;
+mod usage;
 mod wake;
 
 use std::sync::Arc;
@@ -40,9 +41,11 @@ pub use counters::{
 pub use repair::{RepairCommand, RepairReport};
 pub use role::CoreRole;
 pub use stages::{EntryStages, STAGES_TABLE, Stage};
+pub(crate) use usage::Usage;
 pub use wake::{CoreWakers, NoWake, Wake};
 
 use crate::frame::Predecessor;
+use crate::frame::capacity::LimitId;
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::{Kept, Record};
 use crate::frame::skip::Resolution;
@@ -150,6 +153,15 @@ pub enum ControlToCore {
     RaiseVersion {
         /// The new version.
         version: u32,
+        /// The operator.
+        by: Who,
+    },
+    /// A leader appends the entry that raises a limit. Every member has reported that it has the room.
+    RaiseLimit {
+        /// The limit.
+        id: LimitId,
+        /// Its new value.
+        value: u64,
         /// The operator.
         by: Who,
     },
@@ -451,6 +463,15 @@ pub enum CoreToControl {
         from: u32,
         /// The version in force.
         to: u32,
+        /// The entry.
+        entry: Sequence,
+    },
+    /// An applied entry has raised a limit.
+    LimitRaised {
+        /// The limit.
+        id: LimitId,
+        /// Its new value.
+        to: u64,
         /// The entry.
         entry: Sequence,
     },

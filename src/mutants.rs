@@ -235,6 +235,10 @@ pub enum Mutant {
     PreferEarlierChoice,
     /// A client's new session does not know which generation the last one has seen.
     ForgetSeenHistory,
+    /// A leader raises a limit without regard to the other members' room.
+    RaiseWithoutRoom,
+    /// A node that has more room uses it before an entry has raised the limit.
+    RoomAsLimit,
 }
 
 impl Mutant {
@@ -352,6 +356,8 @@ impl Mutant {
         (Self::ReadSuperseded, "read-superseded", &["one_history"]),
         (Self::PreferEarlierChoice, "prefer-earlier-choice", &["one_history", "client_history"]),
         (Self::ForgetSeenHistory, "forget-seen-history", &["client_history"]),
+        (Self::RaiseWithoutRoom, "raise-without-room", &["limits"]),
+        (Self::RoomAsLimit, "room-as-limit", &["limits"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -12,8 +12,8 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::mutants::Mutant;
 use quorate::sim::{
     Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HISTORY_STATES, HOST_STATES,
-    Outcome, Plan, SITE_STATES, STATES, STREAM_STATES, Story, TAKE_LONG, UPGRADE_STATES, run,
-    run_edges, run_histories,
+    LIMIT_STATES, Outcome, Plan, SITE_STATES, STATES, STREAM_STATES, Story, TAKE_LONG,
+    UPGRADE_STATES, run, run_edges, run_histories,
 };
 use serde_json::json;
 
@@ -53,6 +53,9 @@ pub(super) struct Args {
     /// Also upgrade the service: restart each node with a new build, then raise the service version.
     #[arg(long, conflicts_with = "edges")]
     upgrade: bool,
+    /// Also raise limits: restart each node with more room, then raise the limits in steps.
+    #[arg(long, conflicts_with_all = ["edges", "lose_quorum", "upgrade", "streams", "histories"])]
+    limits: bool,
     /// Put half of the nodes (6 by default) at a distant standby site, and switch back and forth.
     #[arg(long, conflicts_with_all = ["edges", "upgrade", "host_faults", "lose_quorum", "story"])]
     sites: bool,
@@ -177,6 +180,9 @@ impl Args {
         if self.upgrade || plan.needs_upgrade() {
             plan = plan.with_upgrade();
         }
+        if self.limits || plan.needs_rising_limits() {
+            plan = plan.with_rising_limits();
+        }
         if self.odd_network { plan.on_odd_network() } else { plan }
     }
 
@@ -198,9 +204,10 @@ impl Args {
         let odd = if self.odd_network { " --odd-network" } else { "" };
         let host = if self.host_faults { " --host-faults" } else { "" };
         let upgrade = if self.upgrade { " --upgrade" } else { "" };
+        let limits = if self.limits { " --limits" } else { "" };
         let sites = if self.sites { " --sites" } else { "" };
         let story = story.unwrap_or_default();
-        short.to_owned() + &story + &nodes + &faults + lose + odd + host + upgrade + sites
+        short.to_owned() + &story + &nodes + &faults + lose + odd + host + upgrade + limits + sites
     }
 }
 
@@ -430,6 +437,9 @@ fn wanted(args: &Args) -> Vec<&'static str> {
     }
     if args.histories {
         return HISTORY_STATES.to_vec();
+    }
+    if args.limits {
+        return LIMIT_STATES.to_vec();
     }
     if args.upgrade {
         return UPGRADE_STATES.to_vec();

@@ -77,6 +77,12 @@ constants! {
 }
 
 impl Constant {
+    /// Whether the constant is the initial value of a limit that the log can raise.
+    const fn is_initial_limit(self) -> bool {
+        matches!(self.form(), Form::Number)
+            && !matches!(self, Self::SegmentBytes | Self::WindowBytes | Self::HashInterval)
+    }
+
     /// Whether the constant describes the member list, which can change at run time.
     const fn is_of_members(self) -> bool {
         matches!(
@@ -121,6 +127,11 @@ impl fmt::Display for Difference {
         let key = constant.key();
         let level = |value: u64| if value == 0 { "memory" } else { "disk" };
         match constant.form() {
+            Form::Number if constant.is_initial_limit() => write!(
+                f,
+                "{key} = {theirs}, but this node has {ours} (a limit is raised with [capacity] and \
+                 `quorate set`, not in [group])"
+            ),
             Form::Number => write!(f, "{key} = {theirs}, but this node has {ours}"),
             Form::Rung => {
                 write!(f, "{key} = {}, but this node has {}", level(*theirs), level(*ours))

@@ -1,7 +1,9 @@
 //! Everything that one control datagram can carry: an election message with the sender's
-//! configuration and release, a message about skipped entries, or a limit on the log's growth.
+//! configuration and release, a message about skipped entries, a limit on the log's growth, or a
+//! node's room.
 
 use crate::control::admission::GroupConstants;
+use crate::control::cluster::limits::RoomReport;
 use crate::control::cluster::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::control::forced_recovery::online::Notice;
 use crate::control::forced_recovery::precedence::HistoryNotice;
@@ -21,6 +23,8 @@ pub(crate) enum Datagram {
     IntakeLimit(NodeId, u64),
     /// Only in a group with sites.
     Progress(NodeId, ProgressReport),
+    /// Only at feature level 5.
+    Room(NodeId, RoomReport),
 }
 
 /// What a node says about itself beside an election message.
@@ -52,6 +56,7 @@ impl Datagram {
         match *self {
             Self::Skip(from, message) => message.encode(group, from),
             Self::Progress(from, report) => report.encode(group, from),
+            Self::Room(from, report) => report.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
             Self::Election(envelope, Sender { constants, skipped, release, notice, history }) => {
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
@@ -79,6 +84,9 @@ impl Datagram {
         if let Some((from, report)) = ProgressReport::decode(bytes, group) {
             return Ok(Self::Progress(from, report));
         }
+        if let Some((from, report)) = RoomReport::decode(bytes, group) {
+            return Ok(Self::Room(from, report));
+        }
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
@@ -96,6 +104,7 @@ impl Datagram {
             Self::Election(Envelope { from, .. }, _)
             | Self::Skip(from, _)
             | Self::Progress(from, _)
+            | Self::Room(from, _)
             | Self::IntakeLimit(from, _) => from,
         }
     }

@@ -6,6 +6,7 @@ use core::ops::RangeInclusive;
 
 use zerocopy::FromBytes;
 
+use super::capacity::how_to_make_room;
 use super::payload::{GroupSetting, TermStart};
 use super::{FrameHeader, Kind};
 use crate::types::Sequence;
@@ -103,6 +104,21 @@ pub enum ApplyStop {
     /// A new cluster would store data that it cannot read.
     #[error("the service has types that can be written but not read: {0}. Change these types")]
     UnreadableTypes(&'static str),
+    /// The log has raised a limit beyond this node's room.
+    #[error(
+        "the limit {name} is {limit} at entry {entry}, but this node has room for only {room}; {}",
+        how_to_make_room(.name, *.limit)
+    )]
+    Room {
+        /// The name of the limit.
+        name: &'static str,
+        /// Its value in the log.
+        limit: u64,
+        /// The highest value for which this node has memory.
+        room: u64,
+        /// The entry that raises it, or the last entry of the snapshot that has it.
+        entry: Sequence,
+    },
 }
 
 /// The service version that an entry puts in force, unless a higher one already is.

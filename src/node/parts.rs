@@ -7,10 +7,12 @@ use crossbeam_channel::Sender;
 use super::CoreParts;
 use super::settings::{LevelMarkers, NodeSettings};
 use crate::control::changes::Changes;
+use crate::control::cluster::limits::{Limit, Limits};
 use crate::control::cluster::skips::Skips;
 use crate::control::controller::{Controller, ControllerSettings};
 use crate::control::forced_recovery::overwrite::Modes;
 use crate::control::forced_recovery::precedence;
+use crate::frame::capacity::LimitId;
 use crate::frame::controls::GroupControl;
 use crate::frame::members::MemberList;
 use crate::journal::recovery::Recovered;
@@ -25,7 +27,7 @@ use crate::replica::clients::identities::IdentityLink;
 use crate::replica::maintenance::skip_files::StoredPause;
 use crate::replica::members::in_force;
 use crate::replica::{Core, Start};
-use crate::service::Service;
+use crate::service::{Capacity, Service};
 use crate::session::{Checkpoint, State};
 use crate::stream::transport::network::Network;
 use crate::types::{Applied, Commit, Nanos};
@@ -114,11 +116,15 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
             cut_epoch: recovered.sync.epoch,
             tail: recovered.tail,
         };
-        let core_settings = settings.core(recovered.identity());
+        let mut core_settings = settings.core(recovered.identity());
+        if let Some(sessions) = controller.limits.get(LimitId::SESSIONS) {
+            core_settings.lanes_max = sessions.room as usize;
+        }
         let CoreParts { mut core, control: link, sync, allocator, shared } =
             CoreParts::connect(core_settings, network, log, state, shared, wakers, start);
         core.pause_before(controller.skips.pause());
         core.set_outlet(outlet);
+        core.share_usage(Arc::clone(&controller.limits.usage));
         if let Some(output) = output {
             core.set_output(output);
         }
@@ -170,7 +176,12 @@ fn controller_settings<M, V, S: Service>(
     if let Some((StoredPause { entry, since }, unapplied)) = replayed.pause {
         skips.pause_before(entry, unapplied, since, recovered.tail.position);
     }
+    let limits = LimitId::all().filter_map(|id| {
+        let Capacity { name, limit: in_force, room, used } = state.capacity(id)?;
+        Some(Limit { id, name, in_force, room, is_measured: used.is_some() })
+    });
     ControllerSettings {
+        limits: Limits::new(settings.node, election.instance, limits.collect()),
         election,
         heartbeat_ns: settings.heartbeat_ns,
         members: Changes::new(settings.node, settings.list, ListInForce::default()),

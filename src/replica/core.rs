@@ -238,6 +238,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.retire_segments();
         self.publish_counters();
         self.publish_service_counters();
+        self.publish_usage(now);
         self.publish_old_clients();
         self.report_held_hash();
         self.report_idle_hash(now);
@@ -400,6 +401,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Weigh { node, to_vote } => self.report_member_progress(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
             ControlToCore::RaiseVersion { version, by } => self.raise_version(version, by, now),
+            ControlToCore::RaiseLimit { id, value, by } => self.raise_limit(id, value, by, now),
             ControlToCore::FoundingLevel(level) => self.cluster.levels.founding = level,
             ControlToCore::RaiseLevel(level) => self.raise_level(level, now),
             ControlToCore::TakeOver { number, last, purpose } => {

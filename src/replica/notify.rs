@@ -86,6 +86,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 | CoreToControl::Control { .. }
                 | CoreToControl::GroupStops { .. }
                 | CoreToControl::ServiceVersion { .. }
+                | CoreToControl::LimitRaised { .. }
                 | CoreToControl::ApplyStopped(_)
                 | CoreToControl::Stopped { .. }
                 | CoreToControl::Event(

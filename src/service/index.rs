@@ -57,6 +57,19 @@ impl Index {
         index.reset(capacity);
         index
     }
+    /// Raises the capacity to at least `capacity`, and keeps the keys.
+    pub(super) fn reserve(&mut self, capacity: usize) {
+        if let Some(larger) = &mut self.larger
+            && larger.capacity > self.capacity
+        {
+            larger.reserve(capacity);
+        } else if capacity > self.capacity {
+            let old = core::mem::replace(self, Self::compact(capacity));
+            for entry in old.entries.iter().filter(|entry| entry.value != VACANT) {
+                self.set(entry.key, entry.value);
+            }
+        }
+    }
     /// Removes all keys, and changes the capacity.
     pub(super) fn reset(&mut self, capacity: usize) {
         self.entries.clear();

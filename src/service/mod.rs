@@ -5,6 +5,7 @@
 
 #[doc(hidden)]
 pub mod built_in;
+mod capacity;
 mod compat;
 #[doc(hidden)]
 pub mod describe;
@@ -40,6 +41,7 @@ pub use built_in::echo::Echo;
 pub use built_in::sequencer::Sequencer;
 #[doc(hidden)]
 pub use built_in::{BuiltIn, ServiceKind};
+pub use capacity::Capacity;
 #[doc(hidden)]
 pub use compat::*;
 pub use effects::Context;
@@ -159,6 +161,25 @@ pub trait Service: Send {
     ///
     /// It is called every few hundred entries, so maintain it incrementally; see [`Fingerprint`].
     fn state_hash(&self) -> u64;
+    /// Describes the limit with this index, if the service has one. A service can have up to eight
+    /// limits, with the indexes 0 to 7, that an operator can raise with `quorate set`.
+    ///
+    /// The log refers to a limit by its index. So every build must keep each limit's index, and
+    /// the value that it has in a new instance. The core thread calls this ten times a second.
+    fn capacity(&self, _index: usize) -> Option<Capacity> {
+        None
+    }
+    /// Sets a limit to a value that is at most its [`Capacity::room`].
+    ///
+    /// The engine calls this at the entry that raises the limit, on every node and outside a
+    /// transaction. It also calls it before [`Service::restore`] with the snapshot's limit, and only
+    /// then can the value be lower. The engine stores the limit, so a snapshot need not hold it.
+    fn set_limit(&mut self, _index: usize, _limit: u64) {}
+    /// Allocates room for a limit without changing the limit or the state. A node calls this when it
+    /// starts, and tools call it when a log needs more room. The core thread never does.
+    ///
+    /// A service that allocates all its room in its constructor need not implement it.
+    fn reserve(&mut self, _index: usize, _room: u64) {}
     /// Of a typed service: the faults of the types that its state holds now.
     #[doc(hidden)]
     fn faults_in_use(&self) -> Option<schema::TypeFaults> {

@@ -169,6 +169,8 @@ pub(super) struct Arena {
     released: u32,
     /// Chunks from here on were never used.
     untouched: u32,
+    /// The most chunks that replies may be charged for.
+    limit: usize,
     /// Chunks that no reply is charged for. Whoever keeps a reply deducts them.
     pub(super) free: usize,
     /// Counts the replies that were stored in chunks. It wraps.
@@ -186,6 +188,7 @@ impl Arena {
             links: vec![0; count].into_boxed_slice(),
             released: NONE,
             untouched: 0,
+            limit: count,
             free: count,
             long_replies: 0,
             level_4: false,
@@ -193,7 +196,17 @@ impl Arena {
     }
     /// Frees all chunks.
     pub(super) fn clear(&mut self) {
-        (self.released, self.untouched, self.free) = (NONE, 0, self.links.len());
+        (self.released, self.untouched, self.free) = (NONE, 0, self.limit);
+    }
+    /// Sets how much of the memory replies may use. It must hold those that are kept.
+    pub(super) fn set_limit(&mut self, bytes: usize) {
+        let limit = bytes / REPLY_CHUNK_BYTES;
+        assert!(limit <= self.links.len(), "a limit stays within the room");
+        (self.free, self.limit) = (limit - self.charged(), limit);
+    }
+    /// The chunks that replies are charged for.
+    pub(super) fn charged(&self) -> usize {
+        self.limit - self.free
     }
     /// Stores the first `kept.length` bytes of `buffer` as the reply to `command`, and sets and returns
     /// its digest.

@@ -4,17 +4,20 @@
 //! logs use this one type, so "the same log gives the same state" is true by construction.
 
 mod commands;
+mod limits;
 
 use core::cell::{Ref, RefCell};
 use std::io::{self, Read, Write};
 
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+use self::limits::Limits;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
 use super::schema::RecordedSchema;
 use super::table::{SessionLimits, Sessions, Verdict};
+use crate::frame::capacity::{LimitId, PerLimit};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::holder::HolderRecord;
 use crate::frame::identities::{Change, SessionCredential};
@@ -50,6 +53,8 @@ use crate::types::{
 };
 
 const MAGIC: [u8; 4] = IMAGE_MAGIC;
+/// The image version once a limit has been raised, which needs feature level 5.
+const VERSION_WITH_LIMITS: u32 = 10;
 /// The image version from feature level 5 on.
 const VERSION: u32 = IMAGE_VERSION_AT_LEVEL_5;
 /// The image version at feature level 4.
@@ -63,15 +68,19 @@ const _: () = assert!(LIST_IMAGE.start == MAGIC.len() + size_of_val(&VERSION));
 const BEFORE_LOCATIONS_BYTES: usize =
     size_of::<ListImage>() + size_of::<u64>() * (5 + 7 * GroupControl::COUNT);
 
-/// Reads the start of an image, and returns the feature level that its version stands for.
-fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
-    let version = read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=VERSION)?;
-    Ok(match version {
-        VERSION => LEVEL_5,
+/// Reads the start of an image, and returns its version.
+fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
+    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=VERSION_WITH_LIMITS)
+}
+
+/// The feature level that an image version stands for.
+const fn level_of(version: u32) -> u64 {
+    match version {
+        VERSION.. => LEVEL_5,
         VERSION_AT_LEVEL_4 => LEVEL_4,
         VERSION_AT_LEVEL_3 => OUTPUT_LEVEL,
         _ => 0,
-    })
+    }
 }
 
 /// The locations in what [`State::snapshot`] wrote, whichever service the rest of it is of.
@@ -79,7 +88,7 @@ fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
 /// # Errors
 /// As [`State::restore`].
 pub fn read_locations(reader: &mut dyn Read) -> io::Result<Locations> {
-    read_level(reader)?;
+    read_version(reader)?;
     locations_after_level(reader)
 }
 
@@ -89,7 +98,7 @@ pub fn read_locations(reader: &mut dyn Read) -> io::Result<Locations> {
 /// # Errors
 /// As [`State::restore`].
 pub fn read_schema(reader: &mut dyn Read) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
-    if read_level(reader)? < LEVEL_4 {
+    if level_of(read_version(reader)?) < LEVEL_4 {
         return Ok(None);
     }
     locations_after_level(reader)?;
@@ -106,7 +115,7 @@ fn locations_after_level(reader: &mut dyn Read) -> io::Result<Locations> {
     Ok(locations)
 }
 
-/// Bounds of the state. Constants of the group.
+/// Bounds of the state before its first entry. They must be the same on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateLimits {
     /// Of the session table.
@@ -215,6 +224,7 @@ pub struct State<S> {
     members: (Sequence, MemberList),
     locations: Locations,
     schema: RecordedSchema,
+    limits: Limits,
     /// The service version in force. It is in snapshots but not in the state hash.
     version: u32,
     upgraded: bool,
@@ -241,6 +251,7 @@ impl<S: Service> State<S> {
         Self {
             sessions: Sessions::new(limits.sessions),
             schema: RecordedSchema::new(schema_of(&service)),
+            limits: Limits::new(limits.sessions, &service),
             service,
             effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
             output: RefCell::default(),
@@ -283,6 +294,7 @@ impl<S: Service> State<S> {
             members: self.members,
             locations: self.locations,
             schema: self.schema,
+            limits: self.limits,
             version: self.version,
             upgraded: self.upgraded,
             verifier: self.verifier,
@@ -604,10 +616,13 @@ impl<S: Service> State<S> {
         if self.sessions.holders_hash() != 0 {
             hash = hash.word(self.sessions.holders_hash());
         }
+        if self.limits.hash != 0 {
+            hash = hash.word(self.limits.hash);
+        }
         self.schema.add_to_hash(hash).finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | schema (from version 8) | sessions |
+    /// service version u64 | controls | locations | schema (from version 8) | raised limits (version 10) | sessions |
     /// holders and command digests (from version 9) | timers | events | output and identities (from version 7) |
     /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
@@ -616,6 +631,7 @@ impl<S: Service> State<S> {
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         let version = match self.feature_level {
+            _ if self.limits.hash != 0 => VERSION_WITH_LIMITS,
             LEVEL_5.. => VERSION,
             LEVEL_4 => VERSION_AT_LEVEL_4,
             OUTPUT_LEVEL => VERSION_AT_LEVEL_3,
@@ -641,6 +657,9 @@ impl<S: Service> State<S> {
         self.locations.snapshot(writer)?;
         if self.feature_level >= LEVEL_4 {
             self.schema.snapshot(writer)?;
+        }
+        if version == VERSION_WITH_LIMITS {
+            self.limits.snapshot(writer)?;
         }
         self.sessions.snapshot(writer)?;
         if self.feature_level >= LEVEL_5 {
@@ -682,7 +701,8 @@ impl<S: Service> State<S> {
 
     /// Reads an image up to the service's part. `checks_build` refuses what this build cannot run.
     fn restore_engine(&mut self, reader: &mut dyn Read, checks_build: bool) -> io::Result<()> {
-        self.feature_level = read_level(reader)?;
+        let image_version = read_version(reader)?;
+        self.feature_level = level_of(image_version);
         let mut image = ListImage::new_zeroed();
         reader.read_exact(image.as_mut_bytes())?;
         self.members = image.read().ok_or(ImageError::Field { name: "member list", found: 0 })?;
@@ -720,6 +740,9 @@ impl<S: Service> State<S> {
         }
         self.run_next = Default::default();
         self.sessions.clear();
+        let has_limits = image_version == VERSION_WITH_LIMITS;
+        let raised = if has_limits { Limits::read(reader)? } else { PerLimit::default() };
+        self.restore_limits(raised, checks_build)?;
         self.sessions.use_level_4(self.feature_level >= LEVEL_4, &mut self.scratch);
         self.sessions.restore(reader)?;
         if self.feature_level >= LEVEL_5 {
@@ -764,6 +787,11 @@ impl<S: Service> State<S> {
             return nonce.map_or(Outcome::None, |nonce| Outcome::SessionOpened { id, nonce });
         }
         let value = setting.value.get();
+        if self.feature_level >= LEVEL_5
+            && let Some(id) = LimitId::of_key(setting.key.get())
+        {
+            return self.raise_limit(id, value);
+        }
         if setting.key.get() == SETTING_SERVICE_VERSION {
             let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };
             self.raise_version(version);

@@ -1,6 +1,7 @@
 //! The table of sessions.
 
 mod kept;
+mod room;
 mod takeovers;
 
 use self::kept::{OpenSession, Store};
@@ -19,7 +20,7 @@ const EXPIRY_LOOKS: usize = 64;
 /// No slot.
 const NONE: u32 = u32::MAX;
 
-/// Bounds of the table. Constants of the group: a node with others would decide differently.
+/// Bounds of the table. They are the same on every node, because a node with others would decide differently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionLimits {
     /// Sessions open at once, 1 to [`SESSIONS_MAX`].
@@ -83,10 +84,13 @@ pub struct SessionInfo {
     pub active: Timestamp,
 }
 
-/// The table: sessions by id, and their replies. All of its memory is allocated by [`Sessions::new`].
+/// The table: sessions by id, and their replies. All of its memory is allocated before it is used.
 #[derive(Clone, Debug)]
 pub struct Sessions {
     limits: SessionLimits,
+    /// The highest limits for which there is memory.
+    room: SessionLimits,
+    fullest: room::Fullest,
     slots: Box<[Slot]>,
     /// A page table of `table_length` entries for each slot.
     tables: Box<[u32]>,
@@ -145,9 +149,15 @@ impl Sessions {
         assert!((1..=SESSIONS_MAX).contains(&limits.sessions_max), "sessions_max");
         assert!((1..=SESSION_IN_FLIGHT_MAX).contains(&limits.in_flight_max), "in_flight_max");
         assert!(limits.session_reply_bytes <= limits.reply_bytes_total, "session_reply_bytes");
+        Self::with_room(limits)
+    }
+    /// An empty table whose limits are its room.
+    fn with_room(limits: SessionLimits) -> Self {
         let table_length = limits.table_length();
         Self {
             limits,
+            room: limits,
+            fullest: room::Fullest::default(),
             slots: vec![Slot::VACANT; limits.sessions_max].into_boxed_slice(),
             tables: vec![0; limits.sessions_max * table_length].into(),
             table_length,
@@ -387,7 +397,7 @@ impl Sessions {
         self.store.clear();
         self.slots.fill(Slot::VACANT);
         self.vacant.clear();
-        self.vacant.extend((0..self.limits.sessions_max as u32).rev());
+        self.vacant.extend((0..self.room.sessions_max as u32).rev());
         (self.oldest, self.newest, self.cursor, self.sum) = (NONE, NONE, NONE, 0);
         self.holders_sum = 0;
         self.last_holders.clear();
@@ -398,6 +408,9 @@ impl Sessions {
             assert!(newest.info.id < info.id, "sessions are opened in the order of their ids");
         }
         assert!(self.by_nonce.get(info.nonce).is_none(), "a nonce opens one session");
+        if self.count() >= self.limits.sessions_max {
+            return Err(SessionsFull);
+        }
         let slot = self.vacant.pop().ok_or(SessionsFull)?;
         self.slots[slot as usize] = Slot { info, index: slot, older: self.newest, ..Slot::VACANT };
         match self.newest {

@@ -1,5 +1,6 @@
 //! The rules of the session table, by themselves and through [`State`].
 
+mod limits;
 mod runs;
 mod takeovers;
 

@@ -45,6 +45,8 @@ pub use campaigns::edges::{EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, run_edg
 #[doc(hidden)]
 pub use campaigns::histories::{HISTORY_STATES, run_histories};
 #[doc(hidden)]
+pub use campaigns::limits::LIMIT_STATES;
+#[doc(hidden)]
 pub use campaigns::sites::SITE_STATES;
 #[doc(hidden)]
 pub use campaigns::streams::STREAM_STATES;

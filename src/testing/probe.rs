@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 
 use crate::service::schema::TypeFaults;
 use crate::service::{
-    CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
+    Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
 };
 
 pub(super) trait AnyService: Service + Any {}
@@ -129,6 +129,15 @@ impl Service for Probe {
     }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         self.inner.restore(reader)
+    }
+    fn capacity(&self, index: usize) -> Option<Capacity> {
+        self.inner.capacity(index)
+    }
+    fn set_limit(&mut self, index: usize, limit: u64) {
+        self.inner.set_limit(index, limit);
+    }
+    fn reserve(&mut self, index: usize, room: u64) {
+        self.inner.reserve(index, room);
     }
     fn state_hash(&self) -> u64 {
         self.inner.state_hash()

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
 use quorate::frame::Kind;
+use quorate::frame::capacity::LimitId;
 use quorate::frame::controls::{GroupControl, Who};
 use quorate::frame::holder::HolderRecord;
 use quorate::frame::identities::{Action, Change, SessionCredential};
@@ -277,7 +278,10 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
         None if key == SETTING_SERVICE_VERSION => {
             vec![("key", json!(SERVICE_VERSION_NAME)), ("value", json!(value))]
         }
-        None => vec![("key", json!(key)), ("value", json!(value))],
+        None => {
+            let name = LimitId::of_key(key).map_or(json!(key), |limit| json!(limit.name()));
+            vec![("key", name), ("value", json!(value))]
+        }
     };
     if !who.is_empty() {
         fields.push(("by", json!(Who::new(who).to_string())));

@@ -116,7 +116,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let (path, group) = (args.source.path(), reader.group());
     service_name::check(&BesideDisk::new(path), group, reader.segment_bytes(), kind.name())
         .map_err(|error| Failure::failed(format_args!("{}: {error}", escape::path(path))))?;
-    let state = State::new(BuiltIn::new(kind, BookLimits::default()), limits(args)?);
+    let (book, limits) = limits(args)?;
+    let state = State::new(BuiltIn::new(kind, book), limits);
     let mut player = Player::begin(args, kind, state, &mut reader)?;
     with_output(|out| {
         let code = play(out, args, &mut reader, Some(&mut player))?;
@@ -125,10 +126,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
     })
 }
 
-fn limits(args: &Args) -> Result<StateLimits, Failure> {
-    let Some(file) = &args.config else { return Ok(StateLimits::default()) };
+/// The limits with which the log begins.
+fn limits(args: &Args) -> Result<(BookLimits, StateLimits), Failure> {
+    let Some(file) = &args.config else { return Ok(Default::default()) };
     let settings = ConfigBuilder::new().file(file).check().map_err(Failure::usage)?;
-    Ok(state_limits(&settings))
+    Ok((settings.group.book, state_limits(&settings)))
 }
 
 /// Fails if retention has deleted the start of the log. Without a snapshot, no state can then be rebuilt.

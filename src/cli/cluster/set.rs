@@ -10,7 +10,7 @@ use quorate::runtime::admin::protocol::{Request, Setting};
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
 use quorate::text::escape;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
@@ -24,6 +24,9 @@ use crate::cli::failure::{Failure, Outcome};
 ///   takeover manual|automatic    Whether a caught-up node of higher priority becomes leader
 ///   start-wait DURATION          How long the first election after a start waits for all voters
 ///   service-version N            The version of the service's rules; it can only rise
+///   LIMIT N                      A limit, such as `sessions_max` or `book.orders_max`; it can only rise
+///
+/// `quorate status` lists the limits. Before you raise one, give every node room for it in `[capacity]`.
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
@@ -46,6 +49,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let wanted = args.control.as_ref().zip(args.value.as_ref());
     if let Some((_, value)) = wanted.filter(|(name, _)| *name == SERVICE_VERSION_NAME) {
         return raise_version(args, value);
+    }
+    // A service chooses the names of its limits, so only the node knows them all.
+    if let Some((name, value)) = wanted
+        && GroupControl::of_name(name).is_err()
+        && (units::size(value).is_ok() || name.contains("_max") || name.contains("_bytes"))
+    {
+        return raise_limit(args, name, value);
     }
     let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
     let (target, _) = args.node.target_within(args.wait)?;
@@ -76,6 +86,23 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
             writeln!(out, "{}", status["service_version"])?;
         } else {
             writeln!(out, "{SERVICE_VERSION_NAME} {version}")?;
+        }
+        Ok(EXIT_DONE)
+    }))
+}
+
+fn raise_limit(args: &Args, name: &str, value: &str) -> Outcome {
+    let value = units::size(value).map_err(|_| {
+        let (name, value) = (escape::excerpt(name), escape::excerpt(value));
+        Failure::usage(format!("{name} {value}: expected a whole number, or a size such as 64MiB"))
+    })?;
+    let (target, _) = args.node.target_within(args.wait)?;
+    let raised = target.admin().raise_limit(name, value, Duration::from_secs(args.wait))?;
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{}", escape::json(&json!(raised).to_string()))?;
+        } else {
+            writeln!(out, "{} {}", escape::text(&raised.name), raised.limit)?;
         }
         Ok(EXIT_DONE)
     }))

@@ -229,6 +229,12 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     if newest > 1 {
         line(out, "service_version", &format!("{in_force} (this build: {oldest} to {newest})"))?;
     }
+    for capacity in &status.capacities {
+        let (limit, room) = (capacity.limit, capacity.room);
+        let used = capacity.used.map_or_else(String::new, |used| format!("{used} used, "));
+        let key = format!("limit_{}", escape::text(&capacity.name));
+        line(out, &key, &format!("{limit} ({used}room for {room})"))?;
+    }
     if let Some(upgrade) = &status.upgrade
         && matches!(upgrade.state, UpgradeState::NotFinalized | UpgradeState::Finalizing)
     {

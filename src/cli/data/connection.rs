@@ -56,7 +56,12 @@ impl ClientFlags {
             (self.assumed_group(&client)?, Source::Client(Box::new(client)))
         } else {
             let settings = self.config.settings()?;
-            (settings.group.clone(), Source::Node(Box::new(settings)))
+            let mut group = settings.group.clone();
+            // The limit may have been raised. The session learns it from the leader.
+            if let Some(room) = settings.room("command_bytes_max") {
+                group.command_bytes_max = room as usize;
+            }
+            (group, Source::Node(Box::new(settings)))
         };
         Ok(Connection { group, credential: CredentialFlag { credential }, source })
     }

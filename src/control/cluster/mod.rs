@@ -1,7 +1,8 @@
-//! Operations on the whole cluster: its settings, its feature level, the service version, skipping
-//! an entry, and a coordinated stop.
+//! Operations on the whole cluster: its settings, its feature level, its limits, the service version,
+//! skipping an entry, and a coordinated stop.
 
 pub(crate) mod feature_level;
+pub(crate) mod limits;
 pub(crate) mod service_version;
 pub mod settings;
 pub(crate) mod skip;

@@ -42,6 +42,7 @@ use self::peers::Addresses;
 use crate::control::admission::{GroupConstants, PeerValidator};
 use crate::control::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
 use crate::control::cluster::feature_level::FeatureLevels;
+use crate::control::cluster::limits::Limits;
 use crate::control::cluster::service_version::VersionReports;
 use crate::control::cluster::skips::Skips;
 use crate::control::cluster::stop::{Closing, Ending, Surroundings};
@@ -61,7 +62,7 @@ use crate::control::monitor::view::View;
 use crate::control::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::control::sites::progress::Progress;
 use crate::control::sites::switch::Switch;
-use crate::frame::levels::{BACKLOG_LIMIT_LEVEL, LEVEL_4, NAMES_LEVEL, SERVICE_LEVEL};
+use crate::frame::levels::{BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, NAMES_LEVEL, SERVICE_LEVEL};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::versions::VersionRange;
 use crate::link::{ControlToCore, CoreToControl, ListInForce, Shared};
@@ -87,6 +88,7 @@ pub(crate) struct ControllerSettings {
     /// The service versions that this build can run.
     pub(crate) service_versions: VersionRange,
     pub(crate) service_version: u32,
+    pub(crate) limits: Limits,
     pub(crate) skips: Skips,
     pub(crate) modes: Modes,
     pub(crate) disk: DiskSettings,
@@ -132,6 +134,7 @@ pub(crate) struct Controller {
     service_versions: VersionRange,
     service_version: u32,
     version_reports: VersionReports,
+    limits: Limits,
     skips: Skips,
     recovery: Recovery,
     overwrite: Overwrite,
@@ -179,6 +182,7 @@ impl Controller {
             service_versions: settings.service_versions,
             service_version: settings.service_version,
             version_reports,
+            limits: settings.limits,
             skips: settings.skips,
             recovery: Recovery::new(own, mutants),
             overwrite: Overwrite::new(own, settings.modes, leader_timeout_ns, mutants),
@@ -317,6 +321,7 @@ impl Controller {
                     self.levels.mark_used(SERVICE_LEVEL);
                 }
             }
+            CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
             CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
             _ => {}
         }
@@ -335,6 +340,7 @@ impl Controller {
         }
         self.tick_forced_recovery(now);
         self.limit_intake(now);
+        self.report_room(now);
         self.election.handle(now, election::Input::Tick);
         // After the election, which decides whether this node still leads.
         self.tick_sites(now);
@@ -406,6 +412,19 @@ impl Controller {
             && let Some(leader) = self.view.leader()
         {
             self.send(leader, &Datagram::IntakeLimit(self.own, limit));
+        }
+    }
+
+    /// Every member gets the report, so that a new leader has it already.
+    fn report_room(&mut self, now: Nanos) {
+        if self.levels.in_use() >= LEVEL_5
+            && let Some(report) = self.limits.take_report(now)
+        {
+            let nodes = self.members.list().members().map(ListedMember::node);
+            let others: Vec<_> = nodes.filter(|node| *node != self.own).collect();
+            for node in others {
+                self.send(node, &Datagram::Room(self.own, report));
+            }
         }
     }
 
@@ -555,6 +574,10 @@ impl Controller {
 
     pub(crate) const fn levels(&self) -> &FeatureLevels {
         &self.levels
+    }
+
+    pub(crate) const fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     pub(crate) const fn skips(&self) -> &Skips {

@@ -105,7 +105,10 @@ impl Controller {
                 self.intake.receive(now, node, limit);
             }
             Datagram::Progress(node, report) if is_listed => self.on_progress(now, node, report),
-            Datagram::IntakeLimit(..) | Datagram::Progress(..) => return Admission::Rejected,
+            Datagram::Room(node, ref report) if is_listed => self.limits.receive(node, report),
+            Datagram::IntakeLimit(..) | Datagram::Progress(..) | Datagram::Room(..) => {
+                return Admission::Rejected;
+            }
         }
         Admission::Consumed
     }
@@ -128,6 +131,7 @@ impl Controller {
         let is_genuine = self.addresses.accepts(&envelope, from);
         if is_genuine {
             self.levels.record_instance(now, node, &envelope.message);
+            self.limits.record_instance(node, &envelope.message);
             self.compare_histories(now, &envelope, sender);
         }
         if let Some(release) = sender.release.filter(|_| is_genuine) {

@@ -3,6 +3,7 @@
 
 use super::Controller;
 use crate::control::cluster::feature_level::Obstacle;
+use crate::control::cluster::limits::{Limit, LimitRefusal};
 use crate::control::cluster::service_version::VersionRefusal;
 use crate::control::cluster::skip::SkipRefusal;
 use crate::control::election::{CoreStatus, NotLeading, TransferRefusal};
@@ -13,10 +14,11 @@ use crate::control::membership::changes::{Changes, MembershipChange};
 use crate::control::message::PreVoteReply;
 use crate::control::output::Output;
 use crate::frame::controls::{GroupControl, Who};
-use crate::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
+use crate::frame::levels::{LEVEL_4, LEVEL_5, OUTPUT_LEVEL};
 use crate::frame::members::ListedMember;
 use crate::frame::skip::Resolution;
 use crate::link::{ControlToCore, Durability};
+use crate::mutants::Mutant;
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// Why the cluster is not stopped.
@@ -109,6 +111,28 @@ impl Controller {
         let members = nodes.map(|node| (node, self.election.is_present(node)));
         self.version_reports.allow(self.service_version, version, members)?;
         self.outputs.push(Output::ToCore(ControlToCore::RaiseVersion { version, by }));
+        Ok(())
+    }
+
+    /// On the leader: raises a limit, if every member responds and has the room.
+    pub(crate) fn raise_limit(
+        &mut self,
+        limit: &Limit,
+        value: u64,
+        by: Who,
+    ) -> Result<(), LimitRefusal> {
+        if self.levels.in_use() < LEVEL_5 {
+            return Err(LimitRefusal::NotFinalized);
+        }
+        let nodes = self.members.list().members().map(ListedMember::node);
+        let nodes =
+            nodes.filter(|node| *node == self.own || !self.mutants.has(Mutant::RaiseWithoutRoom));
+        self.limits.allow(
+            limit,
+            value,
+            nodes.map(|node| (node, self.election.is_present(node))),
+        )?;
+        self.outputs.push(Output::ToCore(ControlToCore::RaiseLimit { id: limit.id, value, by }));
         Ok(())
     }
 

@@ -545,6 +545,7 @@ impl Election {
             | CoreToControl::Opened(_)
             | CoreToControl::Weighed(_)
             | CoreToControl::ServiceVersion { .. }
+            | CoreToControl::LimitRaised { .. }
             | CoreToControl::ApplyStopped(_)
             | CoreToControl::Paused { .. }
             | CoreToControl::Resolved(_)

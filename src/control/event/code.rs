@@ -377,6 +377,10 @@ catalogue! {
     1263 REPLAY_UNCHECKED Warning
         "The file of replay hashes cannot be read or written, so part of a replay is not checked."
         "Check the disk before you start a new build of the service.",
+    1265 LIMIT_RAISED Info "A higher limit is in force from this entry on." "",
+    1266 LIMIT_EXCEEDS_ROOM Error
+        "The log has raised a limit beyond this node's room. The node stops or does not start, and its data is unchanged."
+        "Set the key of `[capacity]` that the text names, and start the node.",
     1270 SERVICE_PANICKED Error
         "A thread that runs the service panicked. The event names the entry, if one was being applied. The node halts or does not start, unless the service catches the panic."
         "Start a fixed build, or skip the entry with `quorate skip`.",

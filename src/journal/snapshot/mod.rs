@@ -141,7 +141,8 @@ pub enum SnapshotError {
     /// The state is incomplete or corrupt, or this service cannot decode it.
     #[error("{0}")]
     State(#[source] io::Error),
-    /// This build cannot run the snapshot's service version, or read its types. Nothing is wrong with the file.
+    /// This node cannot run the snapshot's service version, read its types, or hold its limits. Nothing is wrong
+    /// with the file.
     #[error("{0}")]
     ServiceVersion(#[source] crate::frame::versions::ApplyStop),
     /// An I/O error.

@@ -124,10 +124,22 @@ impl Description {
         self.differences(configured, affects_replay).map_or(Ok(()), |text| Err(OtherSettings(text)))
     }
 
-    /// Names the differences in the replication window and in the largest command, if there are any.
+    /// Names the differences in the replication window and in the largest command, and any room
+    /// for raised limits that the configuration lacks.
     #[must_use]
     pub fn other_sizes(&self, configured: &Self) -> Option<String> {
-        self.differences(configured, |key| SIZE_KEYS.contains(&key))
+        let number = |text: &str| text.parse::<u64>().ok();
+        let rooms = self.values().filter(|(key, _)| key.starts_with("capacity."));
+        let lacking = rooms.filter_map(|(key, room)| {
+            let (room, own) = (number(room)?, configured.get(key).and_then(number));
+            let key = escape::text(key);
+            (own < Some(room)).then(|| {
+                format!("{key} is {room} in the backup, and a node with less room may not start")
+            })
+        });
+        let sizes = self.differences(configured, |key| SIZE_KEYS.contains(&key));
+        let all: Vec<_> = sizes.into_iter().chain(lacking).collect();
+        (!all.is_empty()).then(|| all.join("; "))
     }
 
     /// Adds the sizes that release 0.1.2 did not record.

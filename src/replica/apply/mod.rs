@@ -148,7 +148,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if kind == Kind::GroupSetting {
                     set = true;
                     last = stops_group(payload).then_some((sequence, term));
-                    if self.controls_changed() {
+                    if self.controls_changed() || self.limits_changed() {
                         pause_at = at; // report each change separately
                     }
                 }
@@ -195,6 +195,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_hashes(shown, hash);
         if set {
             self.controls_applied(at);
+            self.limits_applied();
             self.follow_identities(now);
             self.record_schema(now);
         }

@@ -1,8 +1,9 @@
 //! Cluster configuration that is replicated through the log: the member list, the cluster settings,
-//! the feature level and the edge locations.
+//! the feature level, the limits and the edge locations.
 
 pub mod designated_primary;
 mod feature_level;
+mod limits;
 mod locations;
 pub mod members;
 mod old_clients;
@@ -10,6 +11,7 @@ mod schema;
 pub mod settings;
 
 use self::feature_level::Levels;
+use self::limits::RaisedLimits;
 use self::locations::Placed;
 use self::members::Listed;
 use self::old_clients::OldClients;
@@ -32,6 +34,7 @@ pub(super) struct ClusterConfig {
     placed: Placed,
     schema: SchemaProgress,
     pub(super) levels: Levels,
+    limits: RaisedLimits,
     old_clients: OldClients,
 }
 
@@ -49,6 +52,7 @@ impl ClusterConfig {
             placed,
             schema: SchemaProgress::default(),
             levels: Levels::default(),
+            limits: RaisedLimits::new(settings, state),
             old_clients: OldClients::default(),
         }
     }

@@ -190,6 +190,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         self.work.as_ref().map_or(self.newest, |work| work.at.before.position)
     }
 
+    /// Whether a snapshot is in progress.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) const fn is_at_work(&self) -> bool {
+        self.work.is_some()
+    }
+
     /// Whether there is a request on which work has not begun.
     #[cfg(feature = "io")]
     pub(crate) const fn has_new_request(&self) -> bool {

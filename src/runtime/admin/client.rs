@@ -13,8 +13,9 @@ use super::channel::AdminChannel;
 use super::members::{ChangeAccepted, ChangeState, Members};
 use super::protocol::codec::Reply;
 use super::protocol::response::{Queued, Transferring};
-use super::protocol::{MemberAction, MemberRequest, Request, Route, Setting};
-use super::status::{Snapshot, Status, VoterStatus};
+use super::protocol::{MemberAction, MemberRequest, Refusal, Request, Route, Setting};
+use super::status::{Capacity, Snapshot, Status, VoterStatus};
+use crate::control::cluster::limits::LimitRefusal;
 use crate::frame::versions::SERVICE_VERSION_NAME;
 use crate::text::escape;
 use crate::types::NodeId;
@@ -28,6 +29,8 @@ const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader without log space or without a quorum drops a `set`, so it is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a member that has just started may take to report its room to the leader.
+const ROOM_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why an admin operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -131,7 +134,7 @@ impl AdminClient<'_> {
     pub(crate) fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
         let begin = Instant::now();
         let Queued { request } = match self.reply(&Request::ProbeDisk, Route::Direct)? {
-            Err(super::protocol::Refusal::UnknownCommand(_)) => return Ok(true),
+            Err(Refusal::UnknownCommand(_)) => return Ok(true),
             reply => self.accept(reply)?,
         };
         while self.status()?.disk.probed < request {
@@ -217,6 +220,52 @@ impl AdminClient<'_> {
         let done = |status: &Value| status["service_version"]["in_force"] == version;
         let pending = format!("{SERVICE_VERSION_NAME} is not {version}");
         self.repeat_until(&Request::SetServiceVersion(version), &pending, timeout, done)
+    }
+
+    /// Raises a limit, and waits until this node has applied the change. `name` may be the key in `[group]`.
+    pub(crate) fn raise_limit(
+        self,
+        name: &str,
+        value: u64,
+        timeout: Duration,
+    ) -> Result<Capacity, AdminError> {
+        let name = name.strip_prefix("group.").unwrap_or(name);
+        if name.is_empty() || name.contains(|it: char| it.is_whitespace() || it.is_control()) {
+            return Err(refused(format!("{} is not the name of a limit", escape::quoted(name))));
+        }
+        let (request, begin) = (Request::RaiseLimit(name.to_owned(), value), Instant::now());
+        let mut send_at = begin;
+        loop {
+            if Instant::now() >= send_at {
+                send_at = Instant::now() + RETRY_INTERVAL;
+                match self.reply(&request, Route::Leader)? {
+                    Err(Refusal::Declined(_)) if begin.elapsed() < ROOM_REPORT_TIMEOUT => {
+                        sleep(RETRY_INTERVAL);
+                        continue;
+                    }
+                    // An election is under way, and repeating the request does no harm.
+                    Err(Refusal::NoQuorum | Refusal::NoAnswer(_)) if begin.elapsed() < timeout => {
+                        sleep(RETRY_INTERVAL);
+                        continue;
+                    }
+                    Err(Refusal::UnknownCommand(_)) => {
+                        return Err(refused(LimitRefusal::NotFinalized.to_string()));
+                    }
+                    reply => self.accept::<Value>(reply).map(drop)?,
+                }
+            }
+            let mut all = self.status()?.capacities.into_iter();
+            if let Some(raised) = all.find(|it| it.name == name && it.limit >= value) {
+                return Ok(raised);
+            }
+            if begin.elapsed() >= timeout {
+                return Err(AdminError::TimedOut(format!(
+                    "{name} is not {value} yet: this node lags, or the leader has no quorum or no \
+                     log space; check `quorate status` and try again"
+                )));
+            }
+            sleep(POLL_INTERVAL);
+        }
     }
 
     /// Sends a request to the leader until this node's status is `done`. `pending` starts the error after a timeout.

@@ -85,6 +85,8 @@ pub struct Status {
     pub health: Option<Health>,
     /// `None` from an older node.
     pub upgrade: Option<Upgrade>,
+    /// Empty from an older node.
+    pub capacities: Vec<Capacity>,
 }
 
 // Not derived: the derived visitor holds all fields at once and drops them on each of its error
@@ -141,6 +143,14 @@ objects! {
         state: UpgradeState,
         feature_level: u64,
         newest_level: u64,
+    }
+
+    /// A limit that can be raised, this node's room for it, and its use if that is measured.
+    struct Capacity {
+        name: String,
+        limit: u64,
+        room: u64,
+        used: Option<u64>,
     }
 
     /// The service version in force, and the range that this node's build can run.
@@ -448,7 +458,7 @@ impl Status {
             present control_dropped leader quorum since since_ms last_transfer diverged histories
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop scrub keys subscribers output_history
-            member_transports send_error elections latency health upgrade
+            member_transports send_error elections latency health upgrade capacities
         }
         let rest = Rest::deserialize(Value::Object(object)).map_err(|error| error.to_string())?;
         (status.identity, status.counters) = (rest.identity, rest.counters);

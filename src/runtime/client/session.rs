@@ -68,7 +68,10 @@ impl ConnectOptions {
             members: settings.members.iter().map(|member| (member.id, member.data)).collect(),
             keys: settings.keys.file.clone(),
             name: name.to_owned(),
-            in_flight_max: settings.group.session_in_flight_max,
+            // The leader's welcome lowers it to the limit in force.
+            in_flight_max: settings
+                .room("session_in_flight_max")
+                .map_or(settings.group.session_in_flight_max, |room| room as usize),
             resume: None,
             session_timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
             forward_after_ns: FORWARD_AFTER_NS_DEFAULT,

@@ -106,6 +106,19 @@ fn fit(layers: &ConfigBuilder, values: &Values, errors: &mut Vec<ConfigError>) {
     if group.window_bytes < window {
         wrong("group.window_bytes", Rule::Window { bytes: window, command_bytes_max });
     }
+    let number = |key: &str| match Reader(layers).value(key) {
+        Some(Value::Number(number)) => Some(number),
+        _ => None,
+    };
+    let because = "capacity.command_bytes_max";
+    if let Some(min) = number(because).map(|bytes| 2 * frame_bytes(bytes))
+        && group.window_bytes < min
+    {
+        wrong("group.window_bytes", Rule::AtLeast { min, because });
+    }
+    for (key, rule) in super::capacity::rules(&number) {
+        wrong(&key, rule);
+    }
     if group.segment_bytes < 2 * group.window_bytes {
         let window_bytes = group.window_bytes;
         let rule = Rule::Segment { bytes: 2 * window_bytes, window_bytes };

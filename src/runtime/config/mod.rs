@@ -18,6 +18,7 @@
 
 mod addresses;
 mod bootstrap;
+mod capacity;
 mod check;
 mod cpu_list;
 mod enums;

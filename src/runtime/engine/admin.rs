@@ -164,6 +164,16 @@ impl<E: Environment> Engine<E> {
         self.admin().set_service_version(version, SET_TIMEOUT).map(drop)
     }
 
+    /// Raises a limit of the engine or of the service, and waits up to 10 seconds until it is in
+    /// force on this node: `engine.raise_limit("sessions_max", 4096)`. The status lists the limits.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if there is no such limit, if the value is lower than the limit, or
+    /// until every member responds and has room for the value.
+    pub fn raise_limit(&self, name: &str, value: u64) -> Result<(), AdminError> {
+        self.admin().raise_limit(name, value, SET_TIMEOUT).map(drop)
+    }
+
     /// Returns the releases of the members and edges, and whether the upgrade is finalized. If the
     /// leader cannot be asked, the result is this node's own view, which has no edges or clients.
     ///

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::service::built_in::feature_gate::FeatureGate;
 use crate::service::schema::TypeFaults;
 use crate::service::{
-    CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
+    Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
 };
 
 trait ServiceObject: Service + Any {
@@ -51,11 +51,14 @@ impl Service for AnyService {
             -> Result<(), Rejection>;
         fn snapshot(writer: &mut dyn Write) -> io::Result<()>;
         fn state_hash() -> u64;
+        fn capacity(index: usize) -> Option<Capacity>;
         fn faults_in_use() -> Option<TypeFaults>;
         fn feature_gate() -> Option<Arc<FeatureGate>>;
     }
     forward! { &mut self:
         fn set_version(version: u32);
+        fn set_limit(index: usize, limit: u64);
+        fn reserve(index: usize, room: u64);
         fn upgrade(context: &Context<'_>, from: u32);
         fn begin();
         fn keep();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
 use crate::runtime::admin::sites::Site;
-use crate::runtime::admin::status::{Identity, Role, Status, VoterStatus};
+use crate::runtime::admin::status::{Capacity, Identity, Role, Status, VoterStatus};
 use crate::runtime::admin::upgrade::UpgradeState;
 use crate::runtime::edge::api::views::ownership;
 
@@ -38,6 +38,7 @@ pub(super) fn render(
     members(&mut page, sample);
     sites(&mut page, &status.sites);
     clients(&mut page, status);
+    capacities(&mut page, &status.capacities);
     service(&mut page, status);
     network(&mut page, status);
     storage(&mut page, status);
@@ -223,6 +224,16 @@ fn clients(page: &mut Page, status: &Status) {
     page.metric("subscribers_stalled", "Subscribers that do not read.").value(output.stalled);
     page.metric("subscriber_messages_total", "Messages sent to subscribers.")
         .value(output.messages);
+}
+
+fn capacities(page: &mut Page, all: &[Capacity]) {
+    let mut by_limit = |name: &'static str, help: &str, value: fn(&Capacity) -> Option<u64>| {
+        let series = all.iter().filter_map(|it| Some((it.name.as_str(), value(it)?)));
+        page.metric(name, help).by("limit", series);
+    };
+    by_limit("capacity_limit", "The limit in force.", |it| Some(it.limit));
+    by_limit("capacity_room", "How far the limit can rise on this node.", |it| Some(it.room));
+    by_limit("capacity_used", "How much of the limit is in use.", |it| it.used);
 }
 
 fn network(page: &mut Page, status: &Status) {

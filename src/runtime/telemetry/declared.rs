@@ -281,6 +281,10 @@ events! {
         => SERVICE_VERSION_UNSUPPORTED { oldest: build.oldest, newest: build.newest } "{why}";
     replay_mismatch(version: u32, first: Sequence, last: Sequence; why: ApplyStop)
         => REPLAY_MISMATCH "{why}";
+    limit_raised(limit: &str, from: u64, to: u64, entry: Sequence) => LIMIT_RAISED
+        "the limit {limit} rises from {from} to {to} at entry {entry}";
+    limit_exceeds_room(limit: &str, value: u64, room: u64, entry: Sequence; why: ApplyStop)
+        => LIMIT_EXCEEDS_ROOM "{why}";
     schema_refused(entry: Sequence, change: &str; why: ApplyStop) => SCHEMA_REFUSED "{why}";
     types_unreadable(types: &str; why: ApplyStop) => SCHEMA_REFUSED "{why}";
     schema_risk(places: &[String]; what: &str) => SCHEMA_RISK "{what}: {}", places.join("; ");

@@ -20,7 +20,7 @@ use self::book::{Book, BookLimits, describe, text};
 use self::feature_gate::FeatureGate;
 use super::describe::{Description, Value};
 use super::line::LineError;
-use super::{CloseReason, Context, Echo, Rejection, Reply, Role, Sequencer, Service};
+use super::{Capacity, CloseReason, Context, Echo, Rejection, Reply, Role, Sequencer, Service};
 use crate::text::escape::quoted;
 
 /// Which built-in service.
@@ -241,6 +241,15 @@ impl Service for BuiltIn {
     }
     fn state_hash(&self) -> u64 {
         each!(self, service => service.state_hash())
+    }
+    fn capacity(&self, index: usize) -> Option<Capacity> {
+        each!(self, service => service.capacity(index))
+    }
+    fn set_limit(&mut self, index: usize, limit: u64) {
+        each!(self, service => service.set_limit(index, limit));
+    }
+    fn reserve(&mut self, index: usize, room: u64) {
+        each!(self, service => service.reserve(index, room));
     }
     fn feature_gate(&self) -> Option<Arc<FeatureGate>> {
         each!(self, service => service.feature_gate())

@@ -40,7 +40,7 @@ pub(super) struct Store {
     in_flight_max: u64,
     session_chunks: usize,
     /// The wrapping sum of the digests of all replies ever recorded here: local, not replicated.
-    all_digests: u64,
+    pub(super) all_digests: u64,
 }
 
 impl Store {
@@ -57,6 +57,14 @@ impl Store {
             session_chunks: limits.session_reply_bytes / REPLY_CHUNK_BYTES,
             all_digests: 0,
         }
+    }
+
+    /// Changes the limits, which must be within those that the store was created with.
+    pub(super) fn set_limits(&mut self, limits: &SessionLimits) {
+        self.arena.set_limit(limits.reply_bytes_total);
+        self.deep_replies = if self.arena.level_4 { limits.deep_replies() as u64 } else { 0 };
+        self.in_flight_max = limits.in_flight_max as u64;
+        self.session_chunks = limits.session_reply_bytes / REPLY_CHUNK_BYTES;
     }
 
     pub(super) fn clear(&mut self) {

@@ -8,6 +8,7 @@ pub(super) mod edges;
 pub(super) mod finalize;
 pub(super) mod forced;
 pub(super) mod histories;
+pub(super) mod limits;
 pub(super) mod sites;
 pub(super) mod skipping;
 pub(super) mod streams;

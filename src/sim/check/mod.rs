@@ -77,13 +77,14 @@ impl Violation {
         wrong.map_or(Ok(()), |text| Err(Self::new("keyed", text)))
     }
 
-    /// A node has met a version that it cannot run, or its replay contradicts its records.
+    /// A node has met a version or a limit that it cannot run, or its replay contradicts its records.
     pub(crate) fn service_stopped(node: usize, why: ApplyStop) -> Self {
-        let mismatch = matches!(why, ApplyStop::Mismatch { .. });
-        Self::new(
-            if mismatch { "replay_hash" } else { "service_version" },
-            format!("node {node}: {why}"),
-        )
+        let checker = match why {
+            ApplyStop::Mismatch { .. } => "replay_hash",
+            ApplyStop::Room { .. } => "limits",
+            _ => "service_version",
+        };
+        Self::new(checker, format!("node {node}: {why}"))
     }
 
     /// A node failed to restart.
@@ -125,6 +126,7 @@ pub const CHECKERS: &[&str] = &[
     "state_hash",
     "replay_hash",
     "service_version",
+    "limits",
     "applied_twice",
     "logged_twice",
     "same_bytes",

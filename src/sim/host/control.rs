@@ -109,6 +109,7 @@ impl World {
     /// The operator's requests that depend on the state of this node.
     fn operate(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         self.upgrade_service(node)?;
+        self.raise_limits(node)?;
         self.replace_old_release(node);
         self.finalize_upgrade(node);
         self.agree_on_designated_primary(node, local);
@@ -250,6 +251,7 @@ impl World {
             CoreToControl::ServiceVersion { entry, .. } => {
                 self.coverage.hit("version-raised", u64::from(entry.0 > 1));
             }
+            CoreToControl::LimitRaised { id, to, entry } => self.limit_raised(node, id, to, entry),
             CoreToControl::ApplyStopped(why) => return Err(Violation::service_stopped(node, why)),
             CoreToControl::Event(CoreEvent::RangeGone { .. }) => self.coverage.hit("range-gone", 1),
             CoreToControl::Event(CoreEvent::OutOfSegments { .. }) => {

@@ -76,6 +76,7 @@ pub(crate) const GROUP: GroupId = GroupId(0x5147_0001);
 pub(crate) const SESSIONS_MAX: usize = 32;
 /// Size of the client channel buffer pool in full-length and in short runs, in bytes.
 const CHANNEL_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
+const COMMAND_BYTES_MAX: usize = 8192;
 const REPLY_BYTES_MAX: usize = 64;
 /// Capacity for timers and for events in short runs. Nodes restart so often there that clearing
 /// larger tables would dominate the run time.
@@ -263,6 +264,8 @@ pub(crate) struct Machine {
     pub(crate) twist: Arc<AtomicU64>,
     /// The newest service version of its build.
     pub(crate) build: u32,
+    /// The operator has configured room for higher limits.
+    pub(crate) has_room: bool,
     /// Why the start-up replay stopped, if it did.
     pub(crate) stopped: Option<ApplyStop>,
     /// The node is to continue alone at its next start.
@@ -311,6 +314,7 @@ impl Machine {
             disk_stalls_until: Nanos(0),
             twist: Arc::default(),
             build: 1,
+            has_room: false,
             stopped: None,
             alone: None,
             opening: None,
@@ -461,6 +465,7 @@ impl Machine {
         let mut state = state_of(ledger);
         state.expect(&self.records(plan).unwrap_or_default().checkpoints());
         state.plant(plan.mutants());
+        state.fix_room(COMMAND_BYTES_MAX, |limit| plan.room(limit).filter(|_| self.has_room));
         let fresh = || state_of(Ledger::of(plan, Arc::default(), build));
         let output = output_wake.map(|flag| OutputSetup {
             settings: plan.output_settings(),
@@ -614,7 +619,7 @@ impl Machine {
             feature_level: self.feature_level(plan),
             segment_bytes: plan.segment_bytes,
             window_bytes: plan.window_bytes,
-            command_bytes_max: 8192,
+            command_bytes_max: COMMAND_BYTES_MAX,
             durability: plan.durability,
             hash_interval: HASH_INTERVAL,
             limits: limits(plan),

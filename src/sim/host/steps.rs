@@ -254,6 +254,7 @@ impl World {
         let seed = self.random.next_u64();
         let local = self.machines[node].clock.local(self.now);
         self.choose_build(node);
+        self.choose_room(node);
         self.pause_at_start(node);
         self.interrupt_opening(node)?;
         let started = self.machines[node].start(&self.plan, local, seed);

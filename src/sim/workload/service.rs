@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use super::guest::unpadded;
 use super::ledger::Ledger;
 use crate::service::{
-    CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
+    Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
 };
 use crate::sim::world::plan::Plan;
 
@@ -105,6 +105,15 @@ impl Service for SimService {
     }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         self.active_mut().restore(reader)
+    }
+    fn capacity(&self, index: usize) -> Option<Capacity> {
+        self.active().capacity(index)
+    }
+    fn set_limit(&mut self, index: usize, limit: u64) {
+        self.active_mut().set_limit(index, limit);
+    }
+    fn reserve(&mut self, index: usize, room: u64) {
+        self.active_mut().reserve(index, room);
     }
     fn state_hash(&self) -> u64 {
         self.active().state_hash()

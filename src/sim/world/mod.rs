@@ -22,6 +22,7 @@ use self::plan::Plan;
 use self::trace::Trace;
 use self::wire::{Endpoint, Sent};
 use crate::sim::campaigns::closing::GroupEnd;
+use crate::sim::campaigns::limits::RisingLimits;
 use crate::sim::campaigns::skipping::Skipping;
 use crate::sim::campaigns::survivors::Lost;
 use crate::sim::check::{Checks, Subscribers, Violation};
@@ -140,6 +141,7 @@ pub(crate) struct World {
     pub(crate) paths: Paths,
     pub(crate) checks: Checks,
     pub(crate) subscribers: Subscribers,
+    pub(crate) rising_limits: RisingLimits,
     pub(crate) coverage: Coverage,
     pub(crate) pace: Pace,
     pub(crate) trace: Trace,
@@ -236,6 +238,7 @@ impl World {
             paths: Paths::new(plan),
             checks: Checks::new(plan),
             subscribers: Subscribers::new(plan),
+            rising_limits: RisingLimits::default(),
             coverage: Coverage::default(),
             pace: Pace::default(),
             trace: Trace::new(text),

@@ -120,6 +120,8 @@ pub struct Plan {
     pub upgrade: bool,
     /// See [`Plan::for_streams`]. No seed sets it.
     pub streams: bool,
+    /// See [`Plan::with_rising_limits`]. No seed sets it.
+    pub raises_limits: bool,
 }
 
 /// The denominator of probabilities.
@@ -244,6 +246,7 @@ impl Plan {
             crash_hints: Prng::new(seed ^ 0x4849_4E53).below(3) > 0,
             upgrade: false,
             streams: false,
+            raises_limits: false,
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);

@@ -5,9 +5,9 @@ use quorate::frame::payload::{CommandPrefix, SessionClose, SessionOpen};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::service::built_in::book::BookLimits;
 use quorate::service::built_in::generator::Generator;
-use quorate::service::{BuiltIn, Reply, ServiceKind};
+use quorate::service::{Book, BuiltIn, Context, Reply, Service, ServiceKind};
 use quorate::session::{Answer, Outcome, SessionLimits, State, StateLimits};
-use quorate::types::{ClientSequence, SessionId, Term, Timestamp};
+use quorate::types::{ClientSequence, Sequence, SessionId, Term, Timestamp};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromZeros, IntoBytes};
 
@@ -129,4 +129,24 @@ fn applying_allocates_nothing() {
     let before = allocations();
     drop(std::hint::black_box(vec![0u8; 10]));
     assert_eq!(allocations() - before, 1, "the counter counts");
+}
+
+#[test]
+fn book_with_room_allocates_nothing_when_its_limits_rise() {
+    let small =
+        BookLimits { orders_max: 2, levels_max: 2, changes_max: 2, ..BookLimits::default() };
+    // A node runs a clone of the program's service.
+    let mut book = Book::new(small).clone();
+    (0..3).for_each(|index| book.reserve(index, 10_000));
+    let (mut generator, mut reply) = (Generator::new(3), vec![0; 1 << 16]);
+    let before = allocations();
+    (0..3).for_each(|index| book.set_limit(index, 10_000));
+    for n in 1..=2_000 {
+        let context = Context::alone(Sequence(n), Timestamp(n), SessionId(1), ClientSequence(n));
+        book.begin();
+        book.apply(&context, generator.command(), &mut Reply::new(&mut reply)).unwrap();
+        book.keep();
+    }
+    assert_eq!(allocations() - before, 0);
+    assert!(book.order_count() > 2);
 }

@@ -199,7 +199,8 @@ fn status_and_members_keep_their_keys_in_order() {
          standing durability sequence positions state_hash present sites followers threads events old_clients stages \
          started last_alive words control_dropped leader quorum since since_ms last_transfer diverged histories \
          snapshot catch_up retention memory_bytes disk event_outputs clock controls service_version group_stop \
-         scrub keys subscribers output_history member_transports send_error elections latency health upgrade"
+         scrub keys subscribers output_history member_transports send_error elections latency health upgrade \
+         capacities"
     );
     assert_eq!(status["events"][0]["code"], "Q-1001", "`events` is the table of events by code");
     assert_eq!((&status["role"], &status["standing"]), (&"leader".into(), &"voter".into()));

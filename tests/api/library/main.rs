@@ -36,6 +36,7 @@ mod events;
 mod golden_formats;
 mod help;
 mod lane_garbage;
+mod limits;
 mod loopback_net;
 mod quorums;
 mod recovery_table;

@@ -21,6 +21,7 @@ mod journal_crash;
 mod keys;
 mod kill_loop;
 mod life_cycle;
+mod limits;
 mod local_queries;
 mod locations;
 mod member_rules;

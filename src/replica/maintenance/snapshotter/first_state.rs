@@ -5,6 +5,7 @@
 
 use std::io::{self, Read, Write};
 
+use crate::frame::capacity::LimitId;
 use crate::service::Service;
 
 /// Bytes copied between two calls of `pace`: one page, because touching a new page takes microseconds.
@@ -16,6 +17,8 @@ pub(super) type Pace<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;
 pub(super) struct FirstState {
     image: Vec<u8>,
     hash: u64,
+    /// The index and the initial value of each of the service's limits.
+    limits: Vec<(usize, u64)>,
 }
 
 impl FirstState {
@@ -23,10 +26,15 @@ impl FirstState {
         let mut image = InPieces { bytes: Vec::new(), left: PIECE_BYTES, pace };
         service.snapshot(&mut image)?;
         image.bytes.shrink_to_fit();
-        Ok(Self { image: image.bytes, hash: service.state_hash() })
+        let indexes = LimitId::all().filter_map(LimitId::of_service);
+        let limits = indexes.filter_map(|index| Some((index, service.capacity(index)?.limit)));
+        Ok(Self { image: image.bytes, hash: service.state_hash(), limits: limits.collect() })
     }
 
     pub(super) fn restore(&self, service: &mut impl Service, pace: Pace<'_>) -> io::Result<()> {
+        for &(index, limit) in &self.limits {
+            service.set_limit(index, limit);
+        }
         service.restore(&mut InPieces { bytes: &self.image[..], left: PIECE_BYTES, pace })?;
         if service.state_hash() == self.hash {
             return Ok(());

@@ -157,6 +157,7 @@ fn encode_response(response: &Response) -> Value {
         Response::ServiceVersionAccepted(version) => {
             json!({"control": SERVICE_VERSION_NAME, "asked": version.to_string()})
         }
+        Response::LimitAccepted(name, value) => json!({"limit": name, "asked": value}),
         Response::Finalizing { feature_level } => json!({"feature_level": feature_level}),
         Response::Resolving(state) => to_json(state),
         Response::CheckingSite(site) => json!({"checking": site}),

@@ -123,6 +123,7 @@ requests! {
     Member(change: Box<MemberRequest>) = "member JSON", Operate, Leader, audited;
     SetServiceVersion(version: u32) = "set service-version VERSION", Operate, Leader, audited;
     Set(setting: Setting) = "set NAME VALUE", Operate, Leader, audited;
+    RaiseLimit(name: String, value: u64) = "raise-limit NAME VALUE", Operate, Leader, audited;
     FinalizeUpgrade = "upgrade-finalize", Operate, Leader, audited;
     Skip(entry: EntryId) = "skip ENTRY", Unsafe, Leader, audited;
     Resume(entry: EntryId) = "resume ENTRY", Operate, Leader, audited;

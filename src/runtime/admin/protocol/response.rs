@@ -37,6 +37,7 @@ pub(crate) enum Response {
     ChangeAccepted(ChangeAccepted),
     SettingAccepted(Setting),
     ServiceVersionAccepted(u32),
+    LimitAccepted(&'static str, u64),
     Finalizing {
         feature_level: u64,
     },

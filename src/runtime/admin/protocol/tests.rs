@@ -28,6 +28,7 @@ member {"do":"solo","node":0,"may":false,"wait_ms":5}
 set service-version 2
 set durability disk/memory
 set start-wait 1500ms
+raise-limit book.orders_max 262144
 skip 7:4096:0000abcd
 resume 7:4096:0000abcd
 site switch east

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::admin::exports;
 use super::cluster::recovery::{self, Survivor};
 use super::cluster::settings::ClusterSettings;
-use super::cluster::{member_request, service_version, sites, skip, upgrade};
+use super::cluster::{limits, member_request, service_version, sites, skip, upgrade};
 use super::permissions::Sender;
 use super::security::identities;
 use super::storage::disk_health;
@@ -218,6 +218,7 @@ impl ControlThread {
                 let may_lower = call.condition != Some(Condition::KeepsDurability);
                 ClusterSettings::set(controller, setting, may_lower, by)
             }
+            Request::RaiseLimit(name, value) => limits::request(controller, &name, value, by),
             Request::FinalizeUpgrade => {
                 let is_needed = self.upgrade(now).may_finalize()?;
                 upgrade::finalize(&mut self.controller, is_needed)

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
-use super::cluster::{membership, service_version, upgrade};
+use super::cluster::{limits, membership, service_version, upgrade};
 use super::ended::Ended;
 use super::permissions::Sender;
 use super::sources::Sources;
@@ -282,6 +282,7 @@ impl ControlThread {
             self.receive_lists(now); // the core may have sent a list before this message
             self.cluster.settings.on_core(&notification);
             service_version::report(&notification, &mut self.events);
+            limits::report(&notification, &self.controller, &mut self.events);
             self.catch_up.repairs.truncations.on_core(&notification);
             self.storage.divergence.on_core(&notification, &self.storage.disk, &mut self.events);
             self.monitor.view.on_core(&notification);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::cluster::{service_version, sites};
+use super::cluster::{limits, service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
@@ -95,6 +95,7 @@ impl ControlThread {
             latency: self.monitor.latency.status(),
             health: Some(self.monitor.health.describe(now, words, self.currency(now))),
             upgrade: Some(self.upgrade(now).summary()),
+            capacities: limits::status(&self.controller),
         }
     }
 

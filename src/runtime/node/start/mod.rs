@@ -75,6 +75,7 @@ impl Node {
         }
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
+        state.fix_room(settings.group.command_bytes_max, |limit| settings.room(limit));
         let fresh = || State::new(pristine.clone(), state_limits(settings));
         let wakers = QueueWakers { core: bells.core_waker(), writer: bells.output.writer() };
         let output = OutputSetup { settings: output_settings(settings), wakers, fresh: &fresh };

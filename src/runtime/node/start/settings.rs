@@ -26,7 +26,7 @@ use crate::service::ServiceKind;
 use crate::session::{SessionLimits, StateLimits};
 use crate::types::Nanos;
 
-/// The limits of the replicated state. A log must be replayed with the limits that it was written with.
+/// The initial limits of the replicated state. A log must be replayed with the limits that it began with.
 #[must_use]
 pub fn state_limits(settings: &Settings) -> StateLimits {
     let group = &settings.group;
@@ -41,7 +41,8 @@ pub fn state_limits(settings: &Settings) -> StateLimits {
     }
 }
 
-/// The service, every setting that can change the result of a logged command, and the log's sizes.
+/// The service, every setting that can change the result of a logged command, the log's sizes, and
+/// the room for raised limits.
 pub(crate) fn description(settings: &Settings, service: &str) -> Description {
     let (group, mut description) = (&settings.group, Description::default());
     description.set("service", service);
@@ -56,6 +57,9 @@ pub(crate) fn description(settings: &Settings, service: &str) -> Description {
         description.set(Constant::BookOrders.key(), group.book.orders_max);
         description.set(Constant::BookLevels.key(), group.book.levels_max);
         description.set(Constant::BookChanges.key(), group.book.changes_max);
+    }
+    for (key, room) in settings.capacities() {
+        description.set(key, room);
     }
     description
 }

@@ -22,8 +22,9 @@
 //!
 //! # Limits
 //!
-//! All memory is allocated at construction. A command that would exceed one of the [`BookLimits`] is rejected. The limits are
-//! the same on every node, and so is the rejection.
+//! All memory is allocated before the node serves. A command that would exceed one of the [`BookLimits`] is rejected. The
+//! limits are the same on every node, and so is the rejection. An operator can raise those on orders, levels and changes: see
+//! [`Service::capacity`].
 
 pub mod command;
 pub mod describe;
@@ -54,9 +55,9 @@ use report::{Depth, DepthLevel, OrderState, ReportKind};
 use store::Store;
 
 use super::feature_gate::FeatureGate;
-use crate::service::{CloseReason, Context, Rejection, Reply, Service};
+use crate::service::{Capacity, CloseReason, Context, Rejection, Reply, Service};
 
-/// Capacity limits of a book. They must be the same on every node.
+/// The initial limits of a book. They must be the same on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BookLimits {
     /// Maximum number of resting orders.
@@ -77,6 +78,21 @@ impl Default for BookLimits {
             levels_max: 1 << 12,
             changes_max: 1 << 16,
             session_orders_max: 1 << 12,
+        }
+    }
+}
+
+/// The most room that [`Service::reserve`] allocates for a limit. A damaged log cannot ask for more.
+const ROOM_MAX: u64 = 1 << 26;
+
+impl BookLimits {
+    /// The name and the field of the limit that has this index in [`Service::capacity`].
+    fn at(&mut self, index: usize) -> Option<(&'static str, &mut usize)> {
+        match index {
+            0 => Some(("book.orders_max", &mut self.orders_max)),
+            1 => Some(("book.levels_max", &mut self.levels_max)),
+            2 => Some(("book.changes_max", &mut self.changes_max)),
+            _ => None,
         }
     }
 }
@@ -262,6 +278,30 @@ impl Service for Book {
     }
     fn state_hash(&self) -> u64 {
         self.store.hash()
+    }
+    fn capacity(&self, index: usize) -> Option<Capacity> {
+        let (mut limits, mut room) = (self.store.limits(), self.store.room());
+        let ((name, limit), (_, room)) = limits.at(index).zip(room.at(index))?;
+        let levels = self.levels(Side::Buy).len().max(self.levels(Side::Sell).len());
+        let used = [self.order_count(), levels].get(index).map(|used| *used as u64);
+        Some(Capacity { name, limit: *limit as u64, room: *room as u64, used })
+    }
+    fn set_limit(&mut self, index: usize, limit: u64) {
+        let (mut limits, mut room) = (self.store.limits(), self.store.room());
+        if let Some(((_, field), (_, room))) = limits.at(index).zip(room.at(index)) {
+            *field = (limit as usize).min(*room);
+            self.store.set_limits(limits);
+        }
+    }
+    fn reserve(&mut self, index: usize, room: u64) {
+        let mut all = self.store.room();
+        let Some((_, field)) = all.at(index).filter(|_| room <= ROOM_MAX) else { return };
+        *field = (*field).max(room as usize);
+        self.store.reserve(all);
+        let orders = all.session_orders_max.min(all.orders_max);
+        if orders > self.cancelled.len() {
+            self.cancelled = vec![(Side::Buy, 0); orders].into();
+        }
     }
     fn feature_gate(&self) -> Option<Arc<FeatureGate>> {
         Some(Arc::clone(&self.gate))

@@ -83,6 +83,10 @@ pub(super) struct Level {
     last: u32,
 }
 
+impl Level {
+    const VACANT: Self = Self { price: 0, total: 0, count: 0, first: NONE, last: NONE };
+}
+
 /// What changes besides orders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Scalars {
@@ -97,6 +101,8 @@ pub(super) struct Scalars {
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     limits: BookLimits,
+    /// The highest limits for which there is memory.
+    room: BookLimits,
     orders: Box<[Order]>,
     /// The identity of each slot's order, if it has one. Unused parts are not resident.
     names: Box<[u8]>,
@@ -152,14 +158,14 @@ impl Store {
     /// An empty store.
     pub(super) fn new(limits: BookLimits) -> Self {
         let BookLimits { orders_max, levels_max, changes_max, .. } = limits;
-        let level = Level { price: 0, total: 0, count: 0, first: NONE, last: NONE };
         let ladder = || Vec::with_capacity(levels_max);
         Self {
             limits,
+            room: limits,
             orders: vec![Order::new(0, 0, Side::Buy, 0, 0, 0); orders_max].into_boxed_slice(),
             names: vec![0; orders_max * NAME_BYTES].into_boxed_slice(),
             vacant_orders: (0..orders_max as u32).rev().collect(),
-            levels: vec![level; 2 * levels_max].into_boxed_slice(),
+            levels: vec![Level::VACANT; 2 * levels_max].into_boxed_slice(),
             vacant_levels: (0..2 * levels_max as u32).rev().collect(),
             ladders: [ladder(), ladder()],
             by_id: Index::compact(orders_max),
@@ -186,6 +192,45 @@ impl Store {
     }
     pub(super) fn limits(&self) -> BookLimits {
         self.limits
+    }
+    pub(super) fn room(&self) -> BookLimits {
+        self.room
+    }
+    /// Allocates memory for these limits, none of which is below the room so far.
+    pub(super) fn reserve(&mut self, room: BookLimits) {
+        let BookLimits { orders_max, levels_max, changes_max, .. } = room;
+        if orders_max > self.room.orders_max {
+            let mut names = vec![0; orders_max * NAME_BYTES].into_boxed_slice();
+            // Copying the unused names too would make their memory resident.
+            for (slot, _) in self.orders.iter().enumerate().filter(|(_, it)| it.has_identity()) {
+                let place = slot * NAME_BYTES..(slot + 1) * NAME_BYTES;
+                names[place.clone()].copy_from_slice(&self.names[place]);
+            }
+            self.names = names;
+            lengthen(&mut self.orders, orders_max, Order::new(0, 0, Side::Buy, 0, 0, 0));
+            for index in [&mut self.by_id, &mut self.by_owner, &mut self.owned] {
+                index.reserve(orders_max);
+            }
+        }
+        lengthen(&mut self.levels, 2 * levels_max, Level::VACANT);
+        // This also gives a clone the spare capacity that cloning has dropped.
+        self.vacant_orders.reserve_exact(orders_max - self.vacant_orders.len());
+        self.vacant_levels.reserve_exact(2 * levels_max - self.vacant_levels.len());
+        for ladder in &mut self.ladders {
+            ladder.reserve_exact(levels_max - ladder.len());
+        }
+        self.changes.reserve_exact(changes_max - self.changes.len());
+        self.room = room;
+    }
+    /// Changes the limits within the room, outside a unit. Lower limits empty the store.
+    pub(super) fn set_limits(&mut self, limits: BookLimits) {
+        let before = core::mem::replace(&mut self.limits, limits);
+        if limits.orders_max < before.orders_max || limits.levels_max < before.levels_max {
+            self.clear();
+        } else {
+            add_slots(&mut self.vacant_orders, before.orders_max..limits.orders_max);
+            add_slots(&mut self.vacant_levels, 2 * before.levels_max..2 * limits.levels_max);
+        }
     }
     /// Orders that rest.
     pub(super) fn count(&self) -> usize {
@@ -481,6 +526,20 @@ impl Store {
     fn ladder(&self, side: Side) -> &[Rung] {
         &self.ladders[side as usize - 1]
     }
+}
+
+fn lengthen<T: Clone>(slab: &mut Box<[T]>, length: usize, vacant: T) {
+    let mut items = core::mem::take(slab).into_vec();
+    items.reserve_exact(length - items.len());
+    items.resize(length, vacant);
+    *slab = items.into();
+}
+
+/// Puts new slots at the bottom of a stack of vacant ones, so that those in the cache are used first.
+fn add_slots(vacant: &mut Vec<u32>, slots: core::ops::Range<usize>) {
+    let count = slots.len();
+    vacant.extend(slots.rev().map(|slot| slot as u32));
+    vacant.rotate_right(count);
 }
 
 const fn key_of(side: Side, price: u64) -> u64 {
