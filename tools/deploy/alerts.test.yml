@@ -235,6 +235,21 @@ tests:
             exp_annotations:
               summary: "a keeps refusing clients: no_space."
               runbook: "docs/how-to/respond-to-alerts.md#quoraterefusingclients"
+  - name: CapacityNearlyFull
+    interval: 10s
+    input_series:
+      - {series: 'quorate_capacity_used{job="quorate",instance="a",limit="sessions_max"}', values: 80x35 81x90}
+      - {series: 'quorate_capacity_limit{job="quorate",instance="a",limit="sessions_max"}', values: 100x90 200x35}
+    alert_rule_test:
+      - {eval_time: 5m30s, alertname: QuorateCapacityNearlyFull}
+      - eval_time: 12m
+        alertname: QuorateCapacityNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, limit: sessions_max}
+            exp_annotations:
+              summary: "a uses more than 80% of sessions_max."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratecapacitynearlyfull"
+      - {eval_time: 17m, alertname: QuorateCapacityNearlyFull}
   - name: DiskLow
     interval: 10s
     input_series:

@@ -138,6 +138,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps refusing clients: {{ $labels.reason }}."
           runbook: "docs/how-to/respond-to-alerts.md#quoraterefusingclients"
+      - alert: QuorateCapacityNearlyFull
+        expr: quorate_capacity_used / quorate_capacity_limit > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 80% of {{ $labels.limit }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratecapacitynearlyfull"
       - alert: QuorateDiskLow
         expr: quorate_disk_state{state="low"} == 1
         for: 1m

@@ -1,9 +1,10 @@
-//! Rotation, replacement, backups, quorum loss and upgrades.
+//! Rotation, replacement, backups, quorum loss, limits and upgrades.
 
 use super::Runbook;
 
 const BACKUP: &str = "how-to/back-up-and-restore.md";
 const KEYS: &str = "how-to/keys-and-certificates.md";
+const LIMITS: &str = "how-to/raise-a-limit.md";
 const QUORUM_LOSS: &str = "how-to/recover-from-quorum-loss.md";
 
 #[test]
@@ -20,6 +21,23 @@ fn keys_and_the_authority_rotate_and_all_nodes_restart() {
         .follow("how-to/upgrade.md", "Rolling upgrade or restart")
         // A follower forwards this over TLS.
         .shell("settle 0 1 2; for n in 0 1 2; do quorate member priority $n high --config node-$n.toml; done")
+        .run();
+}
+
+#[test]
+fn limit_on_sessions_rises_under_load() {
+    // The load has the only session.
+    Runbook::start(3, &["group.sessions_max=1"])
+        .shell("quorate snapshot --config node-1.toml")
+        .follow(LIMITS, "Add room")
+        .shell("settle 0 1 2; if echo x | quorate send --timeout 1; then false; fi")
+        .shell("crash 1; progress; start 1; settle 1")
+        .follow(LIMITS, "Raise the limit")
+        .shell("for n in 0 1 2; do if quorate status --is-leader --config node-$n.toml; then last=$n; fi; done")
+        .shell("crash ${last:-0}; progress; echo x | quorate send --timeout 60; start ${last:-0}")
+        .shell("settle 0 1 2; quorate snapshot --config node-1.toml")
+        .shell("has_limit() { [[ $(quorate status --config node-$1.toml) = *'limit_sessions_max 8192 '* ]]; }")
+        .shell("for n in 0 1 2; do eventually has_limit $n; done")
         .run();
 }
 
