@@ -26,7 +26,10 @@ pub enum ImageError {
         expected: u32,
     },
     /// A bound that is a constant of the group is another one here.
-    #[error("the snapshot was written with {name} {found}, but this node has {expected}")]
+    #[error(
+        "the snapshot was written with {name} {found}, but this node has {expected} (a limit is \
+         raised with [capacity] and `quorate set`, not in [group])"
+    )]
     Limit {
         /// Which.
         name: &'static str,
