@@ -180,6 +180,29 @@ impl<'a> Context<'a> {
     pub(crate) fn has_level_4(&self) -> bool {
         self.effects.is_none_or(|effects| effects.borrow().timers.are_raised)
     }
+    /// Whether a typed service checks its values and streams: from feature level 5, and without an
+    /// engine.
+    #[cfg(feature = "typed")]
+    pub(crate) fn enforces_types(&self) -> bool {
+        self.effects.is_none_or(|effects| !effects.borrow().outbox.type_rules.are_relaxed)
+    }
+    /// Whether the schema that the log has recorded has every variant that `command` uses.
+    #[cfg(feature = "typed")]
+    #[inline]
+    pub(crate) fn schema_admits(&self, command: &[u8]) -> bool {
+        self.effects.is_none_or(|effects| {
+            let limits = &effects.borrow().outbox.type_rules.limits;
+            limits.as_ref().is_none_or(|limits| limits.admits(self.version, command))
+        })
+    }
+    /// False if this build declares the type of `stream`, but the log has not recorded that yet.
+    #[cfg(feature = "typed")]
+    pub(crate) fn schema_declares(&self, stream: StreamName) -> bool {
+        self.effects.is_none_or(|effects| {
+            let limits = &effects.borrow().outbox.type_rules.limits;
+            limits.as_ref().is_none_or(|limits| limits.declares(stream))
+        })
+    }
     /// Counts a hook that has overlooked a refused call.
     #[cfg(feature = "typed")]
     pub(crate) fn count_dropped(&self, why: Rejection) {

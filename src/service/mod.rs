@@ -281,6 +281,11 @@ impl Rejection {
     pub const STREAMS_FULL: Self = Self(0xFF12);
     /// The service published to [`StreamName::LOG`].
     pub const STREAM_RESERVED: Self = Self(0xFF13);
+    /// A typed service published a message of another type than it has declared for the stream.
+    pub const WRONG_STREAM_TYPE: Self = Self(0xFF14);
+    /// A typed service stored a value that a snapshot would not restore. The payload, if any, is the
+    /// name of the collection.
+    pub const UNSTORABLE_VALUE: Self = Self(0xFF15);
     /// A resumed client sent this command under a number that another command has used. This
     /// command was not applied.
     pub const COMMAND_MISMATCH: Self = Self(0xFF20);
@@ -313,6 +318,14 @@ impl Rejection {
     /// Describes an engine code whose payload has details, such as the size of a reply.
     #[must_use]
     pub fn details(self, mut payload: &[u8]) -> Option<String> {
+        if self == Self::UNSTORABLE_VALUE && !payload.is_empty() {
+            let name = crate::text::escape::quoted(str::from_utf8(payload).ok()?);
+            return Some(format!(
+                "the service stored a value in {name} that its type does not read back; look in \
+                 the type for a skipped variant, #[serde(skip_serializing_if)], or a conversion \
+                 that rejects or changes the value"
+            ));
+        }
         let [bytes, limit] =
             read_words(&mut payload).ok().filter(|_| self == Self::REPLY_TOO_LONG)?;
         Some(format!("the reply needs at least {bytes} bytes; the size limit is {limit}"))
@@ -340,6 +353,12 @@ impl Rejection {
             Self::OUTPUT_FULL => Some("the transaction publishes too much"),
             Self::STREAMS_FULL => Some("too many output streams exist"),
             Self::STREAM_RESERVED => Some("a service cannot publish to the stream `log`"),
+            Self::WRONG_STREAM_TYPE => {
+                Some("the service published a message that is not of the stream's declared type")
+            }
+            Self::UNSTORABLE_VALUE => {
+                Some("the service stored a value that its type does not read back")
+            }
             Self::COMMAND_MISMATCH => Some(
                 "the session has already used this command's number for another command; take the \
                  session over instead of resuming it",

@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
+use super::schema::TypeRules;
 use crate::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
 
 /// One event.
@@ -32,6 +33,8 @@ pub struct Outbox {
     burst: u64,
     /// How many hooks have overlooked a refused call, and the last cause. Not replicated.
     pub(crate) dropped: Option<(u64, Rejection)>,
+    /// Kept here because a `Context` reaches it without growing, and `Effects` cannot gain a field.
+    pub(crate) type_rules: TypeRules,
 }
 
 impl Default for Outbox {
@@ -47,7 +50,8 @@ impl Outbox {
         assert!(events_max.is_power_of_two(), "events_max");
         let slot = Slot { length: 0, bytes: [0; EVENT_BYTES_MAX] };
         let slots = vec![slot; events_max].into_boxed_slice();
-        Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0), burst: 0, dropped: None }
+        let (dropped, type_rules) = (None, TypeRules::default());
+        Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0), burst: 0, dropped, type_rules }
     }
     /// Everything through this number was delivered.
     #[must_use]

@@ -2,8 +2,9 @@
 
 use core::fmt::Debug;
 use core::panic::RefUnwindSafe;
+use std::sync::Arc;
 
-use super::{Rejection, Service};
+use super::{Rejection, Service, StreamName};
 
 /// The query for a node's schema. It starts with an invalid number, so a typed service of an
 /// earlier release rejects it.
@@ -22,6 +23,29 @@ pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// Whether this build rejected `command` for lack of a variant that the build with the schema
     /// `recorded` knows under `version`.
     fn lacks(&self, recorded: &[u8], version: u32, command: &[u8], rejection: Rejection) -> bool;
+    /// The limits that `recorded` puts on this build. Does not allocate if the two are equal.
+    fn limits(&self, _recorded: &[u8]) -> Option<Arc<dyn RecordedLimits>> {
+        None
+    }
+}
+
+/// Keeps a build from using its additions before the log has recorded them, so that it gives the
+/// same results as the build that the log describes.
+pub trait RecordedLimits: Debug + Send + Sync + RefUnwindSafe {
+    /// False if `command` uses a variant that the recorded schema lacks, while `version` is in force.
+    fn admits(&self, version: u32, command: &[u8]) -> bool;
+    /// Whether the recorded schema has a type for `stream`.
+    fn declares(&self, stream: StreamName) -> bool;
+}
+
+/// Which checks of a typed service apply at the current entry. It follows from replicated state.
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "typed"), allow(dead_code))]
+pub(crate) struct TypeRules {
+    /// The results must be those of release 0.1.2, which checks neither values nor streams.
+    pub(crate) are_relaxed: bool,
+    /// Present from feature level 5, if the recorded schema is not this build's.
+    pub(crate) limits: Option<Arc<dyn RecordedLimits>>,
 }
 
 /// The schema of a typed service, or of a service that forwards `text_form` to one.
@@ -56,6 +80,14 @@ pub enum Severity {
     MissingVariant,
     /// The same bytes have another meaning.
     Conflict,
+}
+
+/// Whether the checks of values and streams suit `service`. They do not if it is a wrapper that hides
+/// its schema, or that must be encoding the unreadable types of that schema in its own way.
+pub(crate) fn can_check_types(service: &impl Service) -> bool {
+    schema_of(service).is_some_and(|build| {
+        build.faults().unreadable.is_empty() || service.faults_in_use().is_some()
+    })
 }
 
 /// Why no new cluster may run `service`: the types that it can write but not read.

@@ -1,9 +1,11 @@
 //! The schema that the log has recorded, and whether this build can read that log.
 //!
 //! A conflict stops the node at once. A build that only lacks additions goes on, as the old build
-//! must during a rolling upgrade, and stops when it meets data that uses them.
+//! must during a rolling upgrade, and stops when it meets data that uses them. From feature level 5,
+//! a build that has additions rejects the commands that use them until the log has recorded them.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use crate::frame::Kind;
 use crate::frame::payload::batch_items;
@@ -11,7 +13,9 @@ use crate::frame::schema::SchemaPart;
 use crate::frame::versions::ApplyStop;
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::service::image::{read_words, require, write_words};
-use crate::service::schema::{BuildSchema, Difference, SCHEMA_ANSWER, SCHEMA_QUERY, Severity};
+use crate::service::schema::{
+    BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity,
+};
 use crate::service::{Fingerprint, Rejection, Reply};
 use crate::types::Sequence;
 
@@ -26,16 +30,28 @@ pub(crate) struct RecordedSchema {
     is_current: bool,
     /// The hash of `json` and `parts`, unless both are empty.
     digest: Option<u64>,
-    /// This and the next field are local to the node.
+    /// Every build decodes by `json`, whoever has recorded it. This holds from feature level 5.
+    is_binding: bool,
+    /// This and the next fields are local to the node.
     build: Option<&'static dyn BuildSchema>,
     difference: Option<Difference>,
+    limits: Option<Arc<dyn RecordedLimits>>,
 }
 
 impl RecordedSchema {
     pub(super) fn new(build: Option<&'static dyn BuildSchema>) -> Self {
         let room = || Vec::with_capacity(build.map_or(0, |build| build.json().len()));
         let (json, parts) = (room(), room());
-        Self { json, parts, is_current: false, digest: None, build, difference: None }
+        Self {
+            json,
+            parts,
+            is_current: false,
+            digest: None,
+            is_binding: false,
+            build,
+            difference: None,
+            limits: None,
+        }
     }
 
     pub(crate) fn build(&self) -> Option<&'static dyn BuildSchema> {
@@ -49,6 +65,12 @@ impl RecordedSchema {
     /// How this build differs from the recorded schema, additions aside.
     pub(crate) fn difference(&self) -> Option<&str> {
         self.difference.as_ref().map(|difference| &*difference.text)
+    }
+
+    /// Sets whether the schema binds every build, and returns the limits that it then puts on this one.
+    pub(super) fn bind(&mut self, is_binding: bool) -> Option<Arc<dyn RecordedLimits>> {
+        self.is_binding = is_binding;
+        self.limits.clone().filter(|_| is_binding)
     }
 
     pub(super) fn start_term(&mut self) {
@@ -72,6 +94,7 @@ impl RecordedSchema {
     fn compare(&mut self) {
         let build = self.build.filter(|_| !self.is_empty());
         self.difference = build.and_then(|build| build.difference(&self.json));
+        self.limits = build.and_then(|build| build.limits(&self.json));
     }
 
     fn update_digest(&mut self) {
@@ -92,7 +115,7 @@ impl RecordedSchema {
         Some(ApplyStop::Schema { entry, change: [self.difference()?, symptom].concat().leak() })
     }
 
-    /// Whether this build has rejected a command or batch that the leader's build can decode.
+    /// Whether this build has rejected a command or batch that other builds apply.
     #[inline(always)]
     pub(super) fn lacks(
         &self,
@@ -106,7 +129,9 @@ impl RecordedSchema {
 
     #[cold]
     fn lacks_variant(&self, kind: Kind, bytes: &[u8], version: u32, why: Rejection) -> bool {
-        let Some(build) = self.build.filter(|_| self.is_current) else { return false };
+        let Some(build) = self.build.filter(|_| self.is_current || self.is_binding) else {
+            return false;
+        };
         let lacks = |command| build.lacks(&self.json, version, command, why);
         if kind == Kind::CommandBatch {
             batch_items(bytes).flatten().any(lacks)

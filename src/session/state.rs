@@ -43,7 +43,7 @@ use crate::service::image::{
     ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
 };
 use crate::service::output::Output;
-use crate::service::schema::{schema_of, unreadable_types};
+use crate::service::schema::{TypeRules, can_check_types, schema_of, unreadable_types};
 use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -225,6 +225,8 @@ pub struct State<S> {
     locations: Locations,
     schema: RecordedSchema,
     limits: Limits,
+    /// See [`can_check_types`].
+    checks_types: bool,
     /// The service version in force. It is in snapshots but not in the state hash.
     version: u32,
     upgraded: bool,
@@ -248,10 +250,11 @@ impl<S: Service> State<S> {
         assert!(limits.reply_bytes_max <= REPLY_BYTES_MAX, "reply_bytes_max");
         let version = service.version();
         service.set_version(version);
-        Self {
+        let mut state = Self {
             sessions: Sessions::new(limits.sessions),
             schema: RecordedSchema::new(schema_of(&service)),
             limits: Limits::new(limits.sessions, &service),
+            checks_types: can_check_types(&service),
             service,
             effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
             output: RefCell::default(),
@@ -274,7 +277,9 @@ impl<S: Service> State<S> {
             reply_bytes: 0,
             run_next: Default::default(),
             mutants: Mutants::NONE,
-        }
+        };
+        state.update_type_rules();
+        state
     }
     /// The same state, with the service in another form.
     #[cfg(feature = "io")]
@@ -295,6 +300,7 @@ impl<S: Service> State<S> {
             locations: self.locations,
             schema: self.schema,
             limits: self.limits,
+            checks_types: self.checks_types,
             version: self.version,
             upgraded: self.upgraded,
             verifier: self.verifier,
@@ -363,6 +369,14 @@ impl<S: Service> State<S> {
     fn update_allows_runs(&mut self) {
         self.allows_runs |= self.feature_level >= LEVEL_5
             || self.output.get_mut().lineage().first_entry() == Some(Sequence(1));
+    }
+    /// Call it whenever the feature level or the recorded schema has changed.
+    fn update_type_rules(&mut self) {
+        let has_level = self.feature_level >= LEVEL_5;
+        self.effects.get_mut().outbox.type_rules = TypeRules {
+            are_relaxed: !(has_level && self.checks_types),
+            limits: self.schema.bind(has_level),
+        };
     }
     /// Client credentials, grants and authenticated sessions.
     pub(crate) fn identities(&self) -> &Identities {
@@ -762,6 +776,7 @@ impl<S: Service> State<S> {
             self.identities = Identities::default();
         }
         self.update_allows_runs();
+        self.update_type_rules();
         Ok(())
     }
 
@@ -811,6 +826,7 @@ impl<S: Service> State<S> {
             && let Some(part) = SchemaPart::read(payload)
         {
             self.stopped = self.stopped.or(self.schema.apply(part, self.sequence));
+            self.update_type_rules();
         }
         if let Some(control) = GroupControl::of_key(setting.key.get())
             && self.control(control).is_none_or(|before| before.value != value)
@@ -860,6 +876,7 @@ impl<S: Service> State<S> {
             self.sessions.start_digests();
         }
         self.update_allows_runs();
+        self.update_type_rules();
     }
     #[cold]
     fn raise_version(&mut self, version: u32) {

@@ -4,7 +4,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use crate::frame::Kind;
 use crate::frame::identities::{Action, Change, SessionCredential};
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::LEVEL_5;
 use crate::frame::payload::{
     CommandPrefix, EventCursor, SessionClose, SessionOpen, TermStart, TimerFired,
 };
@@ -22,7 +22,7 @@ pub(super) type Draft = (Kind, Vec<u8>);
 
 /// The first entry of a new cluster.
 pub(super) fn bootstrap(version: u32) -> Draft {
-    let (service_version, reserved) = (version.into(), (LEVEL_4 as u16).into());
+    let (service_version, reserved) = (version.into(), (LEVEL_5 as u16).into());
     let start = TermStart { service_version, reserved, ..TermStart::new_zeroed() };
     (Kind::TermStart, start.as_bytes().to_vec())
 }

@@ -11,19 +11,28 @@ use crate::service::Fingerprint;
 /// Returns the hash of `value`.
 #[inline]
 pub(super) fn hash(value: &impl Serialize) -> u64 {
-    let mut hasher = Hasher(Fingerprint::new(0x7E9D));
-    // A value that cannot be serialized fails the same way on every node; its snapshot reports it.
-    let _ = value.serialize(&mut hasher);
-    hasher.0.finish()
+    inspect(value).0
 }
 
-pub(super) struct Hasher(Fingerprint);
+/// Returns the hash of `value`, and whether it has left out a field or has failed to serialize.
+/// Both happen in the same way on every node.
+#[inline]
+pub(super) fn inspect(value: &impl Serialize) -> (u64, bool) {
+    let mut hasher = Hasher { hash: Fingerprint::new(0x7E9D), has_omitted: false };
+    let has_failed = value.serialize(&mut hasher).is_err();
+    (hasher.hash.finish(), has_failed || hasher.has_omitted)
+}
+
+pub(super) struct Hasher {
+    hash: Fingerprint,
+    has_omitted: bool,
+}
 
 impl Hasher {
     #[inline]
     #[allow(clippy::unnecessary_wraps)] // every caller returns a `Result`
     fn word(&mut self, word: u64) -> Result<&mut Self, Error> {
-        self.0 = self.0.word(word);
+        self.hash = self.hash.word(word);
         Ok(self)
     }
 
@@ -78,7 +87,7 @@ impl ser::Serializer for &mut Hasher {
         self.serialize_bytes(value.as_bytes())
     }
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
-        self.0 = self.0.bytes(value);
+        self.hash = self.hash.bytes(value);
         Ok(())
     }
     fn serialize_none(self) -> Result<(), Error> {
@@ -155,7 +164,7 @@ impl ser::Serializer for &mut Hasher {
 
 /// Compound values hash their parts in order.
 macro_rules! compounds {
-    ($($trait:ident { $($method:ident($($name:ty)?))+ })*) => {$(
+    ($($trait:ident { $($method:ident($($name:ty)?))+ $(; $skip:ident)? })*) => {$(
         impl ser::$trait for &mut Hasher {
             type Ok = ();
             type Error = Error;
@@ -168,6 +177,13 @@ macro_rules! compounds {
                     value.serialize(&mut **self)
                 }
             )+
+            $(
+                #[inline]
+                fn $skip(&mut self, _: &str) -> Result<(), Error> {
+                    self.has_omitted = true;
+                    Ok(())
+                }
+            )?
             #[inline]
             fn end(self) -> Result<(), Error> {
                 Ok(())
@@ -182,6 +198,6 @@ compounds! {
     SerializeTupleStruct { serialize_field() }
     SerializeTupleVariant { serialize_field() }
     SerializeMap { serialize_key() serialize_value() }
-    SerializeStruct { serialize_field(&str) }
-    SerializeStructVariant { serialize_field(&str) }
+    SerializeStruct { serialize_field(&str); skip_field }
+    SerializeStructVariant { serialize_field(&str); skip_field }
 }

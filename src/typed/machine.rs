@@ -6,6 +6,7 @@ use core::ops::{Deref, RangeInclusive};
 use core::time::Duration;
 use std::io::{self, ErrorKind, Read, Write};
 
+use super::review::Review;
 use super::schema::build::{Build, faults_in_use};
 use super::schema::{Types, schema};
 use super::{Message, Replicated};
@@ -72,6 +73,9 @@ pub trait Machine: Replicated + Sized {
 
     /// Returns the version that introduced `command`. Under an earlier version the command is
     /// rejected with [`UNKNOWN_MESSAGE`], exactly as an older build would reject it.
+    ///
+    /// From feature level 5, a command is also rejected if it uses a variant that the schema in the
+    /// log does not have yet.
     fn introduced_in(_command: &Self::Command) -> u32 {
         0
     }
@@ -124,8 +128,10 @@ impl<'a, M: Machine> Cx<'a, M> {
     fn hook(machine: &mut M, context: &'a Context<'a>, hook: impl FnOnce(&mut M, &mut Self)) {
         let mut cx = Self::new(context);
         hook(machine, &mut cx);
+        let unstorable = machine.review_changes(Review::of::<M>(context)).err();
         Replicated::keep(machine);
-        if let Some(why) = cx.failure.filter(|_| !cx.is_noticed.get()) {
+        let overlooked = cx.failure.filter(|_| !cx.is_noticed.get());
+        if let Some(why) = unstorable.map(|_| Rejection::UNSTORABLE_VALUE).or(overlooked) {
             context.count_dropped(why);
         }
     }
@@ -140,13 +146,27 @@ impl<'a, M: Machine> Cx<'a, M> {
 
     /// Publishes a message of at most 32 KiB when encoded. See [`Context::publish`]. Subscribers
     /// read it with [`Message::decode`].
+    ///
+    /// From feature level 5, a message that is not of the stream's declared type fails with
+    /// [`Rejection::WRONG_STREAM_TYPE`]. With a [`TypedStream`](super::TypedStream), that mistake does
+    /// not compile.
     pub fn publish(&mut self, stream: StreamName, message: &impl Message) {
-        self.record(with_encoded(message, |bytes| self.context.publish(stream, bytes)));
+        let publish = |()| with_encoded(message, |bytes| self.context.publish(stream, bytes));
+        self.record(self.check_type(stream, message).and_then(publish));
     }
 
     /// Publishes a message only if the command is rejected. See [`Context::publish_rejection`].
     pub fn publish_rejection(&mut self, stream: StreamName, message: &impl Message) {
-        self.record(with_encoded(message, |bytes| self.context.publish_rejection(stream, bytes)));
+        let publish =
+            |()| with_encoded(message, |bytes| self.context.publish_rejection(stream, bytes));
+        self.record(self.check_type(stream, message).and_then(publish));
+    }
+
+    fn check_type<T: Message>(&self, stream: StreamName, _: &T) -> Result<(), Rejection> {
+        let is_wrong = self.context.enforces_types()
+            && !Build::may_publish::<M, T>(stream)
+            && self.context.schema_declares(stream);
+        if is_wrong { Err(Rejection::WRONG_STREAM_TYPE) } else { Ok(()) }
     }
 
     /// Schedules [`Machine::timer`] with `id` after `delay`, replacing a pending timer of that id.
@@ -220,16 +240,27 @@ impl<M: Machine> Service for M {
         command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
+        if !context.schema_admits(command) {
+            return Err(UNKNOWN_MESSAGE);
+        }
         // A short command cannot nest too deeply. Earlier releases have no limit, and must agree.
         let command = if command.len() > NESTING_MAX && context.has_level_4() {
             M::Command::decode_limited(command)
         } else {
             M::Command::decode(command)
         };
-        let command = command.filter(|command| M::introduced_in(command) <= context.version());
+        let command = command.filter(|command| {
+            M::introduced_in(command).max(command.first_service_version()) <= context.version()
+        });
         let mut cx = Cx::new(context);
         match Machine::apply(self, &mut cx, command.ok_or(UNKNOWN_MESSAGE)?) {
-            Ok(value) => cx.failure.map_or_else(|| encode_reply(value, reply), Err),
+            Ok(value) => {
+                cx.failure.map_or(Ok(()), Err)?;
+                match self.review_changes(Review::of::<M>(context)) {
+                    Ok(()) => encode_reply(value, reply),
+                    Err(unstorable) => Err(unstorable.reject(reply)),
+                }
+            }
             Err(error) => {
                 encode_reply(error, reply)?;
                 Err(reply.reject(MACHINE_ERROR))
@@ -245,11 +276,9 @@ impl<M: Machine> Service for M {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        match Machine::query_with(
-            self,
-            context,
-            M::Query::decode_limited(request).ok_or(UNKNOWN_MESSAGE)?,
-        ) {
+        let query = M::Query::decode_limited(request)
+            .filter(|query| query.first_service_version() <= context.version());
+        match Machine::query_with(self, context, query.ok_or(UNKNOWN_MESSAGE)?) {
             Ok(answer) => encode_reply(answer, reply),
             Err(error) => {
                 encode_reply(error, reply)?;
@@ -260,7 +289,8 @@ impl<M: Machine> Service for M {
     fn timer(&mut self, context: &Context<'_>, id: u64) -> Result<(), Rejection> {
         let mut cx = Cx::new(context);
         Machine::timer(self, &mut cx, id);
-        cx.failure.map_or(Ok(()), Err)
+        cx.failure.map_or(Ok(()), Err)?;
+        self.review_changes(Review::of::<M>(context)).map_err(|_| Rejection::UNSTORABLE_VALUE)
     }
     fn session_opened(&mut self, context: &Context<'_>) {
         Cx::hook(self, context, Machine::session_opened);

@@ -1,14 +1,24 @@
 //! Replicated maps. The hash of a map is the wrapping sum of the hashes of its entries.
+//!
+//! Equal keys may have different encodings, as the decimals `1.5` and `1.50` do. An entry keeps the
+//! key with which it was created, and is hashed with that key. Release 0.1.2 hashed a change with the
+//! caller's key instead. The difference is the *drift*, which stays in the state hash below feature
+//! level 5, so that old logs replay and both releases agree.
 
 use core::borrow::Borrow;
 use core::hash::Hash;
 use core::ops::RangeBounds;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, btree_map, hash_map};
 use std::io::{self, Read, Write};
 
 use super::hasher::hash;
+use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
+
+const DRIFT: &str = "a snapshot of a map that was changed through equal keys with different \
+                     encodings, such as 1.5 and 1.50, needs a finalized upgrade (feature level 5); \
+                     run `quorate upgrade finalize`, and then send any command";
 
 trait Release {
     /// Removes all entries, and frees the memory for more than `capacity` of them.
@@ -28,8 +38,20 @@ impl<K, V> Release for BTreeMap<K, V> {
     }
 }
 
+/// Returns whether two equal keys have different encodings.
+#[inline]
+fn differ<K: Value>(given: &K, stored: &K) -> bool {
+    !is_plain::<K>() && hash(given) != hash(stored)
+}
+
+/// How much more an entry's hash is with the key `given` than with the key `stored`.
+#[cold]
+fn excess<K: Value, V: Value>(given: &K, stored: &K, value: &V) -> u64 {
+    hash(&(given, value)).wrapping_sub(hash(&(stored, value)))
+}
+
 macro_rules! map {
-    ($(#[$doc:meta])* $name:ident, $store:ident, $($key:tt)+) => {
+    ($(#[$doc:meta])* $name:ident, $store:ident, $module:ident, $($key:tt)+) => {
         $(#[$doc])*
         #[derive(Clone)]
         pub struct $name<K, V> {
@@ -38,14 +60,25 @@ macro_rules! map {
             undo: Vec<(K, Option<V>)>,
             hash: u64,
             kept_hash: u64,
+            drift: u64,
+            kept_drift: u64,
+            pending: Pending,
             /// The capacity that the service asked for. A restore keeps no more than this.
             reserved: usize,
         }
 
         impl<K, V> Default for $name<K, V> {
             fn default() -> Self {
-                let entries = $store::new();
-                Self { entries, undo: Vec::new(), hash: 0, kept_hash: 0, reserved: 0 }
+                Self {
+                    entries: $store::new(),
+                    undo: Vec::new(),
+                    hash: 0,
+                    kept_hash: 0,
+                    drift: 0,
+                    kept_drift: 0,
+                    pending: Pending::default(),
+                    reserved: 0,
+                }
             }
         }
 
@@ -79,13 +112,27 @@ macro_rules! map {
                 self.entries.contains_key(key)
             }
 
-            /// Inserts or replaces an entry.
+            /// Inserts an entry, or replaces its value. An existing entry keeps its key, which
+            /// matters if equal keys differ in their form, as the decimals `1.5` and `1.50` do.
             pub fn insert(&mut self, key: K, value: V) {
-                self.hash = self.hash.wrapping_add(hash(&(&key, &value)));
-                let old = self.entries.insert(key.clone(), value);
-                if let Some(old) = &old {
-                    self.hash = self.hash.wrapping_sub(hash(&(&key, old)));
-                }
+                let old = match self.entries.entry(key.clone()) {
+                    $module::Entry::Vacant(entry) => {
+                        self.hash = self.hash.wrapping_add(self.pending.hash(&(&key, &value)));
+                        entry.insert(value);
+                        None
+                    }
+                    $module::Entry::Occupied(mut entry) => {
+                        let (stored, old) = (entry.key(), entry.get());
+                        let before = hash(&(stored, old));
+                        let after = self.pending.hash(&(stored, &value));
+                        self.hash = self.hash.wrapping_sub(before).wrapping_add(after);
+                        if differ(&key, stored) {
+                            self.drift = self.drift.wrapping_sub(excess(&key, stored, old));
+                            self.drift = self.drift.wrapping_add(excess(&key, stored, &value));
+                        }
+                        Some(entry.insert(value))
+                    }
+                };
                 self.undo.push((key, old));
             }
 
@@ -101,11 +148,28 @@ macro_rules! map {
             /// the map lacks the key.
             #[inline]
             pub fn update<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
-                let value = self.entries.get_mut(key)?;
-                let before = hash(&(key, &*value));
+                // Only an `Entry` gives the stored key together with a mutable value.
+                let mut other_form = None;
+                let value = if is_plain::<K>() {
+                    self.entries.get_mut(key)?
+                } else if let $module::Entry::Occupied(entry) = self.entries.entry(key.clone()) {
+                    other_form = differ(key, entry.key()).then(|| entry.key().clone());
+                    entry.into_mut()
+                } else {
+                    return None;
+                };
+                let stored = other_form.as_ref().unwrap_or(key);
+                let before = hash(&(stored, &*value));
+                if other_form.is_some() {
+                    self.drift = self.drift.wrapping_sub(excess(key, stored, &*value));
+                }
                 self.undo.push((key.clone(), Some(value.clone())));
                 let result = change(value);
-                self.hash = self.hash.wrapping_sub(before).wrapping_add(hash(&(key, &*value)));
+                let after = self.pending.hash(&(stored, &*value));
+                self.hash = self.hash.wrapping_sub(before).wrapping_add(after);
+                if other_form.is_some() {
+                    self.drift = self.drift.wrapping_add(excess(key, stored, &*value));
+                }
                 Some(result)
             }
 
@@ -139,7 +203,7 @@ macro_rules! map {
             pub fn clear(&mut self) {
                 let entries = core::mem::take(&mut self.entries);
                 self.undo.extend(entries.into_iter().map(|(key, value)| (key, Some(value))));
-                self.hash = 0;
+                (self.hash, self.drift) = (0, 0);
             }
         }
 
@@ -156,6 +220,10 @@ macro_rules! map {
             fn keep(&mut self) {
                 self.undo.clear();
                 self.kept_hash = self.hash;
+                if !is_plain::<K>() || !is_plain::<V>() {
+                    self.kept_drift = self.drift;
+                    self.pending.reset();
+                }
             }
             fn roll_back(&mut self) {
                 while let Some((key, old)) = self.undo.pop() {
@@ -164,18 +232,34 @@ macro_rules! map {
                         None => self.entries.remove(&key),
                     };
                 }
-                self.hash = self.kept_hash;
+                (self.hash, self.drift) = (self.kept_hash, self.kept_drift);
+                self.pending.reset();
+            }
+            #[inline]
+            fn review_changes(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
+                if is_plain::<K>() && is_plain::<V>() {
+                    return Ok(());
+                }
+                if !is_plain::<K>() && self.drift != 0 && review.is_enforced() {
+                    self.drift = 0;
+                }
+                let changes = self.pending.take::<K, V, _>(&self.undo, review);
+                let mut entries = changes.iter().filter_map(|it| self.entries.get_key_value(&it.0));
+                entries.try_for_each(|entry| check::<(K, V)>(&entry))
             }
             fn is_empty(&self) -> bool {
                 self.entries.is_empty()
             }
             fn state_hash(&self) -> u64 {
-                self.hash
+                if is_plain::<K>() { self.hash } else { self.hash.wrapping_add(self.drift) }
             }
             fn state_shape(types: &mut Types, _: Option<&Self>) -> Shape {
-                Shape::Map(types.of::<K>().into(), types.of::<V>().into())
+                Shape::Map(types.stored::<K>().into(), types.stored::<V>().into())
             }
             fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+                if self.drift != 0 {
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, DRIFT));
+                }
                 let mut entries: Vec<_> = self.entries.iter().collect();
                 entries.sort_unstable_by_key(|(key, _)| *key);
                 write_value(writer, &entries)
@@ -186,7 +270,7 @@ macro_rules! map {
                 self.entries.release(self.reserved);
                 self.entries.extend(entries);
                 let hashes = self.entries.iter().map(|entry| hash(&entry));
-                self.hash = hashes.fold(0, u64::wrapping_add);
+                (self.hash, self.drift) = (hashes.fold(0, u64::wrapping_add), 0);
                 self.keep();
                 Ok(())
             }
@@ -200,12 +284,12 @@ map! {
     ///
     /// Growing rehashes all entries within one command. Call [`Map::reserve`] beforehand to avoid
     /// that pause.
-    Map, HashMap, Ord + Hash
+    Map, HashMap, hash_map, Ord + Hash
 }
 
 map! {
     /// A map that is ordered by key.
-    OrderedMap, BTreeMap, Ord
+    OrderedMap, BTreeMap, btree_map, Ord
 }
 
 impl<K: Value + Ord + Hash, V: Value> Map<K, V> {

@@ -37,6 +37,17 @@ pub trait Message: Sized + Send + 'static {
     fn message_shape(types: &mut Types) -> Shape {
         types.opaque::<Self>(Shape::Unknown)
     }
+    /// The first service version that has this form of the message.
+    #[doc(hidden)]
+    #[inline]
+    fn first_service_version(&self) -> u32 {
+        0
+    }
+    /// False if a receiver would misread this value. Unless `is_doubtful`, the test is a quick one.
+    #[doc(hidden)]
+    fn is_read_back(&self, _is_doubtful: bool) -> bool {
+        true
+    }
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
@@ -68,6 +79,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
     }
     fn message_shape(types: &mut Types) -> Shape {
         types.of::<Self>()
+    }
+    fn is_read_back(&self, is_doubtful: bool) -> bool {
+        super::review::is_read_back(self, is_doubtful)
     }
 }
 

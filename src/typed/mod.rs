@@ -37,11 +37,13 @@
 //! Messages and stored values are encoded with `serde` and
 //! [postcard](https://docs.rs/postcard), which identifies fields and variants by position. To stay
 //! compatible with existing logs, add variants only at the end of an enum, and stored fields only as
-//! [`Since`]. The [`Schema`] in the log refuses other changes.
+//! [`Since`]. To replace the type of a message, use [`Changed`]. The [`Schema`] in the log refuses
+//! other changes.
 //! Values must serialize deterministically, so they may not contain a `HashMap` or `HashSet`.
 //! Wrap a fixed-layout message in [`Raw`] to use `zerocopy` instead.
 
 mod cell;
+mod changed;
 mod engine_types;
 mod hasher;
 mod machine;
@@ -49,14 +51,17 @@ mod map;
 mod message;
 mod nesting;
 mod queue;
+mod review;
 pub mod schema;
 mod since;
 #[doc(hidden)]
 pub mod state;
+mod stream;
 #[cfg(test)]
 mod tests;
 
 pub use cell::Cell;
+pub use changed::Changed;
 pub use machine::{Cx, MACHINE_ERROR, Machine, UNKNOWN_MESSAGE};
 pub use map::{Map, OrderedMap};
 pub use message::{Message, Raw};
@@ -65,6 +70,7 @@ pub use queue::Queue;
 pub use schema::{Schema, SchemaChange, Types, schema};
 pub use since::Since;
 pub use state::{Replicated, Value};
+pub use stream::TypedStream;
 
 #[doc(inline)]
 pub use crate::service::QueryContext as QueryCx;
@@ -78,7 +84,9 @@ pub mod prelude {
     pub use serde::{Deserialize, Serialize};
 
     #[doc(no_inline)]
-    pub use super::{Cell, Cx, Machine, Map, OrderedMap, QueryCx, Queue, Raw, Since, Types};
+    pub use super::{
+        Cell, Changed, Cx, Machine, Map, OrderedMap, QueryCx, Queue, Raw, Since, TypedStream, Types,
+    };
     #[doc(no_inline)]
     pub use crate::service::StreamName;
     #[doc(no_inline)]

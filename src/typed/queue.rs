@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
 use super::hasher::hash;
+use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
 
@@ -15,6 +16,7 @@ pub struct Queue<T> {
     undo: Vec<Option<T>>,
     now: Summary,
     kept: Summary,
+    pending: Pending,
 }
 
 /// Items are numbered and hashed with their numbers, so that the hash covers their order.
@@ -28,7 +30,8 @@ struct Summary {
 impl<T> Default for Queue<T> {
     fn default() -> Self {
         let summary = Summary::default();
-        Self { items: VecDeque::new(), undo: Vec::new(), now: summary, kept: summary }
+        let pending = Pending::default();
+        Self { items: VecDeque::new(), undo: Vec::new(), now: summary, kept: summary, pending }
     }
 }
 
@@ -60,7 +63,7 @@ impl<T: Value> Queue<T> {
     /// Appends an item.
     pub fn push_back(&mut self, item: T) {
         let number = self.now.front.wrapping_add(self.items.len() as u64);
-        self.now.hash = self.now.hash.wrapping_add(hash(&(number, &item)));
+        self.now.hash = self.now.hash.wrapping_add(self.pending.hash(&(number, &item)));
         self.items.push_back(item);
         self.undo.push(None);
     }
@@ -104,6 +107,9 @@ impl<T: Value> Replicated for Queue<T> {
     fn keep(&mut self) {
         self.undo.clear();
         self.kept = self.now;
+        if !is_plain::<T>() {
+            self.pending.reset();
+        }
     }
     fn roll_back(&mut self) {
         while let Some(change) = self.undo.pop() {
@@ -113,6 +119,16 @@ impl<T: Value> Replicated for Queue<T> {
             }
         }
         self.now = self.kept;
+        self.pending.reset();
+    }
+    #[inline]
+    fn review_changes(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
+        if is_plain::<T>() {
+            return Ok(());
+        }
+        let changes = self.pending.take::<T, T, _>(&self.undo, review);
+        let pushed = changes.iter().filter(|change| change.is_none()).count();
+        self.items.iter().rev().take(pushed).try_for_each(check::<T>)
     }
     fn is_empty(&self) -> bool {
         self.items.is_empty()
@@ -121,7 +137,7 @@ impl<T: Value> Replicated for Queue<T> {
         self.now.hash
     }
     fn state_shape(types: &mut Types, _: Option<&Self>) -> Shape {
-        Shape::Queue(types.of::<T>().into())
+        Shape::Queue(types.stored::<T>().into())
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_value(writer, &(self.now.front, &self.items))

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use super::review::{Review, Unstorable};
 use super::schema::{Shape, Types, short};
 use super::since::in_layout;
 use crate::service::{Fingerprint, read_words, write_words};
@@ -50,6 +51,12 @@ pub trait Replicated: Send + 'static {
     {
         types.opaque::<Self>(Shape::Unknown)
     }
+    /// Checks the values that the service has just stored, before they are committed.
+    #[doc(hidden)]
+    #[allow(clippy::missing_errors_doc)]
+    fn review_changes(&mut self, _review: Review<'_>) -> Result<(), Unstorable> {
+        Ok(())
+    }
 }
 
 /// Declares a struct of replicated collections, and implements `Clone`, `Default` and
@@ -80,6 +87,15 @@ macro_rules! state {
             }
             fn roll_back(&mut self) {
                 $($crate::typed::Replicated::roll_back(&mut self.$field);)+
+            }
+            #[inline]
+            fn review_changes(
+                &mut self,
+                review: $crate::typed::state::Review<'_>,
+            ) -> ::core::result::Result<(), $crate::typed::state::Unstorable> {
+                $($crate::typed::Replicated::review_changes(&mut self.$field, review)
+                    .map_err(|value| value.within(stringify!($field)))?;)+
+                ::core::result::Result::Ok(())
             }
             fn is_empty(&self) -> bool {
                 $($crate::typed::Replicated::is_empty(&self.$field))&&+

@@ -268,8 +268,8 @@ events! {
     timer_failing(timer: u64, failures: u64; why: Rejection) => TIMER_FAILING { rejection: why.0 }
         "timers keep failing, {failures} times so far; timer {timer} was {why}";
     hook_failed(failures: u64; why: Rejection) => HOOK_FAILED { rejection: why.0 }
-        "a session or upgrade hook lost an event, a message or a timer, {failures} times so far; \
-         it was {why}";
+        "a session or upgrade hook lost an event, a message or a timer, or stored an unreadable \
+         value, {failures} times so far; it was {why}";
     consumer_stalled(event: u64, waiting: u64) => CONSUMER_STALLED
         "no consumer acknowledges service event {event}; {waiting} waiting";
     state_disputed(entry: Sequence, peer: NodeId) => STATE_DISPUTED

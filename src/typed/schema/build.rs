@@ -1,15 +1,17 @@
 //! The schema of a [`Machine`], and the engine's view of it.
 
 use core::any::TypeId;
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
 
+use super::cache::Cache;
+use super::limits::Limits;
+use super::streams::Declared;
 use super::{InvalidSchema, Schema, Shape, Types};
 use crate::limits::SCHEMA_BYTES_MAX;
+use crate::service::Rejection;
 use crate::service::schema::{
-    BuildSchema, Difference, SCHEMA_ANSWER, SCHEMA_QUERY, Severity, TypeFaults,
+    BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity, TypeFaults,
 };
-use crate::service::{Rejection, StreamName};
 use crate::typed::{Machine, Message, UNKNOWN_MESSAGE};
 
 /// Returns the schema of `M`. The parts that cannot be derived are listed in
@@ -20,20 +22,7 @@ pub fn schema<M: Machine>() -> &'static Schema {
 }
 
 impl Types {
-    /// Declares that the service publishes `T` on the stream `name`. A name that ends in `*` is a
-    /// prefix: `@*` stands for all private streams.
-    ///
-    /// # Panics
-    /// If no stream can have this name. The node then fails at its start, not at the first message.
-    pub fn stream<T: Message>(&mut self, name: &str) {
-        if let Err(why) = name.parse::<StreamName>() {
-            assert!(name.ends_with('*'), "cannot declare the stream {name:?}: {why}");
-        }
-        let shape = self.message::<T>(&format!("stream {name}"));
-        self.schema.streams.insert(name.to_owned(), shape);
-    }
-
-    fn message<T: Message>(&mut self, place: &str) -> Shape {
+    pub(super) fn message<T: Message>(&mut self, place: &str) -> Shape {
         place.clone_into(&mut self.place);
         T::message_shape(self)
     }
@@ -94,6 +83,11 @@ impl Schema {
             let causes = types.schema.unreadable.join("; ");
             return Err(format!("the encoding cannot carry this message: {causes}"));
         }
+        if encoded.is_ok() && !request.is_read_back(!self.unchecked.is_empty()) {
+            return Err("the service would misread this message; look in its type for a skipped \
+                        variant, #[serde(skip_serializing_if)], or a conversion that rejects the value"
+                .to_owned());
+        }
         encoded.map(|()| bytes).map_err(|error| format!("cannot encode the message: {error}"))
     }
 
@@ -117,20 +111,17 @@ pub(crate) fn faults_in_use<M: Machine>(machine: &M) -> TypeFaults {
 
 #[derive(Debug)]
 pub(crate) struct Build {
-    schema: Schema,
+    pub(super) schema: Schema,
     json: String,
+    pub(super) streams: Vec<Declared>,
+    /// The stored types whose values need no trial decoding.
+    pub(crate) trusted: Vec<TypeId>,
 }
 
 impl Build {
     pub(crate) fn of<M: Machine>() -> &'static Self {
-        static BUILDS: Mutex<BTreeMap<TypeId, &'static Build>> = Mutex::new(BTreeMap::new());
-        let builds = || BUILDS.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(build) = builds().get(&TypeId::of::<M>()) {
-            return build;
-        }
-        // Without the lock, because this runs the service's code.
-        let build = Self::derive::<M>();
-        builds().entry(TypeId::of::<M>()).or_insert_with(|| Box::leak(Box::new(build)))
+        static BUILDS: Cache<TypeId, Build> = Cache::new();
+        BUILDS.get(TypeId::of::<M>(), Self::derive::<M>)
     }
 
     fn derive<M: Machine>() -> Self {
@@ -152,7 +143,8 @@ impl Build {
             let why = format!("all named types: the schema exceeds {SCHEMA_BYTES_MAX} bytes");
             schema.unchecked = vec![why];
         }
-        Self { json: schema.to_json(), schema }
+        let streams = Declared::in_order(types.streams);
+        Self { json: schema.to_json(), schema, streams, trusted: types.trusted }
     }
 }
 
@@ -183,5 +175,13 @@ impl BuildSchema for Build {
         rejection == UNKNOWN_MESSAGE
             && !decodes(&self.schema)
             && Schema::from_json(recorded).is_ok_and(|it| it.version <= version && decodes(&it))
+    }
+
+    fn limits(&self, recorded: &[u8]) -> Option<Arc<dyn RecordedLimits>> {
+        if recorded == self.json() {
+            return None;
+        }
+        let recorded = Schema::from_json(recorded).ok()?;
+        Some(Arc::new(Limits { recorded, own: self.schema.clone() }))
     }
 }

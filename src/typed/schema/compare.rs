@@ -17,7 +17,8 @@ impl Schema {
     /// Checks that this build reads everything that a build with the schema `older` can write.
     ///
     /// # Errors
-    /// The first change, other than an added variant, collection, stream or `Since` field.
+    /// The first change, other than an added variant, collection, stream, `Since` field or
+    /// `Changed` form.
     pub fn can_read(&self, older: &Self) -> Result<(), SchemaChange> {
         self.difference(older).map_or(Ok(()), |difference| Err(SchemaChange(difference.text)))
     }
@@ -40,6 +41,7 @@ impl Schema {
                 comparison.push(format!("stream {name}"), old, new, false);
             }
         }
+        comparison.new_forms(false);
         comparison.push("state".into(), &old.state, &self.state, true);
         let result = match self.unreadable.first() {
             Some(text) if old.unreadable.is_empty() => Err(text.clone()),
@@ -77,7 +79,25 @@ impl<'a> Comparison<'a> {
         this.push("error".into(), &old.error, &new.error, false);
         this.push("query".into(), &old.query, &new.query, false);
         this.push("answer".into(), &old.answer, &new.answer, false);
+        this.new_forms(true);
         this
+    }
+
+    /// Compares the new forms of the `Changed` requests and results, or of the other messages.
+    fn new_forms(&mut self, of_requests: bool) {
+        let (before, after) = (self.old, self.new);
+        for (key, (version, old)) in &before.changed {
+            if of_requests == (key.starts_with("event") || key.starts_with("stream")) {
+                continue;
+            }
+            if let Some((_, new)) = after.changed.get(key) {
+                self.push(key.clone(), old, new, false);
+            } else {
+                let runs_it = after.version >= *version;
+                let severity = if runs_it { Severity::Conflict } else { Severity::MissingVariant };
+                self.note(severity, key, &format!("the form of version {version} is missing"));
+            }
+        }
     }
 
     fn push(&mut self, place: String, old: &'a Shape, new: &'a Shape, is_stored: bool) {
@@ -182,8 +202,9 @@ impl<'a> Comparison<'a> {
                 self.old.version.saturating_add(1)
             )),
             (_, Some(field)) => Err(format!(
-                "field {} was added; a message can only gain variants",
-                name(common, field)
+                "field {} was added; keep the old type, and use Changed<{}, Old, New> for the message",
+                name(common, field),
+                self.old.version.saturating_add(1)
             )),
             (None, None) => Ok(()),
         }
@@ -248,7 +269,7 @@ fn resolve<'a>(schema: &'a Schema, key: &str) -> Result<&'a Shape, String> {
 }
 
 /// A type's name without the number that makes it unique.
-fn plain(key: &str) -> &str {
+pub(super) fn plain(key: &str) -> &str {
     key.split_once('#').map_or(key, |(name, _)| name)
 }
 

@@ -71,6 +71,10 @@ impl<'a> Decoder<'a> {
         match shape {
             Shape::Type(key) => {
                 self.spend(key.len())?;
+                if let Some((shape, rest)) = self.schema.new_form(key, self.rest) {
+                    self.rest = rest;
+                    return self.value(shape, depth);
+                }
                 let undefined = || format!("the type {key} is not defined");
                 self.value(self.schema.types.get(key).ok_or_else(undefined)?, depth)
             }

@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use super::decode::DEPTH_MAX;
 use super::{Member, Schema, Shape, printable};
+use crate::typed::changed::marker;
 
 const JSON_BYTES_MAX: usize = 16 << 20;
 /// Omitted fields make a message longer than its JSON.
@@ -42,7 +43,8 @@ impl Schema {
     /// A value has the wrong type or is out of range; a field is unknown, repeated or missing; or
     /// the text exceeds 16 MiB or 128 levels of nesting.
     pub fn encode(&self, shape: &Shape, json: &str) -> Result<Vec<u8>, EncodeError> {
-        let mut encoder = Encoder { schema: self, bytes: Vec::new(), path: String::new() };
+        let mut encoder =
+            Encoder { schema: self, bytes: Vec::new(), path: String::new(), is_in_new_form: false };
         let result = if json.len() > JSON_BYTES_MAX {
             Err(format!("the JSON has {} bytes; the limit is {JSON_BYTES_MAX}", json.len()))
         } else {
@@ -68,6 +70,7 @@ struct Encoder<'a> {
     bytes: Vec<u8>,
     /// The place of the current value. An error leaves it unchanged.
     path: String,
+    is_in_new_form: bool,
 }
 
 type Encoded = Result<(), String>;
@@ -94,7 +97,11 @@ impl Encoder<'_> {
         match shape {
             Shape::Type(key) => {
                 let undefined = || format!("the type {key} is not defined");
-                self.value(self.schema.types.get(key).ok_or_else(undefined)?, json, depth)
+                let old = self.schema.types.get(key).ok_or_else(undefined)?;
+                match self.schema.changed.get(key) {
+                    None => self.value(old, json, depth),
+                    Some((version, new)) => self.changed(old, *version, new, json, depth),
+                }
             }
             Shape::Option(_) if json == "null" => self.put(&false),
             Shape::Option(inner) => self.put(&true).and_then(|()| self.value(inner, json, depth)),
@@ -107,6 +114,31 @@ impl Encoder<'_> {
             Shape::Enum(variants) => self.variant(variants, json, depth),
             _ => self.primitive(shape, json),
         }
+    }
+
+    /// Prefers the old form, which every service version reads.
+    fn changed(
+        &mut self,
+        old: &Shape,
+        version: u32,
+        new: &Shape,
+        json: &str,
+        depth: usize,
+    ) -> Encoded {
+        // Only old forms nest. Otherwise a hostile schema could double the work at each level.
+        if self.is_in_new_form {
+            return Err("the new form of a changed message cannot be a changed message".to_owned());
+        }
+        let (start, place) = (self.bytes.len(), self.path.len());
+        self.value(old, json, depth).or_else(|_| {
+            self.bytes.truncate(start);
+            self.path.truncate(place);
+            self.bytes.extend(marker(version));
+            self.is_in_new_form = true;
+            let encoded = self.value(new, json, depth);
+            self.is_in_new_form = false;
+            encoded
+        })
     }
 
     fn array<'s>(

@@ -4,6 +4,7 @@
 //! differently are refused. [`schema`] returns it for your own tests and tools.
 
 pub(crate) mod build;
+mod cache;
 mod compare;
 #[cfg(test)]
 mod conformance_tests;
@@ -11,11 +12,13 @@ mod decode;
 mod encode;
 #[cfg(test)]
 mod json_tests;
+mod limits;
 mod probe;
 #[doc(hidden)]
 pub mod registry;
 mod search;
 mod shape;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -24,6 +27,7 @@ pub use build::schema;
 pub use compare::SchemaChange;
 pub use decode::DecodeError;
 pub use encode::EncodeError;
+pub(super) use search::unordered_collection;
 pub use shape::{InvalidSchema, Member, Schema, Shape};
 pub use trace::Types;
 #[cfg(feature = "sim")]

@@ -52,6 +52,8 @@ pub(super) enum Mode {
     ByName,
     /// Passes the fields in order, as the encoding does.
     InOrder,
+    /// As [`Mode::ByName`], and also learns the Rust type inside a final option or newtype.
+    Unwrapping,
     /// Builds a whole value that contains the path, starting with this sample.
     Build(usize),
 }
@@ -162,6 +164,11 @@ impl Probe<'_> {
             _ => None,
         };
         Probe { prober: self.prober, path, sample: self.sample, depth: self.depth + 1 }
+    }
+
+    /// Whether the path ends just inside this value, and the run wants the Rust type there.
+    fn unwraps(&self) -> bool {
+        self.prober.mode == Mode::Unwrapping && matches!(self.path, Some([_]))
     }
 
     fn sample(&self) -> (u8, &'static str, usize) {
@@ -290,6 +297,11 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
 
     fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Stop> {
         self.report::<V, V::Value>("", Request::Option)?;
+        if self.unwraps() {
+            let inner = type_name::<V::Value>().strip_prefix("core::option::Option<");
+            let inner = inner.and_then(|name| name.strip_suffix('>')).unwrap_or_default();
+            self.prober.target = Some((inner, Layout::new::<()>()));
+        }
         if self.step().is_some() { visitor.visit_some(self.child(0)) } else { visitor.visit_none() }
     }
 
@@ -300,6 +312,9 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
     ) -> Result<V::Value, Stop> {
         self.check_exempt::<V::Value>()?;
         self.report::<V, V::Value>(name, Request::Newtype)?;
+        if self.unwraps() {
+            return visitor.visit_seq(Parts { indexes: 0..1, probe: self });
+        }
         visitor.visit_newtype_struct(self.child(0))
     }
 
@@ -347,7 +362,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
     ) -> Result<V::Value, Stop> {
         self.check_exempt::<V::Value>()?;
         self.report::<V, V::Value>(name, Request::Struct(fields))?;
-        if self.step().is_some() && self.prober.mode == Mode::ByName {
+        if self.step().is_some() && matches!(self.prober.mode, Mode::ByName | Mode::Unwrapping) {
             visitor.visit_map(Parts { indexes: 0..1, probe: self })
         } else {
             visitor.visit_seq(Parts { indexes: 0..fields.len(), probe: self })

@@ -11,8 +11,13 @@ pub(super) fn omitted_field(value: &impl Serialize) -> Option<String> {
 
 /// Returns the type of the first `HashMap` or `HashSet` that is written in its own order. One that
 /// a `serialize_with` function sorts does not count.
-pub(super) fn unordered_collection(value: &impl Serialize) -> Option<String> {
+pub(crate) fn unordered_collection(value: &impl Serialize) -> Option<String> {
     value.serialize(Search("", "", Goal::Unordered)).err()?.0
+}
+
+/// Whether a `serialize_with` function writes part of the value.
+pub(super) fn has_custom_writer(value: &impl Serialize) -> bool {
+    value.serialize(Search("", "", Goal::CustomWriter)).is_err_and(|end| end.0.is_some())
 }
 
 /// Whether a field or variant of the type `owner` is written as `name`. The fields of a variant
@@ -23,6 +28,7 @@ pub(super) fn writes_name(value: &impl Serialize, owner: Name, name: Name) -> bo
 
 #[derive(Clone, Copy, PartialEq)]
 enum Goal {
+    CustomWriter,
     Member(Name, Name),
     Omitted,
     Unordered,
@@ -35,6 +41,11 @@ struct Search(&'static str, &'static str, Goal);
 impl Search {
     fn check_name(self, owner: Name, name: Name) -> Result<Self, End> {
         if self.2 == Goal::Member(owner, name) { Err(End(Some(name.to_owned()))) } else { Ok(self) }
+    }
+
+    fn check_writer<T: ?Sized>(self) -> Result<Self, End> {
+        let is_found = self.2 == Goal::CustomWriter && type_name::<T>().contains("__SerializeWith");
+        if is_found { Err(End(Some(String::new()))) } else { Ok(self) }
     }
 
     fn check_order<I>(self) -> Result<(), End> {
@@ -69,7 +80,7 @@ macro_rules! leaves {
 macro_rules! wrappers {
     ($($method:ident($($argument:ty),*))*) => {$(
         fn $method<T: Serialize + ?Sized>(self, $(_: $argument,)* value: &T) -> Result<(), End> {
-            value.serialize(self)
+            value.serialize(self.check_writer::<T>()?)
         }
     )*};
 }
@@ -124,7 +135,7 @@ impl ser::Serializer for Search {
     where
         T: Serialize + ?Sized,
     {
-        it.serialize(self.check_name(of, name)?)
+        it.serialize(self.check_name(of, name)?.check_writer::<T>()?)
     }
     fn collect_seq<I>(self, items: I) -> Result<(), End>
     where
@@ -158,7 +169,7 @@ macro_rules! compounds {
                     T: Serialize + ?Sized,
                 {
                     $(self.check_name(if self.1.is_empty() { self.0 } else { "" }, $name)?;)?
-                    value.serialize(*self)
+                    value.serialize(self.check_writer::<T>()?)
                 }
             )+
             $(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::SCHEMA_BYTES_MAX;
+use crate::typed::changed::marker;
 
 /// The layout of a service's messages and stored state.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -32,12 +33,16 @@ pub struct Schema {
     pub state: Shape,
     /// The targets of [`Shape::Type`]. Types that share a name are numbered: `Result#2`.
     pub types: BTreeMap<String, Shape>,
+    /// The entries of [`Schema::types`] that are the old form of a [`Changed`](crate::typed::Changed)
+    /// message, each with the version and the layout of its new form.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub changed: BTreeMap<String, (u32, Shape)>,
     /// The types that the encoding can write but not read, each with the reason.
     pub unreadable: Vec<String>,
     /// The types that a restart does not reproduce: a stored field is skipped, or a `HashMap` or
     /// `HashSet` is written in its own order.
     pub incomplete: Vec<String>,
-    /// The places in which a change is not detected.
+    /// The places in which a change is not detected, or whose encoding could not be tried.
     pub unchecked: Vec<String>,
 }
 
@@ -141,6 +146,12 @@ impl Schema {
         }
         serde_json::from_slice(json)
             .map_err(|error| InvalidSchema(super::printable(&error.to_string())))
+    }
+
+    /// If the type `key` has a new form and `bytes` are in it, returns its layout and its bytes.
+    pub(super) fn new_form<'a>(&self, key: &str, bytes: &'a [u8]) -> Option<(&Shape, &'a [u8])> {
+        let (version, shape) = self.changed.get(key)?;
+        Some((shape, bytes.strip_prefix(&marker(*version))?))
     }
 
     /// Returns the layout of a stream's messages, if it is declared. The longest match counts.

@@ -221,7 +221,8 @@ fn type_that_rejects_every_sample_hides_only_what_follows_it_in_a_tuple() {
         }
     }
     let old = command!({ struct S { isin: Isin, pair: (Isin, u8), size: u8 } } S);
-    assert_eq!(old.unchecked, ["S.pair: part of (Isin, u8)"]);
+    let untried = "command: the encoding of S, for lack of a valid sample";
+    assert_eq!(old.unchecked, [untried, "S.pair: part of (Isin, u8)"]);
     assert!(old.unreadable.is_empty());
     assert_refused(
         &old,

@@ -1,16 +1,16 @@
 //! Derives the shapes of Rust types by probing each place in them.
 
-use core::any::type_name;
+use core::any::{TypeId, type_name};
 use std::alloc::Layout;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::probe::{Found, Mode, Prober, Request, Step};
-use super::search::{omitted_field, unordered_collection, writes_name};
+use super::search::{has_custom_writer, omitted_field, unordered_collection, writes_name};
 use super::{Member, Schema, Shape};
-use crate::typed::Replicated;
+use crate::typed::{Message, Replicated, Value};
 
 /// The end of a fault that names a `HashMap` or `HashSet`.
 pub(crate) const UNORDERED: &str = "has a different order on each node; use a BTreeMap or BTreeSet";
@@ -28,6 +28,14 @@ pub struct Types {
     prober: Prober,
     /// The keys in `schema.types`, by the identity of the Rust type.
     keys: BTreeMap<String, String>,
+    /// The Rust types of the declared streams.
+    pub(super) streams: BTreeMap<String, TypeId>,
+    /// The stored types whose values need no trial decoding.
+    pub(super) trusted: Vec<TypeId>,
+    /// Counts the places at which samples do not show that every value survives encoding.
+    doubts: usize,
+    /// The keys of the named types without such a place.
+    trusted_keys: BTreeSet<String>,
 }
 
 impl Types {
@@ -48,8 +56,35 @@ impl Types {
             writes: writes::<T>,
             path: Vec::new(),
             has_failed: false,
+            is_in_untried: false,
         };
         walk.shape(&place, type_name::<T>(), 0).0
+    }
+
+    /// As [`Types::of`], for the contents of a collection.
+    pub(crate) fn stored<T: Value>(&mut self) -> Shape {
+        let doubts = self.doubts;
+        let shape = self.of::<T>();
+        if self.doubts == doubts {
+            self.trusted.push(TypeId::of::<T>());
+        }
+        shape
+    }
+
+    /// Returns the shape of a message that `version` changes from `Old` to `New`. To a reader that
+    /// does not know [`Schema::changed`], it is a newtype around `Old`.
+    pub(crate) fn changed<Old: Message, New: Message>(&mut self, version: u32) -> Shape {
+        let key = format!("{}@{version}", self.place);
+        let (old, new) = (Old::message_shape(self), New::message_shape(self));
+        let is_changed = matches!(&new, Shape::Type(key) if self.schema.changed.contains_key(key));
+        if is_changed || self.schema.changed.contains_key(&key) {
+            let why = "only the old form of a Changed may be another Changed, of another version";
+            note(&mut self.schema.unreadable, format!("{}: {why}", self.place));
+            return old;
+        }
+        self.schema.types.insert(key.clone(), old);
+        self.schema.changed.insert(key.clone(), (version, new));
+        Shape::Type(key)
     }
 
     /// Forgets everything but the unchecked types, and goes to `place`.
@@ -77,8 +112,23 @@ impl Types {
     }
 }
 
-/// Why a value does not survive encoding and decoding.
+#[cfg(test)]
+impl Types {
+    pub(crate) fn trusted(&self) -> &[TypeId] {
+        &self.trusted
+    }
+
+    pub(crate) fn into_schema(self) -> Schema {
+        self.schema
+    }
+}
+
+/// Why a value does not survive encoding and decoding, or why another value might not.
 enum Loss {
+    /// No value could be made up or written.
+    Untried,
+    /// This value survives, but the service's own function has written it.
+    CustomWriter,
     /// This field is written only sometimes.
     Omitted(String),
     /// A collection of this type is written in a different order by each process.
@@ -92,23 +142,28 @@ fn run<T: Serialize + DeserializeOwned>(
     path: &[Step],
     mode: Mode,
 ) -> Option<Loss> {
-    let value: T = prober.run(path, mode).filter(|_| matches!(mode, Mode::Build(_)))?;
+    let Some(value) = prober.run::<T>(path, mode).filter(|_| matches!(mode, Mode::Build(_))) else {
+        return Some(Loss::Untried);
+    };
     let check = || {
         if let Some(field) = omitted_field(&value) {
             return Some(Loss::Omitted(field));
         }
-        let bytes = postcard::to_stdvec(&value).ok()?;
+        let Ok(bytes) = postcard::to_stdvec(&value) else { return Some(Loss::Untried) };
         let Ok((read, [])) = postcard::take_from_bytes::<T>(&bytes) else {
             return Some(Loss::Other);
         };
         // A made-up collection has at most one element, so its order cannot differ.
-        if postcard::to_stdvec(&read).ok()? != bytes {
-            return Some(Loss::Other);
+        match postcard::to_stdvec(&read) {
+            Err(_) => Some(Loss::Untried),
+            Ok(again) if again != bytes => Some(Loss::Other),
+            Ok(_) => unordered_collection(&value)
+                .map(Loss::Unordered)
+                .or_else(|| has_custom_writer(&value).then_some(Loss::CustomWriter)),
         }
-        unordered_collection(&value).map(Loss::Unordered)
     };
     // A made-up value may break an invariant that the type's `Serialize` asserts.
-    std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).ok()?
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_or(Some(Loss::Untried))
 }
 
 /// Whether a value that contains the end of the path writes a member of `owner` as `name`.
@@ -131,6 +186,8 @@ struct Walk<'a> {
     path: Vec<Step>,
     /// A [`Loss::Other`] was reported. Other values would fail for the same reason.
     has_failed: bool,
+    /// A type around the end of the path is listed as untried, which covers its parts.
+    is_in_untried: bool,
 }
 
 impl Walk<'_> {
@@ -157,22 +214,78 @@ impl Walk<'_> {
         let within_limits = depth <= UNNAMED_DEPTH_MAX && self.path.len() <= PATH_MAX;
         let Some(found) = within_limits.then(|| self.find()).flatten() else {
             note(&mut self.types.schema.unchecked, format!("{place}: part of {}", short(outer)));
+            self.types.doubts += 1;
             return (Shape::Unknown, None);
         };
         let (rust, layout) = self.types.prober.target.unzip();
         let rust = rust.filter(|name| !name.contains("::__")).unwrap_or(outer);
-        self.check_round_trip(place, rust);
+        let was_in_untried = self.is_in_untried;
+        if !self.check_round_trip(place, rust) {
+            self.note_untried(&found, place, rust);
+        }
+        self.types.doubts += usize::from(!self.is_mechanical(&found));
         let shape = if found.name.is_empty() {
             self.contents(&found, place, rust, depth + 1)
         } else {
             self.named(&found, rust)
         };
+        self.is_in_untried = was_in_untried;
         (shape, layout)
+    }
+
+    /// Lists a type of which no value could be made up. That must not refuse it, because clusters
+    /// of earlier releases run such types.
+    fn note_untried(&mut self, found: &Found, place: &str, rust: &str) {
+        // These are listed for their own reasons.
+        if matches!(found.request, Request::SelfDescribing | Request::Exempt) {
+            return;
+        }
+        if !core::mem::replace(&mut self.is_in_untried, true) {
+            let text =
+                format!("{place}: the encoding of {}, for lack of a valid sample", short(rust));
+            note(&mut self.types.schema.unchecked, text);
+        }
+        if self.order_matters() && rust.starts_with("std::collections::hash::") {
+            let text = format!("{}: {} {UNORDERED}", self.types.place, short(rust));
+            note(&mut self.types.schema.incomplete, text);
+        }
+    }
+
+    /// Whether only serde's own or derived code reads the value at the end of the path. Such code
+    /// treats all values alike, so that a sample stands for them.
+    fn is_mechanical(&mut self, found: &Found) -> bool {
+        const OURS: [&str; 4] = [
+            "quorate::types::",
+            "quorate::frame::",
+            "quorate::service::",
+            "quorate::typed::since::",
+        ];
+        let [visitor, value] = found.visitor;
+        if self.probe(Mode::Unwrapping).is_none() {
+            return false;
+        }
+        // A conversion or a `with` function yields another type than the visitor does.
+        let target = self.types.prober.target.map_or(value, |target| target.0);
+        if OURS.iter().any(|module| target.starts_with(module)) {
+            return true;
+        }
+        let is_derived = visitor.contains("::__Visitor") && !visitor.starts_with("serde");
+        let is_serde =
+            visitor == "()" || ["serde::", "serde_core::"].iter().any(|it| visitor.starts_with(it));
+        // A serializer is not told when a tuple struct or variant leaves out a field.
+        let may_omit = is_derived && matches!(found.request, Request::Tuple(_));
+        target == value && (is_derived || is_serde) && !may_omit
+    }
+
+    /// Whether nodes must agree on the bytes of the part that is being traced.
+    fn order_matters(&self) -> bool {
+        !matches!(&*self.types.place, "command" | "query" | "answer")
     }
 
     fn named(&mut self, found: &Found, rust: &'static str) -> Shape {
         let identity = format!("{} {:?} {:?}", found.name, found.visitor, found.request);
         if let Some(key) = self.types.keys.get(&identity) {
+            self.types.doubts += usize::from(!self.types.trusted_keys.contains(key));
             return Shape::Type(key.clone());
         }
         let (mut key, mut number) = (found.name.to_owned(), 1);
@@ -182,7 +295,11 @@ impl Walk<'_> {
         }
         self.types.keys.insert(identity, key.clone());
         self.types.schema.types.insert(key.clone(), Shape::Unknown);
+        let doubts = self.types.doubts;
         let shape = self.contents(found, found.name, rust, 0);
+        if self.types.doubts == doubts {
+            self.types.trusted_keys.insert(key.clone());
+        }
         self.types.schema.types.insert(key.clone(), shape);
         Shape::Type(key)
     }
@@ -217,8 +334,13 @@ impl Walk<'_> {
                 }))
             }
             Request::SelfDescribing => {
-                let why = "needs a self-describing format, as #[serde(tag)], #[serde(untagged)], \
-                           #[serde(flatten)] and serde_json::Value do";
+                let why = if found.visitor[0].starts_with("rust_decimal::") {
+                    "needs a self-describing format; enable the feature `serde-with-str` of \
+                     rust_decimal, and mark the field #[serde(with = \"rust_decimal::serde::str\")]"
+                } else {
+                    "needs a self-describing format, as #[serde(tag)], #[serde(untagged)], \
+                     #[serde(flatten)] and serde_json::Value do"
+                };
                 note(&mut self.types.schema.unreadable, format!("{place}: {} {why}", short(rust)));
                 Shape::Unknown
             }
@@ -269,12 +391,14 @@ impl Walk<'_> {
         members.collect()
     }
 
-    /// Encodes and decodes values that contain the end of the path.
-    fn check_round_trip(&mut self, place: &str, rust: &str) {
-        // Nodes must agree on the bytes of everything else.
-        let order_matters = !matches!(&*self.types.place, "command" | "query" | "answer");
+    /// Encodes and decodes values that contain the end of the path. Returns whether there was one.
+    fn check_round_trip(&mut self, place: &str, rust: &str) -> bool {
+        let (order_matters, mut is_tried) = (self.order_matters(), false);
         for sample in 0..2 {
-            match (self.run)(&mut self.types.prober, &self.path, Mode::Build(sample)) {
+            let loss = (self.run)(&mut self.types.prober, &self.path, Mode::Build(sample));
+            is_tried |= !matches!(loss, Some(Loss::Untried));
+            self.types.doubts += usize::from(loss.is_some());
+            match loss {
                 Some(Loss::Omitted(field)) => {
                     let why = "has #[serde(skip_serializing_if)], but fields are read by position";
                     note(&mut self.types.schema.unreadable, format!("{field} {why}"));
@@ -294,6 +418,7 @@ impl Walk<'_> {
                 _ => {}
             }
         }
+        is_tried
     }
 }
 
