@@ -1,3 +1,9 @@
+mod generated;
+mod node;
+mod rollout;
+mod streams;
+mod values;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use super::hasher::hash;

@@ -1,0 +1,248 @@
+//! Two builds of one service apply the same log.
+
+use serde_json::json;
+
+use super::node::{Node, encode, machine};
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::service::Rejection;
+use crate::testing::{Harness, Rejected};
+use crate::typed::prelude::*;
+use crate::typed::{Message, Schema, UNKNOWN_MESSAGE, schema};
+
+const APPLIED: Option<Result<(), Rejection>> = Some(Ok(()));
+const UNKNOWN: Option<Result<(), Rejection>> = Some(Err(UNKNOWN_MESSAGE));
+
+#[derive(Serialize, Deserialize, Clone)]
+enum Two {
+    Buy,
+    Sell,
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+enum Three {
+    Buy,
+    Sell,
+    Short,
+}
+
+/// The variant follows values of several layouts.
+type Order<Side> = (String, i64, Vec<(f32, Option<Side>)>);
+
+fn order(side: Three) -> Order<Three> {
+    ("é".to_owned(), i64::MIN, vec![(0.5, None), (1.5, Some(Three::Buy)), (2.5, Some(side))])
+}
+
+machine!(Older { all: Queue<Order<Two>> } Order<Two>, |this, _, it| this.all.push_back(it));
+machine!(Newer { all: Queue<Order<Three>> } Order<Three>, |this, _, it| this.all.push_back(it));
+machine!(Versioned { all: Queue<Order<Three>> } Order<Three>, |this, _, it| this.all.push_back(it),
+    const VERSIONS: RangeInclusive<u32> = 1..=3;);
+
+#[test]
+fn new_variant_is_rejected_by_every_build_until_the_log_records_it() {
+    let (mut old, mut new) = (Node::<Older>::new(), Node::<Newer>::new());
+    old.record::<Older>();
+    new.record::<Older>();
+    new.restart().unwrap();
+    for (side, result) in [(Three::Short, UNKNOWN), (Three::Sell, APPLIED)] {
+        let order = order(side);
+        assert_eq!([old.send(&order), new.send(&order)], [result; 2]);
+        assert_eq!(old.state.state_hash(), new.state.state_hash());
+    }
+    new.record::<Newer>();
+    assert_eq!(new.send(&order(Three::Short)), APPLIED);
+    new.record::<Older>();
+    assert_eq!(new.send(&order(Three::Short)), UNKNOWN);
+}
+
+#[test]
+fn old_leader_stops_instead_of_rejecting_what_the_recorded_schema_admits() {
+    let mut old = Node::<Older>::new();
+    old.record::<Newer>();
+    old.start_term(LEVEL_5);
+    assert_eq!(old.send(&order(Three::Short)), None);
+    assert!(old.state.stopped().unwrap().to_string().contains("was Short"));
+}
+
+#[test]
+fn new_variant_without_introduced_in_waits_for_the_version() {
+    let mut node = Node::<Versioned>::new();
+    node.record::<Older>();
+    assert_eq!(node.send(&order(Three::Short)), UNKNOWN);
+    // A leader whose build also runs version 3 records no schema at version 2.
+    node.raise_version(2);
+    assert_eq!(node.send(&order(Three::Short)), APPLIED);
+}
+
+#[test]
+fn new_variant_is_applied_as_in_release_0_1_2_below_level_5() {
+    let mut node = Node::<Newer>::at_level(LEVEL_4);
+    node.record::<Older>();
+    assert_eq!(node.send(&order(Three::Short)), APPLIED);
+    node.start_term(LEVEL_5);
+    assert_eq!(node.send(&order(Three::Short)), UNKNOWN);
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+struct Deposit {
+    amount: u64,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+struct Noted {
+    amount: u64,
+    note: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Debug)]
+struct Balance {
+    total: u64,
+    limit: u64,
+}
+
+const DEPOSITS: StreamName = StreamName::public("deposits");
+
+state! { struct First { total: Cell<u64> } }
+
+impl Machine for First {
+    const NAME: &'static str = "bank";
+    type Command = Deposit;
+    type Reply = u64;
+    type Error = ();
+    type Query = u64;
+    type Answer = u64;
+    type Event = ();
+
+    fn declare(types: &mut Types) {
+        types.stream::<Deposit>("deposits");
+    }
+    fn apply(&mut self, cx: &mut Cx<'_, Self>, deposit: Deposit) -> Result<u64, ()> {
+        cx.publish(DEPOSITS, &deposit);
+        self.total.update(|total| *total += deposit.amount);
+        Ok(*self.total.get())
+    }
+    fn query(&self, _: u64) -> u64 {
+        *self.total.get()
+    }
+}
+
+type Request = Changed<2, Deposit, Noted>;
+type Total = Changed<2, u64, Balance>;
+
+state! { struct Second { total: Cell<u64> } }
+
+impl Second {
+    fn total(&self, is_new: bool) -> Total {
+        let total = *self.total.get();
+        if is_new { Changed::New(Balance { total, limit: 9 }) } else { Changed::Old(total) }
+    }
+}
+
+impl Machine for Second {
+    const NAME: &'static str = "bank";
+    const VERSIONS: RangeInclusive<u32> = 1..=2;
+    type Command = Request;
+    type Reply = Total;
+    type Error = ();
+    type Query = Changed<2, u64, (u64, bool)>;
+    type Answer = Total;
+    type Event = ();
+
+    fn declare(types: &mut Types) {
+        types.stream::<Request>("deposits");
+    }
+    fn apply(&mut self, cx: &mut Cx<'_, Self>, request: Request) -> Result<Total, ()> {
+        let (is_new, noted) = match request {
+            Changed::Old(Deposit { amount }) => (false, Noted { amount, note: None }),
+            Changed::New(noted) => (true, noted),
+        };
+        let amount = noted.amount;
+        cx.publish(DEPOSITS, &Request::at(cx.version(), Deposit { amount }, noted));
+        self.total.update(|total| *total += amount);
+        Ok(self.total(is_new))
+    }
+    fn query(&self, query: Self::Query) -> Total {
+        self.total(matches!(query, Changed::New(_)))
+    }
+}
+
+fn noted() -> Request {
+    Changed::New(Noted { amount: 1, note: Some("gift".to_owned()) })
+}
+
+#[test]
+fn changed_messages_serve_old_and_new_clients_across_the_version() {
+    let mut first = Harness::new(First::default());
+    let session = first.open(None);
+    assert_eq!(first.execute(session, &Deposit { amount: 5 }), Ok(5));
+    let is_unknown = |error: Rejected| matches!(error, Rejected::Code(UNKNOWN_MESSAGE, _));
+    let (command, query) = (encode(&noted()), <Second as Machine>::Query::New((0, true)));
+    assert!(first.execute_raw(session, &command).is_err_and(is_unknown));
+
+    let mut second = first.restart_with(Second::default()).unwrap();
+    assert!(second.execute_raw(session, &command).is_err_and(is_unknown));
+    assert!(second.query_raw(session, &encode(&query)).is_err_and(is_unknown));
+    second.upgrade(2).unwrap();
+    let balance = |total| Ok(Changed::New(Balance { total, limit: 9 }));
+    assert_eq!(second.execute(session, &noted()), balance(6));
+    assert_eq!(second.query(session, &query), balance(6));
+    assert_eq!(second.execute_raw(session, &encode(&Deposit { amount: 2 })), Ok(encode(&8_u64)));
+    assert_eq!(second.query_raw(session, &encode(&0_u64)), Ok(encode(&8_u64)));
+
+    let last = Changed::New(Noted { amount: 2, note: None });
+    let all = [Changed::Old(Deposit { amount: 5 }), noted(), last];
+    assert_eq!(second.published::<Request>(DEPOSITS), all);
+    let read_by_old = second.messages().iter().map(|it| Deposit::decode(&it.bytes).is_some());
+    assert!(read_by_old.eq([true, false, false]));
+}
+
+#[test]
+fn changed_messages_are_in_the_schema_and_release_0_1_2_sees_the_old_forms() {
+    let (first, second) = (schema::<First>(), schema::<Second>());
+    assert_eq!(Schema::from_json(second.to_json().as_bytes()).as_ref(), Ok(second));
+    assert!(!first.to_json().contains("changed"));
+    let seen_by_old = Schema { changed: [].into(), ..second.clone() };
+    for new in [second, &seen_by_old] {
+        let results = [new.can_read(first), new.can_call(first), first.can_call(new)];
+        assert_eq!(results, [Ok(()), Ok(()), Ok(())]);
+    }
+    let dropped = seen_by_old.can_read(second).unwrap_err().to_string();
+    assert!(dropped.contains("the form of version 2 is missing"), "{dropped}");
+    for key in ["reply@2", "stream deposits@2"] {
+        let mut edited = second.clone();
+        edited.changed.get_mut(key).unwrap().1 = schema::Shape::Bool;
+        assert!(edited.can_read(second).unwrap_err().to_string().starts_with(key));
+    }
+}
+
+#[test]
+fn json_of_a_changed_message_takes_the_old_form_if_that_has_all_its_fields() {
+    let schema = schema::<Second>();
+    for (json, request) in [
+        (json!({"amount": 1}), Changed::Old(Deposit { amount: 1 })),
+        (json!({"amount": 1, "note": "gift"}), noted()),
+    ] {
+        let (text, bytes) = (json.to_string(), encode(&request));
+        assert_eq!(schema.encode(&schema.command, &text).as_ref(), Ok(&bytes));
+        assert_eq!(schema.parse_request::<Request>(&schema.command, &text).as_ref(), Ok(&bytes));
+        assert_eq!(schema.decode(schema.stream("deposits").unwrap(), &bytes), Ok(json));
+    }
+}
+
+#[test]
+fn message_can_change_again() {
+    type Thrice = Changed<3, Changed<2, u8, u16>, String>;
+    let mut types = Types::default();
+    let shape = Thrice::message_shape(&mut types);
+    let schema = types.into_schema();
+    for (json, message) in [
+        (json!(7), Thrice::Old(Changed::Old(7))),
+        (json!(700), Thrice::Old(Changed::New(700))),
+        (json!("seven"), Thrice::New("seven".to_owned())),
+    ] {
+        let bytes = schema.encode(&shape, &json.to_string()).unwrap();
+        assert_eq!(
+            (Thrice::decode(&bytes), schema.decode(&shape, &bytes)),
+            (Some(message), Ok(json))
+        );
+    }
+}

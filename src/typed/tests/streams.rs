@@ -1,0 +1,73 @@
+//! What may be published on a declared stream.
+
+use super::node::{Node, machine};
+use crate::frame::levels::LEVEL_4;
+use crate::service::Rejection;
+use crate::typed::prelude::*;
+
+#[derive(Serialize, Deserialize)]
+enum Public {
+    Trade { quantity: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Private {
+    Rejected { order: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Wrapped(Public);
+
+#[derive(Serialize, Deserialize)]
+struct Fill(u64);
+
+#[derive(Serialize, Deserialize)]
+struct Cancel(u64);
+
+const TRADES: TypedStream<Public> = TypedStream::public("trades");
+const TRADE: Public = Public::Trade { quantity: 77 };
+const WRONG: Option<Result<(), Rejection>> = Some(Err(Rejection::WRONG_STREAM_TYPE));
+
+fn publish(cx: &mut Cx<'_, impl Machine>, case: u8) {
+    let private = |name: &str| StreamName::private(name.parse().unwrap());
+    match case {
+        0 => cx.publish(TRADES.name(), &Private::Rejected { order: 77 }),
+        1 => cx.publish_rejection(TRADES.name(), &Private::Rejected { order: 77 }),
+        2 => cx.publish(private("bob"), &Cancel(77)),
+        3 => cx.publish(private("ann"), &Fill(77)),
+        4 => TRADES.publish(cx, &TRADE),
+        5 => cx.publish(TRADES.name(), &Box::new(TRADE)),
+        6 => cx.publish(TRADES.name(), &Wrapped(TRADE)),
+        7 => cx.publish(private("anna"), &Fill(77)),
+        8 => cx.publish(private("ann"), &Cancel(77)),
+        _ => cx.publish(StreamName::public("trades2"), &Cancel(77)),
+    }
+}
+
+machine!(Undeclared { unused: Cell<u8> } u8, |_, cx, case| publish(cx, case));
+machine!(Venue { unused: Cell<u8> } u8, |_, cx, case| publish(cx, case),
+    fn declare(types: &mut Types) {
+        TRADES.declare(types);
+        types.stream::<Fill>("@*");
+        types.stream::<Cancel>("@ann");
+    }
+);
+
+#[test]
+fn message_of_another_type_is_rejected_and_the_same_type_in_a_wrapper_is_not() {
+    let mut node = Node::<Venue>::new();
+    for case in 0..10_u8 {
+        let result = (node.send(&case), node.state.has_published());
+        assert_eq!(result, if case < 4 { (WRONG, false) } else { (Some(Ok(())), true) }, "{case}");
+    }
+}
+
+#[test]
+fn stream_type_is_not_enforced_where_an_earlier_build_would_disagree() {
+    assert_eq!(Node::<Venue>::at_level(LEVEL_4).send(&0_u8), Some(Ok(())));
+    let mut node = Node::<Venue>::new();
+    node.record::<Undeclared>();
+    assert_eq!(node.send(&0_u8), Some(Ok(())));
+    node.record::<Venue>();
+    assert_eq!(node.send(&0_u8), WRONG);
+}
