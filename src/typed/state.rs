@@ -93,7 +93,7 @@ macro_rules! state {
                 &mut self,
                 review: $crate::typed::state::Review<'_>,
             ) -> ::core::result::Result<(), $crate::typed::state::Unstorable> {
-                $($crate::typed::Replicated::review_changes(&mut self.$field, review)
+                $(<$type as $crate::typed::Replicated>::review_changes(&mut self.$field, review)
                     .map_err(|value| value.within(stringify!($field)))?;)+
                 ::core::result::Result::Ok(())
             }

@@ -223,7 +223,7 @@ fn json_of_a_changed_message_takes_the_old_form_if_that_has_all_its_fields() {
     ] {
         let (text, bytes) = (json.to_string(), encode(&request));
         assert_eq!(schema.encode(&schema.command, &text).as_ref(), Ok(&bytes));
-        assert_eq!(schema.parse_request::<Request>(&schema.command, &text).as_ref(), Ok(&bytes));
+        assert_eq!(Request::from_text(&text), Ok(request));
         assert_eq!(schema.decode(schema.stream("deposits").unwrap(), &bytes), Ok(json));
     }
 }
