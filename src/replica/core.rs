@@ -240,6 +240,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_service_counters();
         self.publish_usage(now);
         self.publish_old_clients();
+        self.take_key_census();
         self.report_held_hash();
         self.report_idle_hash(now);
         self.record_checkpoint(now, false);
@@ -502,7 +503,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if kind == DatagramKind::Hello {
             let claimant = Claimant::from_words([header.position.get(), header.commit.get()]);
-            return self.receive_hello(now, from, &header, &HelloBytes::copy(claimant, body));
+            let hello = HelloBytes { key_id: header.key_id, ..HelloBytes::copy(claimant, body) };
+            return self.receive_hello(now, from, &header, &hello);
         }
         if kind == DatagramKind::LocalQuery {
             return self.on_local_query(index, now);
@@ -693,6 +695,8 @@ pub(super) struct HelloBytes {
     bytes: [u8; HELLO_BYTES_MAX],
     length: usize,
     pub(super) claimant: Claimant,
+    /// The id of the client key that signed it. 0 without keys, and behind a gateway.
+    pub(super) key_id: u8,
 }
 
 /// Longest hello: its fixed part and a proof, which is longer than any name.
@@ -703,7 +707,7 @@ impl HelloBytes {
         let length = body.len().min(HELLO_BYTES_MAX);
         let mut bytes = [0; HELLO_BYTES_MAX];
         bytes[..length].copy_from_slice(&body[..length]);
-        Self { bytes, length, claimant }
+        Self { bytes, length, claimant, key_id: 0 }
     }
     /// The nonce that identifies the client, or 0 if the body is too short.
     pub(super) fn nonce(&self) -> u64 {

@@ -17,7 +17,7 @@ pub mod idle;
 mod line_writer;
 mod names;
 pub mod node;
-mod security;
+pub(crate) mod security;
 pub(crate) mod subscription;
 mod telemetry;
 pub mod terminal;

@@ -8,6 +8,7 @@ use crossbeam_channel::{Receiver, Sender};
 use zerocopy::IntoBytes;
 
 use super::gateway::Origin;
+use super::key_census::KeyCensus;
 use crate::frame::Kind;
 use crate::frame::controls::Who;
 use crate::frame::identities::{Change, SessionCredential};
@@ -40,12 +41,14 @@ pub(crate) struct IdentityLink {
     pub(crate) copies: Sender<Registry>,
     /// The entry of the last applied change.
     pub(crate) applied: Arc<AtomicU64>,
+    /// `None` if the node cannot rotate its keys.
+    pub(crate) census: Option<Box<KeyCensus>>,
 }
 
 /// What the core keeps besides the replicated table.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct IdentityState {
-    link: Option<IdentityLink>,
+    pub(super) link: Option<IdentityLink>,
     keys: Issuers,
     /// The last change that the control thread has received.
     copied: Sequence,

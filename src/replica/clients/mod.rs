@@ -19,6 +19,7 @@ mod gateway;
 mod holders;
 pub(crate) mod identities;
 mod invitations;
+pub(crate) mod key_census;
 mod local_reads;
 mod queries;
 mod replies;
@@ -149,6 +150,8 @@ pub(super) struct Ingress {
     pub(super) claimant: Claimant,
     /// The id under which a holder record would name that client.
     client: u64,
+    /// See [`HelloBytes::key_id`].
+    key_id: u8,
     /// Set while the channel's commands must be compared with applied ones.
     pub(super) comparison: Option<Comparison>,
     /// The last command that is in the log.
@@ -174,6 +177,7 @@ struct PendingHello {
     from: Origin,
     caller: Caller,
     claimant: Claimant,
+    key_id: u8,
     /// It names no session.
     opens: bool,
     /// It asks for a takeover, not for a resumption.
@@ -300,8 +304,16 @@ impl Clients {
             // Drop the queries of this slot's previous channel. Its client will send them again.
             self.queries.retain(|query| query.channel != channel);
             let (claimant, client) = (hello.claimant, hello.sender().client);
-            self.ingress[channel.0 as usize] =
-                Ingress { session, claimant, client, comparison, appended, ..Ingress::default() };
+            let key_id = hello.key_id;
+            self.ingress[channel.0 as usize] = Ingress {
+                session,
+                claimant,
+                client,
+                key_id,
+                comparison,
+                appended,
+                ..Ingress::default()
+            };
         }
         Some(opened.lane())
     }
@@ -353,6 +365,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             from,
             caller,
             claimant: hello.claimant,
+            key_id: hello.key_id,
             opens: session.0 == 0,
             takes_over: body.session.get() & SESSION_FENCED_ONLY != 0,
         };

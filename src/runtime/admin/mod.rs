@@ -21,6 +21,7 @@ pub(crate) mod recovery;
 pub(crate) mod remote;
 #[cfg(feature = "main")]
 pub(crate) mod remote_list;
+pub(crate) mod rotation;
 pub(crate) mod sites;
 pub(crate) mod socket;
 #[doc(hidden)]

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::operators::{Operator, SECRET_DIGITS, is_hex};
 use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::{read_secret, toml_problem};
+use crate::runtime::security::key_file::{KeyFileError, read_secret, toml_problem, write_secret};
 use crate::text::escape;
 
 /// All that another host needs to administer a group, except a node's address.
@@ -30,7 +30,8 @@ impl OperatorFile {
     ) -> String {
         format!(
             "# The Quorate credential of operator {name}, issued with the role {role}. Keep this \
-             file secret.\nsecret = \"{secret}\"\ntrust = '''\n{trust}'''\n"
+             file secret.\n{}",
+            Self::fields(secret, trust)
         )
     }
 
@@ -38,6 +39,23 @@ impl OperatorFile {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.describe("operator file"))?;
         Self::parse(&text).map_err(|why| format!("operator file {}: {why}", escape::path(path)))
+    }
+
+    /// Makes a file trust the authorities in `trust`, the text of a trust file. Returns whether it has changed.
+    pub(crate) fn set_trust(path: &Path, trust: &str) -> Result<bool, String> {
+        let describe = |error: KeyFileError| error.describe("operator file");
+        let (secret, before) = (Self::read(path)?.secret, read_secret(path).map_err(describe)?);
+        let comments = before.split_inclusive('\n').take_while(|line| line.starts_with('#'));
+        let text = comments.collect::<String>() + &Self::fields(&secret, trust);
+        Self::parse(&text)?;
+        if text != before {
+            write_secret(path, &text).map_err(describe)?;
+        }
+        Ok(text != before)
+    }
+
+    fn fields(secret: &str, trust: &str) -> String {
+        format!("secret = \"{secret}\"\ntrust = '''\n{trust}'''\n")
     }
 
     fn parse(text: &str) -> Result<Self, String> {

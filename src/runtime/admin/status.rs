@@ -363,6 +363,7 @@ objects! {
         refused: KeyRefusals,
         certificate_until: Option<String>,
         encryption: String,
+        rotation: Option<String>,
     }
 
     /// Datagrams that failed authentication, by port and reason.

@@ -13,7 +13,7 @@ use crate::io::clock::SystemClock;
 use crate::runtime::environment::socket::{self, Socket};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::read_keys;
+use crate::runtime::security::key_file::read_client_keys;
 use crate::service::schema::SCHEMA_ANSWER;
 use crate::stream::auth::keys::{Key, KeyKind};
 use crate::subscription::client::SILENCE_NS;
@@ -48,7 +48,7 @@ pub(crate) fn login(
     }
     let wanted = if stream == StreamName::LOG { KeyKind::Group } else { KeyKind::Client };
     let Some(path) = &config.key_file else { return Ok((key_user(wanted).into(), Vec::new())) };
-    let keys = read_keys(path, &[KeyKind::Client]).map_err(|error| error.to_string())?;
+    let keys = read_client_keys(path).map_err(|error| error.to_string())?;
     // Without the group key, the node explains what the log needs.
     let key = keys.signer(wanted).or_else(|| keys.signer(KeyKind::Client));
     let key = key.ok_or("the key file has no client key")?;

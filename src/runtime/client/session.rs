@@ -23,9 +23,9 @@ use crate::runtime::environment::{Host, LiveNetwork, Transport};
 use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::credential::{Credential, CredentialError};
-use crate::runtime::security::key_file::{KeyFileError, read_keys};
+use crate::runtime::security::key_file::{KeyFileError, read_client_keys};
 use crate::stream::auth::authenticator::{Authenticator, KeyRefusal};
-use crate::stream::auth::keys::{Encryption, KeyKind};
+use crate::stream::auth::keys::Encryption;
 use crate::types::{GroupId, Nanos, NodeId, Sequence};
 
 /// The group that a client connects to, and how. Start with [`ConnectOptions::of`].
@@ -85,7 +85,7 @@ impl ConnectOptions {
     /// # Errors
     /// [`ConnectError::Keys`] if the file cannot be read.
     pub fn guard(&self) -> Result<Authenticator, ConnectError> {
-        let keys = self.keys.as_deref().map(|path| read_keys(path, &[KeyKind::Client]));
+        let keys = self.keys.as_deref().map(read_client_keys);
         let keys = keys.transpose().map_err(ConnectError::Keys)?;
         Ok(Authenticator::new(self.group, keys, 0, None))
     }

@@ -8,7 +8,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::io::disk::ownership::Owner;
 use crate::stream::auth::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
+use crate::stream::auth::rotation::Phase;
 use crate::text;
+use crate::types::NodeId;
 
 /// The file in the data directory with the first datagram number of the current process.
 pub(crate) const NUMBERS_NAME: &str = "datagrams.from";
@@ -112,6 +114,38 @@ pub fn read_keys(path: &Path, kinds: &[KeyKind]) -> Result<Keyring, KeyFileError
         Some(&kind) => Err(content((0, KeyFault::Missing(kind)))),
         None => Ok(keys),
     }
+}
+
+/// Reads the keys of a client. With a node's file, the client signs with the new client key of a rotation
+/// as soon as every member accepts that.
+pub(crate) fn read_client_keys(path: &Path) -> Result<Keyring, KeyFileError> {
+    let mut keys = read_keys(path, &[KeyKind::Client])?;
+    if let Some(rotation) = keys.rotation().filter(|rotation| rotation.phase > Phase::Accepting) {
+        keys.put_first(KeyKind::Client, rotation.client);
+    }
+    Ok(keys)
+}
+
+/// Checks that `node` may replace a secret file. A file without write permission counts as read-only
+/// even for root.
+pub(crate) fn check_writable(path: &Path, node: NodeId) -> Result<(), String> {
+    // A node ignores dot files in its data directory.
+    let probe = path.with_file_name(format!(".write-test-{node}"));
+    let test = || -> io::Result<()> {
+        if fs::metadata(path)?.permissions().readonly() {
+            return Err(io::Error::other("it has no write permission"));
+        }
+        File::options().append(true).open(path)?;
+        Owner::default().create_temporary(&probe, 0o600)?;
+        fs::remove_file(&probe)
+    };
+    test().map_err(|error| {
+        format!(
+            "{} is read-only or missing ({error}); let the node's user write the file and its \
+             directory, or rotate by hand",
+            text::escape::path(path)
+        )
+    })
 }
 
 /// Generates a random key.

@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::access::User;
 use super::peer::Peer;
 use super::state::SharedState;
 use crate::frame::output::{IdentityName, StreamName};
 use crate::journal::output::OutputReader;
+use crate::stream::auth::keys::KeyKind;
 use crate::types::Nanos;
 
 #[derive(Clone)]
@@ -17,6 +19,8 @@ pub(crate) struct Listed {
     /// Messages that are not sent yet; unknown for the log.
     pub(crate) lag: Option<u64>,
     pub(crate) stalled: bool,
+    /// The password of a subscriber that has logged in with a client key. It is secret.
+    pub(crate) key_password: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Default)]
@@ -43,5 +47,9 @@ fn list(peer: &Peer, output: &OutputReader) -> Option<Listed> {
     let subscription = peer.subscription.as_ref()?;
     let (identity, stream) = (subscription.user.identity(), subscription.stream);
     let lag = subscription.unsent(output);
-    Some(Listed { address: peer.address, identity, stream, lag, stalled: peer.is_stalled() })
+    let has_key = matches!(subscription.user, User::Key(KeyKind::Client));
+    let request = peer.connection.request().filter(|_| has_key);
+    let key_password = request.map(|request| request.password.clone());
+    let (address, stalled) = (peer.address, peer.is_stalled());
+    Some(Listed { address, identity, stream, lag, stalled, key_password })
 }

@@ -121,7 +121,10 @@ pub(crate) fn identity_link(plan: &Plan) -> Option<(Sender<(Change, Who)>, Ident
     // No subscription server needs a copy of the registry.
     let (spare, copies) = (crossbeam_channel::never(), bounded(1).0);
     let applied = std::sync::Arc::default();
-    Some((changes.0, IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied }))
+    Some((
+        changes.0,
+        IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied, census: None },
+    ))
 }
 
 impl World {

@@ -11,6 +11,7 @@ use core::fmt::{self, Write};
 use highway::{HighwayHash, HighwayHasher};
 
 use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
+use super::rotation::Rotation;
 use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Size of the MAC at the end of a datagram.
@@ -113,8 +114,7 @@ impl Key {
         Self { kind, id, secret, hasher: HighwayHasher::new(highway::Key(words)) }
     }
 
-    /// For deriving encryption keys.
-    #[cfg(feature = "io")]
+    /// For deriving encryption keys, and for passing the key to another node.
     pub(crate) const fn secret(&self) -> [u8; SECRET_BYTES] {
         self.secret
     }
@@ -145,8 +145,11 @@ pub struct Keyring {
     encryption: Encryption,
     /// The client key that a rotation has added, and with which the nodes do not sign yet.
     next_client_key: Option<u8>,
+    rotation: Option<Rotation>,
 }
 
+/// Precedes a [`Rotation`]. It is a comment, so that earlier releases read the file.
+const ROTATION: &str = "# quorate rotate: ";
 /// Precedes the id of the next client key. It is a comment, so that earlier releases read the file.
 const NEXT_CLIENT_KEY: &str = "# next client key: ";
 
@@ -194,6 +197,9 @@ impl Keyring {
             if let Some(id) = line.trim().strip_prefix(NEXT_CLIENT_KEY) {
                 keys.next_client_key = id.parse().ok();
             }
+            if let Some(rotation) = line.trim().strip_prefix(ROTATION) {
+                keys.rotation = Rotation::parse(rotation);
+            }
             let line = line.split('#').next().unwrap_or_default().trim();
             if line.split_ascii_whitespace().eq(ENCRYPTION_LINE) {
                 keys.encryption = Encryption::Required;
@@ -234,6 +240,21 @@ impl Keyring {
     /// Records that a rotation has added this client key.
     pub const fn set_next_client_key(&mut self, id: u8) {
         self.next_client_key = Some(id);
+    }
+
+    /// The unfinished rotation that `quorate rotate start` has begun.
+    pub(crate) fn rotation(&self) -> Option<Rotation> {
+        self.rotation.filter(|rotation| rotation.has_its_keys(self))
+    }
+
+    pub(super) const fn set_rotation(&mut self, rotation: Option<Rotation>) {
+        self.rotation = rotation;
+    }
+
+    /// The same keys in the same order, with the free places at the end.
+    pub(super) fn without_gaps(mut self) -> Self {
+        self.keys.sort_by_key(Option::is_none);
+        self
     }
 
     /// The text of a key file for clients. During a rotation it signs with the new key, and so
@@ -306,6 +327,9 @@ impl Keyring {
         let mut waiting = self.of(KeyKind::Client).skip(1);
         if let Some(key) = waiting.find(|key| Some(key.id) == self.next_client_key) {
             let _ = writeln!(text, "{NEXT_CLIENT_KEY}{}", key.id);
+        }
+        if let Some(rotation) = self.rotation().filter(|_| kinds.contains(&KeyKind::Group)) {
+            let _ = writeln!(text, "{ROTATION}{rotation}");
         }
         if self.encryption == Encryption::Required {
             let _ = writeln!(text, "{}", ENCRYPTION_LINE.join(" "));

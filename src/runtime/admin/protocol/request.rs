@@ -113,6 +113,7 @@ requests! {
     ExportConfiguration = "export configuration", Operate, Local, audited;
     ExportTrust = "export trust", Operate, Local, audited;
     ExportGuardKey(location: RecordId) = "export guard-key LOCATION", Operate, Local, audited;
+    ExportClientKey = "export client-key", Operate, Local, audited;
     Snapshot = "snapshot", Operate, Local, audited;
     ReloadKeys = "reload-keys", Operate, Local, audited;
     StopCluster = "stop group", Operate, Leader, audited;
@@ -152,6 +153,20 @@ requests! {
     Grant(name: IdentityName, owner: Owner) = "identity grant NAME OWNER", Operate, Leader, audited;
     Withdraw(name: IdentityName, owner: Owner)
         = "identity withdraw NAME OWNER", Operate, Leader, audited;
+
+    /// The node that receives this or another request with a `NODE` passes it to that member.
+    ShowRotation(node: NodeId) = "rotate show NODE", View, Any;
+    StartRotationWithIdentity = "rotate start identity", Operate, Local, audited;
+    StartRotation = "rotate start", Operate, Local, audited;
+    FinishRotation(node: NodeId, client_key: u32) = "rotate finish NODE KEY", Operate, Any, audited;
+    /// Whoever has a trusted authority can act as a member, and so has every role.
+    TrustAuthority(node: NodeId, authority: String)
+        = "certificate trust NODE AUTHORITY", Unsafe, Any, audited;
+    RequestCertificate(node: NodeId) = "certificate request NODE", Operate, Any, audited;
+    InstallCertificate(node: NodeId, certificate: String)
+        = "certificate install NODE CERTIFICATE", Operate, Any, audited;
+    PruneAuthorities(node: NodeId, kept: Hex)
+        = "certificate prune NODE FINGERPRINT", Operate, Any, audited;
 
     /// One record, or else all of them.
     Locations(kind: Option<String>, id: Option<String>) = "locations [KIND ID]", View, Any;

@@ -53,7 +53,7 @@ pub(crate) enum Response {
     Identity(IdentityState),
     Credential(DerivedCredential),
     IdentityAccepted(IdentityAccepted),
-    /// A task, or a change of a location's owner, has begun.
+    /// A task, a change of a location's owner, or a step of a rotation has begun.
     Started,
     LocationProposed {
         warnings: Vec<String>,

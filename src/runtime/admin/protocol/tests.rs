@@ -45,6 +45,12 @@ identity replace ann 00000000000000ff 0000000000000001
 identity revoke ann
 identity grant ann *
 identity withdraw ann bob
+rotate show 1
+rotate finish 1 2
+certificate trust 1 MIIB
+certificate request 1
+certificate install 1 MIIB
+certificate prune 1 00000000000000ff
 locations location london
 location {"do":"remove","kind":"system","id":"a"}
 task {"act":"exec","text":"two  spaces"}
@@ -103,7 +109,13 @@ fn malformed_line_names_the_cause_and_keeps_its_role() {
 
 #[test]
 fn requests_with_secret_answers_are_never_forwarded() {
-    for line in ["credential ann", "export trust", "export guard-key a", "recover plan"] {
+    for line in [
+        "credential ann",
+        "export trust",
+        "export client-key",
+        "export guard-key a",
+        "recover plan",
+    ] {
         assert_eq!(line.parse::<Request>().unwrap().form().scope, Scope::Local, "{line}");
     }
 }

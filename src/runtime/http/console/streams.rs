@@ -36,7 +36,7 @@ pub(super) async fn collect(bridge: &Bridge) -> Result<Value, BridgeError> {
     }))
 }
 
-fn subscriber_row(Listed { address, identity, stream, lag, stalled }: &Listed) -> Value {
+fn subscriber_row(Listed { address, identity, stream, lag, stalled, .. }: &Listed) -> Value {
     json!({
         "address": address, "identity": identity.map(|name| name.to_string()),
         "stream": stream.as_str(), "lag": lag, "stalled": stalled,

@@ -371,7 +371,9 @@ impl<D: Disk> CatchUpTransport<D> {
             TransferCommand::Hosts(ref hosts) => self.net.set_hosts(hosts),
             TransferCommand::Renew(ref credentials) => {
                 self.net.renew(credentials);
-                for connection in std::mem::take(&mut self.connections).into_values() {
+                for mut connection in std::mem::take(&mut self.connections).into_values() {
+                    // It may hold the answer to the command that changed the certificates.
+                    let _ = connection.flush(now);
                     self.lost(&connection);
                 }
             }

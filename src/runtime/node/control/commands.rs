@@ -10,6 +10,7 @@ use super::cluster::settings::ClusterSettings;
 use super::cluster::{limits, member_request, service_version, sites, skip, upgrade};
 use super::permissions::Sender;
 use super::security::identities;
+use super::security::rotation::OFFER_PREFIX;
 use super::storage::disk_health;
 use super::thread::ControlThread;
 use crate::control::catch_up::{CatchUpRequest, RangeRequest};
@@ -99,12 +100,16 @@ impl ControlThread {
         while let Some(passed) = self.catch_up.passed() {
             match passed {
                 Passed::Order { from, number, text } => {
-                    let answer = codec::encode(&self.run_forwarded(from, &text, now));
+                    let answer = codec::encode(&match text.strip_prefix(OFFER_PREFIX) {
+                        Some(offer) => self.receive_key_offer(from, offer, now),
+                        None => self.run_forwarded(from, &text, now),
+                    });
                     let reply = TransferCommand::Say(from, number, answer.to_string());
                     self.catch_up.order(from, reply);
                 }
                 Passed::Said { from, number, text } => {
                     self.admin.survey.answered(from, number, &text);
+                    self.security.rotation.answered(from, number, &text);
                     self.admin.forwarded.answered(from, number, text);
                 }
             }
@@ -198,6 +203,7 @@ impl ControlThread {
             Request::ExportConfiguration => Ok(self.admin.exports.configuration()),
             Request::ExportTrust => exports::trust(certificates),
             Request::ExportGuardKey(location) => self.admin.exports.guard_key(location),
+            Request::ExportClientKey => Ok(exports::client_key(self.security.keys.guard.keys())),
             Request::Snapshot => Ok(Response::Queued(self.storage.snapshots.request())),
             Request::ReloadKeys => self.security.keys.reload(&mut self.events),
             Request::StopCluster => self.cluster.group_stop.request(now, by, controller),
@@ -257,6 +263,25 @@ impl ControlThread {
             Request::Withdraw(name, owner) => {
                 self.change_identity(by, &|all| identities::withdraw(all, name, owner))
             }
+
+            Request::ShowRotation(node)
+            | Request::FinishRotation(node, _)
+            | Request::TrustAuthority(node, _)
+            | Request::RequestCertificate(node)
+            | Request::InstallCertificate(node, _)
+            | Request::PruneAuthorities(node, _)
+                if node != controller.members().own() =>
+            {
+                self.forward_rotation_step(node, call, now)
+            }
+            Request::ShowRotation(_) => Ok(self.show_rotation(now)),
+            Request::StartRotation => self.start_rotation(false),
+            Request::StartRotationWithIdentity => self.start_rotation(true),
+            Request::FinishRotation(_, key) => self.finish_rotation(key),
+            Request::TrustAuthority(_, it) => self.security.keys.certificates.trust(&it),
+            Request::RequestCertificate(_) => self.security.keys.certificates.request(),
+            Request::InstallCertificate(_, it) => self.security.keys.certificates.install(&it),
+            Request::PruneAuthorities(_, kept) => self.security.keys.certificates.prune(kept.0),
 
             Request::Locations(kind, id) => {
                 Ok(Response::Json(self.locations.json(now, kind.as_deref().zip(id.as_deref()))))
@@ -318,7 +343,7 @@ impl ControlThread {
         Ok(self.forward(leader.ok_or(Refusal::NotLeader)?, call, now))
     }
 
-    fn forward(&mut self, to: NodeId, call: &Forward<'_>, now: Nanos) -> Response {
+    pub(super) fn forward(&mut self, to: NodeId, call: &Forward<'_>, now: Nanos) -> Response {
         let number = self.admin.forwarded.begin(now, to);
         self.catch_up.order(to, TransferCommand::PassOn(to, number, call.encode()));
         Response::Relayed(number)

@@ -29,6 +29,7 @@ mod event_loop;
 pub(crate) mod monitor;
 mod outputs;
 mod permissions;
+mod rotation_commands;
 pub(crate) mod security;
 mod sources;
 mod status;

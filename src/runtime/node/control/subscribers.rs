@@ -1,14 +1,18 @@
 //! The control thread's side of the output server: passes it keys and members, and reports its problems.
 
+use core::net::SocketAddr;
+
 use super::security::keys::KeyHandler;
 use crate::frame::members::MemberList;
 use crate::runtime::admin::status::{Mold, Subscribers};
+use crate::runtime::client::output_port::key_password;
 use crate::runtime::config::Settings;
 use crate::runtime::config::inherit::output_addresses;
 use crate::runtime::names::{Endpoint, data_endpoints};
 use crate::runtime::subscription::access::KeyPasswords;
 use crate::runtime::subscription::state::SharedState;
 use crate::runtime::telemetry::event_sink::EventSink;
+use crate::stream::auth::keys::Key;
 use crate::subscription::currency::{Stale, Verdict};
 use crate::types::{Nanos, NodeId};
 
@@ -91,6 +95,15 @@ impl SubscriberHandler {
             self.state.lock().outputs = words.join(" ");
             self.members = members;
         }
+    }
+
+    /// The addresses of the subscribers that have logged in with another client key than `key`.
+    pub(crate) fn not_with_key(&self, key: &Key) -> Vec<SocketAddr> {
+        let (roster, new) = (self.state.lock().roster.clone(), key_password(key));
+        let is_old = |password: &Vec<u8>| !password.eq_ignore_ascii_case(&new);
+        let old =
+            roster.subscribers.iter().filter(|it| it.key_password.as_ref().is_some_and(is_old));
+        old.map(|subscriber| subscriber.address).collect()
     }
 
     pub(crate) fn status(&self) -> Subscribers {

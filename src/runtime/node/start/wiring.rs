@@ -48,6 +48,7 @@ use crate::runtime::node::control::monitor::clock::ClockMonitor;
 use crate::runtime::node::control::monitor::network::NetworkMonitor;
 use crate::runtime::node::control::security::Security;
 use crate::runtime::node::control::security::identities::IdentityHandler;
+use crate::runtime::node::control::security::rotation::RotationHandler;
 use crate::runtime::node::control::storage::NodeStorage;
 use crate::runtime::node::control::storage::disk::ControlDisk;
 use crate::runtime::node::control::storage::restart::DivergenceRecord;
@@ -120,8 +121,10 @@ pub(crate) fn wire(
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let identity = identity(settings, state.service().name(), multicast);
     let cluster_settings = ClusterSettings::new(state, settings.group.durability);
+    let (rotation, census) = RotationHandler::new();
+    let registry = state.identities().registry();
     let (identities, identity_link) =
-        IdentityHandler::new(settings.group.id, state.identities().registry(), keys.guard.keys());
+        IdentityHandler::new(settings.group.id, registry, keys.guard.keys(), census);
     let level_handler = LevelHandler::new(settings, state);
     let (recording_work, recording, recorder) =
         recording(disk.clone(), records, &settings.node.data_dir);
@@ -213,7 +216,7 @@ pub(crate) fn wire(
             forced,
         ),
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, run_queue, durations),
-        security: Security { keys, identities },
+        security: Security { keys, identities, rotation },
         storage: NodeStorage {
             disk: control_disk,
             divergence: DivergenceRecord::default(),

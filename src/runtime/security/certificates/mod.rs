@@ -9,6 +9,9 @@ mod chain;
 mod company_tests;
 mod issuers;
 mod names;
+pub(crate) mod renewal;
+#[cfg(feature = "main")]
+pub(crate) mod rollout;
 #[cfg(feature = "http")]
 mod web;
 mod x509;
@@ -21,7 +24,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose, PublicKeyData, date_time_ymd,
 };
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::CryptoProvider;
@@ -49,7 +52,8 @@ use crate::types::{GroupId, NodeId};
 const AUTHORITY_DAYS: u32 = 20 * 365;
 /// Certificates are backdated by this much, for hosts whose clocks are behind.
 const BEFORE: Duration = Duration::from_secs(24 * 3600);
-/// The last line of a PEM certificate.
+/// The first and the last line of a PEM certificate.
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 /// The maximum size of a trust file.
 const TRUST_BYTES_MAX: usize = 1 << 20;
@@ -173,6 +177,15 @@ impl Credentials {
     pub fn parse(text: &str, group: GroupId, node: NodeId) -> Result<Self, String> {
         Self::parse_with_names(text, MemberNames::new(group, Vec::new()), node)
             .map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn parse_with_hosts(
+        text: &str,
+        group: GroupId,
+        node: NodeId,
+        hosts: MemberHosts,
+    ) -> Result<Self, ContentError> {
+        Self::parse_with_names(text, MemberNames::new(group, hosts), node)
     }
 
     fn parse_with_names(
@@ -527,6 +540,18 @@ impl Authority {
     /// The operating system provides no random numbers.
     pub fn certify(&self, node: NodeId, from: SystemTime, days: u32) -> Result<String, String> {
         let key = KeyPair::generate().map_err(|error| error.to_string())?;
+        let own = self.issue(node, &key, from, days)?;
+        Ok(format!("{own}{}{}", key.serialize_pem(), self.certificate))
+    }
+
+    /// A certificate for a node's key, as PEM.
+    fn issue(
+        &self,
+        node: NodeId,
+        key: &impl PublicKeyData,
+        from: SystemTime,
+        days: u32,
+    ) -> Result<String, String> {
         let mut params = params(from, days);
         params.subject_alt_names = CertificateParams::new(vec![node_name(self.group, node)])
             .map_err(|error| error.to_string())?
@@ -536,8 +561,7 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let own = params.signed_by(&key, &self.issuer).map_err(|error| error.to_string())?;
-        Ok(format!("{}{}{}", own.pem(), key.serialize_pem(), self.certificate))
+        Ok(params.signed_by(key, &self.issuer).map_err(|error| error.to_string())?.pem())
     }
 }
 
@@ -561,7 +585,6 @@ fn params(from: SystemTime, days: u32) -> CertificateParams {
 
 /// The certificates in a file of an authority or a node, without keys.
 fn certificates(text: &str) -> String {
-    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     let parts = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
     parts.fold(String::new(), |all, (body, _)| all + BEGIN + body + END + "\n")
 }

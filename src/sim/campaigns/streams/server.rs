@@ -69,6 +69,7 @@ impl Server {
     fn new(process: &mut Process, life: u64, heartbeat_ns: u64) -> Self {
         let ((changes, receiver), last_change) = (bounded(1), Arc::default());
         process.core.link_identities(IdentityLink {
+            census: None,
             changes: receiver,
             keys: never(),
             spare: never(),

@@ -8,6 +8,7 @@ use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::config::Settings;
 use crate::runtime::edge::guard::GuardKey;
 use crate::runtime::node::control::security::certificates::CertificateHandler;
+use crate::stream::auth::keys::Keyring;
 
 #[derive(Debug)]
 pub(crate) struct Exports {
@@ -31,6 +32,10 @@ impl Exports {
         let text = key.transpose().map_err(Refusal::Invalid)?.map(|key| key.text());
         Ok(Response::Exported(Exported { text }))
     }
+}
+
+pub(crate) fn client_key(keys: Option<&Keyring>) -> Response {
+    Response::Exported(Exported { text: keys.map(Keyring::client_text) })
 }
 
 pub(crate) fn trust(certificates: &CertificateHandler) -> Answer {

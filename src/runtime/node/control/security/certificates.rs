@@ -6,16 +6,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use rcgen::KeyPair;
+
 use crate::frame::members::MemberList;
 use crate::runtime::admin::peers;
 use crate::runtime::admin::peers::Peer;
+use crate::runtime::admin::protocol::response::Exported;
+use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::config::Settings;
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::catch_up::transport::TlsFault;
+use crate::runtime::security::certificates::renewal::{self, Holdings};
 use crate::runtime::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
+use crate::runtime::security::key_file::{check_writable, read_secret, write_secret};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{GroupId, Nanos, NodeId};
 
@@ -24,18 +30,26 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 /// Shortest time between two events about the expiry of the node's own certificate, ns.
 const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
 
+const NO_CERTIFICATE: &str = "keys.certificate is not set on this node";
+
+/// Changes the text of a certificate file. The flag says that the result must have a valid certificate
+/// from its newest authority.
+type Edit<'a> = &'a dyn Fn(&str, &Holdings) -> Result<(String, bool), String>;
+
 #[derive(Debug)]
 pub(crate) struct CertificateHandler {
     /// The setting `keys.certificate`. `None` if connections do not use TLS.
     file: Option<PathBuf>,
     group: GroupId,
-    node: NodeId,
+    pub(super) node: NodeId,
     /// The members' DNS names, as the catch-up transport has them.
     hosts: MemberHosts,
     /// The certificate in use.
     pub(crate) current: Option<Arc<Credentials>>,
     /// The connections still use an earlier certificate.
     renewed: bool,
+    /// The private key for the next certificate. It is stored only with that certificate.
+    next_key: Option<KeyPair>,
     remind_at: Nanos,
     report_at: HashMap<Discriminant<TlsFault>, Nanos>,
 }
@@ -51,6 +65,7 @@ impl CertificateHandler {
             hosts: Peer::hosts(&peers::configured(settings)),
             current: Credentials::configured(settings)?.map(Arc::new),
             renewed: false,
+            next_key: None,
             remind_at: Nanos(0),
             report_at: HashMap::new(),
         })
@@ -76,6 +91,65 @@ impl CertificateHandler {
     pub(crate) fn use_now(&mut self, fresh: Option<Credentials>) {
         (self.current, self.renewed) = (fresh.map(Arc::new), true);
         self.remind_at = Nanos(0);
+    }
+
+    /// Checks that this node can replace its certificate file.
+    pub(crate) fn check_writable(&self) -> Result<(), String> {
+        check_writable(self.file.as_deref().ok_or(NO_CERTIFICATE)?, self.node)
+    }
+
+    /// The admin command `certificate request`: the public key for the next certificate.
+    pub(crate) fn request(&mut self) -> Answer {
+        let key = self.next_key.take().map_or_else(KeyPair::generate, Ok);
+        let key = self.next_key.insert(key.map_err(Refusal::declined)?);
+        Ok(Response::Exported(Exported { text: Some(hex::encode(key.public_key_raw())) }))
+    }
+
+    /// The admin command `certificate install`.
+    pub(crate) fn install(&mut self, certificate: &str) -> Answer {
+        // The node has restarted, or another operator was faster. The caller asks for a key again.
+        let no_key = || Refusal::invalid("the node has no key that waits for a certificate");
+        let key = self.next_key.take().ok_or_else(no_key)?;
+        self.rewrite(&|file, _| {
+            let file = renewal::with_certificate(file, &key, certificate)?;
+            Ok((file, true))
+        })
+    }
+
+    /// The admin command `certificate trust`.
+    pub(crate) fn trust(&mut self, authority: &str) -> Answer {
+        self.rewrite(&|file, own| Ok((renewal::with_authority(file, own, authority)?, false)))
+    }
+
+    /// The admin command `certificate prune`.
+    pub(crate) fn prune(&mut self, kept: u64) -> Answer {
+        self.rewrite(&|file, own| Ok((renewal::with_only(file, own, kept)?, true)))
+    }
+
+    /// Replaces the certificate file and uses it, if the result of `edit` is usable.
+    fn rewrite(&mut self, edit: Edit<'_>) -> Answer {
+        self.check_writable().map_err(Refusal::Declined)?;
+        let path = self.file.as_deref().ok_or_else(|| Refusal::declined(NO_CERTIFICATE))?;
+        let parse = |text: &str| {
+            Credentials::parse_with_hosts(text, self.group, self.node, self.hosts.clone())
+                .map_err(Refusal::declined)
+        };
+        let before = read_secret(path).map_err(Refusal::declined)?;
+        let (text, must_be_newest) =
+            edit(&before, &parse(&before)?.holdings()).map_err(Refusal::Declined)?;
+        let fresh = parse(&text)?;
+        if must_be_newest && !fresh.holdings().is_from_newest {
+            return Err(Refusal::declined(
+                "the certificate is not from the node's newest authority",
+            ));
+        }
+        // A node whose certificate has expired may still learn of the authority that renews it.
+        if let Some(why) = problem(&fresh, SystemTime::now()).filter(|_| must_be_newest) {
+            return Err(Refusal::Declined(why));
+        }
+        write_secret(path, &text).map_err(Refusal::declined)?;
+        self.use_now(Some(fresh));
+        Ok(Response::Started)
     }
 
     /// Makes the DNS names of a new member list the ones that certificates are checked against.

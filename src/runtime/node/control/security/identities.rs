@@ -13,6 +13,7 @@ use crate::io::random::random_u64;
 use crate::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use crate::link::ControlToCore;
 use crate::replica::clients::identities::IdentityLink;
+use crate::replica::clients::key_census::KeyCensus;
 use crate::runtime::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
 };
@@ -52,6 +53,7 @@ impl IdentityHandler {
         group: GroupId,
         registry: &Registry,
         keys: Option<&Keyring>,
+        census: KeyCensus,
     ) -> (Self, IdentityLink) {
         let (changes, new_keys) = (bounded(CHANGES_MAX), bounded(1));
         let (spare, copies) = (bounded(1), bounded(1));
@@ -68,6 +70,7 @@ impl IdentityHandler {
             spare: spare.1,
             copies: copies.0,
             applied: directory.applied_word(),
+            census: Some(Box::new(census)),
         };
         let handler = Self {
             directory,
@@ -134,6 +137,13 @@ impl IdentityHandler {
             key: Hex(key.fingerprint()),
             file,
         }))
+    }
+
+    /// The identities whose credential comes from another identity key than the one with this id.
+    pub(crate) fn not_from_key(&self, id: u8) -> Vec<IdentityName> {
+        let contents = self.directory.read();
+        let is_old = |issued: &&Issued| contents.keys.find(issued.key).is_some_and(|it| it.0 != id);
+        contents.registry.credentials().iter().filter(is_old).map(|issued| issued.name).collect()
     }
 
     pub(crate) fn list(&self, after: Option<IdentityName>) -> Response {

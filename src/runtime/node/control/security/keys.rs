@@ -1,5 +1,6 @@
 //! The keys of a running node: authenticates and encrypts the control port, reloads the keys of both ports, and reports refusals.
 
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,16 +20,24 @@ use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::runtime::admin::status::{self, Counts};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
-use crate::runtime::security::key_file::{first_number, first_probe_number, read_keys};
+use crate::runtime::security::key_file::{
+    check_writable, first_number, first_probe_number, read_keys, write_keys,
+};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
 use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
+use crate::stream::auth::rotation::Obstacle;
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
 const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt";
+
+const NO_KEY_FILE: &str = "keys.file is not set; set it and restart the node";
+
+/// A step of a rotation: the changed keys, or `None` if there is nothing to do.
+pub(crate) type KeyStep<'a> = &'a dyn Fn(&Keyring) -> Result<Option<Keyring>, Obstacle>;
 
 #[derive(Debug)]
 pub(crate) struct KeyHandler {
@@ -214,6 +223,10 @@ impl KeyHandler {
             events.keys_not_reloaded(&why);
             return Err(Refusal::Invalid(why));
         }
+        Ok(Response::KeysReloaded(self.report_keys(events)))
+    }
+
+    fn report_keys(&self, events: &mut EventSink) -> KeysInUse {
         let ([group, client], until) = (
             [KeyKind::Group, KeyKind::Client].map(|kind| self.ids(kind)),
             self.certificates.expiry(),
@@ -221,21 +234,45 @@ impl KeyHandler {
         let encryption = if self.switch.configured { "on" } else { "off" };
         events.keys_reloaded(&group, &client, until.as_deref(), encryption);
         let encryption = Some(encryption.to_owned());
-        Ok(Response::KeysReloaded(KeysInUse {
-            group,
-            client,
-            certificate_until: until,
-            encryption,
-        }))
+        KeysInUse { group, client, certificate_until: until, encryption }
     }
 
     /// Puts the keys and the certificate from the files into use. Nothing changes if either is unusable.
     fn renew(&mut self) -> Result<(), String> {
-        let Some(path) = &self.file else {
-            return Err("keys.file is not set; set it and restart the node".to_owned());
-        };
+        let path = self.file.as_deref().ok_or(NO_KEY_FILE)?;
         let keys = read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
         let fresh = self.certificates.fresh()?;
+        self.use_keys(keys)?;
+        self.certificates.use_now(fresh);
+        Ok(())
+    }
+
+    /// Checks that this node can take part in a rotation.
+    pub(crate) fn check_writable(&self) -> Result<(), String> {
+        check_writable(self.file.as_deref().ok_or(NO_KEY_FILE)?, self.certificates.node)
+    }
+
+    /// Applies a step of a rotation to the key file, and then uses the result. The file may be ahead
+    /// of the keys in use, because nodes on one host can share it.
+    pub(crate) fn rotate(&mut self, step: KeyStep<'_>, events: &mut EventSink) -> Answer {
+        let no_file = || Refusal::declined(NO_KEY_FILE);
+        if step(self.guard.keys().ok_or_else(no_file)?).map_err(Refusal::declined)?.is_none() {
+            return Ok(Response::Started);
+        }
+        let path = self.file.clone().ok_or_else(no_file)?;
+        let _lock = lock_directory(&path)?;
+        let mut keys = read_keys(&path, &KeyKind::ALL).map_err(Refusal::declined)?;
+        if let Some(changed) = step(&keys).map_err(Refusal::declined)? {
+            self.check_writable().map_err(Refusal::Declined)?;
+            write_keys(&path, &changed).map_err(Refusal::declined)?;
+            keys = changed;
+        }
+        self.use_keys(keys).map_err(Refusal::Declined)?;
+        self.report_keys(events);
+        Ok(Response::Started)
+    }
+
+    fn use_keys(&mut self, keys: Keyring) -> Result<(), String> {
         let encrypts = keys.encryption() == Encryption::Required;
         if encrypts && !self.can_encrypt {
             return Err(CANNOT_ENCRYPT.to_owned());
@@ -252,12 +289,11 @@ impl KeyHandler {
         }
         self.guard.set_keys(keys);
         self.send_to_core();
-        self.certificates.use_now(fresh);
         Ok(())
     }
 
     /// Numbers of the keys of a kind that are in use, the one that signs first.
-    fn ids(&self, kind: KeyKind) -> Vec<u8> {
+    pub(crate) fn ids(&self, kind: KeyKind) -> Vec<u8> {
         let keys = self.guard.keys().into_iter();
         keys.flat_map(|keys| keys.of(kind)).map(|key| key.id).collect()
     }
@@ -305,6 +341,7 @@ impl KeyHandler {
 
     pub(crate) fn status(&self, words: &SharedWords) -> status::Keys {
         let [data, control] = self.refused(words).map(counts);
+        let rotation = self.guard.keys().and_then(Keyring::rotation);
         status::Keys {
             keyed: self.guard.is_keyed(),
             group: self.ids(KeyKind::Group),
@@ -312,7 +349,24 @@ impl KeyHandler {
             refused: status::KeyRefusals { data, control },
             certificate_until: self.certificates.expiry(),
             encryption: self.switch.mode().name().to_owned(),
+            rotation: rotation.map(|rotation| rotation.phase.name().to_owned()),
         }
+    }
+}
+
+/// Keeps another node from changing a shared key file until the result is dropped.
+fn lock_directory(file: &Path) -> Result<File, Refusal> {
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    let directory = File::open(parent)
+        .map_err(|error| Refusal::Declined(format!("{}: {error}", parent.display())))?;
+    match directory.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            let why = format!("another process has locked {}", parent.display());
+            Err(Refusal::Unavailable { why, may_have_run: false })
+        }
+        // Some network file systems cannot lock a directory.
+        _ => Ok(directory),
     }
 }
 

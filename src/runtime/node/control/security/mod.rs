@@ -4,14 +4,17 @@ pub(super) mod certificates;
 mod encryption;
 pub(crate) mod identities;
 pub(crate) mod keys;
+pub(crate) mod rotation;
 
 use self::identities::IdentityHandler;
 use self::keys::KeyHandler;
+use self::rotation::RotationHandler;
 
 pub(crate) struct Security {
     /// Includes the certificate, because both are reloaded together.
     pub(crate) keys: KeyHandler,
     pub(crate) identities: IdentityHandler,
+    pub(crate) rotation: RotationHandler,
 }
 
 impl Security {

@@ -1,0 +1,87 @@
+//! Finds the sessions whose clients lack the new client key of a rotation.
+//!
+//! Each housekeeping cycle looks at a few channels, so that the work per cycle is bounded.
+
+// Only the runtime asks for a census.
+#![cfg_attr(not(feature = "io"), allow(dead_code))]
+
+use core::net::SocketAddr;
+use core::sync::atomic::{AtomicU8, Ordering};
+use std::sync::Arc;
+
+use crossbeam_channel::Sender;
+
+use crate::journal::SegmentMemory;
+use crate::replica::core::{Core, Work};
+use crate::service::Service;
+use crate::stream::channel::table::ChannelIndex;
+use crate::stream::transport::network::Network;
+use crate::types::SessionId;
+
+/// The channels that one step looks at.
+const STEP_CHANNELS: usize = 256;
+/// The sessions that a census names. Further ones are only counted.
+pub(crate) const NAMED_MAX: usize = 32;
+
+/// The result of one pass over the leader's channels.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Census {
+    /// The id of the new client key.
+    pub(crate) key: u8,
+    /// The number of sessions whose hello had another key.
+    pub(crate) found: usize,
+    pub(crate) named: [Option<(SessionId, SocketAddr)>; NAMED_MAX],
+    /// The number of sessions whose client has not connected to this leader.
+    pub(crate) unconnected: usize,
+}
+
+/// The core's connection to the control thread's rotation handler.
+#[derive(Debug)]
+pub(crate) struct KeyCensus {
+    /// The id of the new client key, or 0 while no census is wanted.
+    wanted: Arc<AtomicU8>,
+    results: Sender<Census>,
+    pass: Census,
+    next_channel: usize,
+}
+
+impl KeyCensus {
+    pub(crate) fn new(wanted: Arc<AtomicU8>, results: Sender<Census>) -> Self {
+        Self { wanted, results, pass: Census::default(), next_channel: 0 }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    pub(in crate::replica) fn take_key_census(&mut self) {
+        let link = self.serving.identities.link.as_mut();
+        let Some(census) = link.and_then(|link| link.census.as_deref_mut()) else { return };
+        let key = census.wanted.load(Ordering::Relaxed);
+        if key == 0 || !matches!(&self.work, Work::Leader(leading) if leading.opened) {
+            census.pass.key = 0;
+            return;
+        }
+        let (pass, clients) = (&mut census.pass, &self.clients);
+        if pass.key != key {
+            (*pass, census.next_channel) = (Census { key, ..Census::default() }, 0);
+        }
+        let channels = (census.next_channel as u32..).map(ChannelIndex);
+        for (channel, ingress) in
+            channels.zip(&clients.ingress[census.next_channel..]).take(STEP_CHANNELS)
+        {
+            let has_other_key = ingress.key_id != 0 && ingress.key_id != key;
+            if has_other_key && clients.channels.find(ingress.session) == Some(channel) {
+                if let Some(row) = pass.named.get_mut(pass.found) {
+                    *row = Some((ingress.session, clients.channels.sending_end(channel).peer()));
+                }
+                pass.found += 1;
+            }
+        }
+        census.next_channel += STEP_CHANNELS;
+        if census.next_channel >= clients.ingress.len() {
+            let sessions = self.state.sessions().count();
+            pass.unconnected = sessions.saturating_sub(clients.channels.open_count());
+            let _ = census.results.try_send(*pass); // another pass follows
+            pass.key = 0;
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! Decides the steps of a key rotation, which `quorate rotate start` begins on one node.
+//!
+//! A node's whole state is its key file: the keys, and a [`Rotation`] in a comment. No node
+//! coordinates, so elections do not matter. Each node sends an [`offer`] to the members that are behind
+//! it, learns their [`Progress`] from the answers, and enters the next [`Phase`] once all have reached
+//! its own. The caller stores a change before it reports the new progress.
+//!
+//! # Invariants
+//!
+//! * Every member accepts the group, client and identity key that any member uses.
+//! * No node leaves [`Phase::Waiting`] before an operator has told one of them to [`finish`].
+//! * Of two rotations that begin at once, the one with the higher fingerprint replaces the other. Its
+//!   first node never accepts the other one, so no node has begun to use those keys.
+
+// Only the runtime rotates keys.
+#![cfg_attr(not(feature = "io"), allow(dead_code))]
+
+#[cfg(test)]
+mod tests;
+
+use core::fmt;
+
+use super::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
+
+/// How far a node is in a rotation. After the last phase, its key file records no rotation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Phase {
+    /// The node accepts the new keys.
+    Accepting,
+    /// It signs with the new group key, and derives credentials from the new identity key.
+    Using,
+    /// It has retired the old group key. It still signs with the old client key, because some
+    /// clients have no other.
+    Waiting,
+    /// It signs with the new client key. It still accepts the old one, with which other members may
+    /// sign the client traffic that they forward.
+    Finishing,
+}
+
+impl Phase {
+    pub(crate) fn of_name(name: &str) -> Option<Self> {
+        let all = [Self::Accepting, Self::Using, Self::Waiting, Self::Finishing];
+        all.into_iter().find(|phase| phase.name() == name)
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Accepting => "accepting",
+            Self::Using => "using",
+            Self::Waiting => "waiting",
+            Self::Finishing => "finishing",
+        }
+    }
+}
+
+/// The record of an unfinished rotation in a key file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Rotation {
+    pub(crate) phase: Phase,
+    /// The fingerprint of the group key that it replaces.
+    base: u64,
+    /// The ids of the new keys.
+    group: u8,
+    pub(crate) client: u8,
+    pub(crate) identity: Option<u8>,
+}
+
+impl Rotation {
+    /// Reads what `Display` writes.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split_ascii_whitespace();
+        Some(Self {
+            phase: Phase::of_name(words.next()?)?,
+            base: u64::from_str_radix(words.next()?, 16).ok()?,
+            group: words.next()?.parse().ok()?,
+            client: words.next()?.parse().ok()?,
+            identity: words.next().map(str::parse).transpose().ok()?,
+        })
+    }
+
+    pub(super) fn has_its_keys(self, keys: &Keyring) -> bool {
+        keys.find(KeyKind::Group, self.group).is_some()
+            && keys.find(KeyKind::Client, self.client).is_some()
+            && self.identity.is_none_or(|id| keys.identity().contains(id))
+    }
+
+    fn new_keys(self) -> [(KeyKind, u8); 2] {
+        [(KeyKind::Group, self.group), (KeyKind::Client, self.client)]
+    }
+}
+
+impl fmt::Display for Rotation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:016x} {} {}", self.phase.name(), self.base, self.group, self.client)?;
+        self.identity.map_or(Ok(()), |id| write!(f, " {id}"))
+    }
+}
+
+/// What a node tells the members about its keys. It holds no secret.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Progress {
+    /// The fingerprint of the node's group key, or of the one that its rotation replaces.
+    base: u64,
+    /// The fingerprint of the new group key, which identifies the rotation, and the phase.
+    rotation: Option<(u64, Phase)>,
+}
+
+impl Progress {
+    pub(crate) fn of(keys: &Keyring) -> Self {
+        let idle = Self { base: fingerprint(keys.signer(KeyKind::Group)), rotation: None };
+        keys.rotation().map_or(idle, |own| Self {
+            base: own.base,
+            rotation: Some((fingerprint(keys.find(KeyKind::Group, own.group)), own.phase)),
+        })
+    }
+
+    /// Reads what `Display` writes.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let number = |word| u64::from_str_radix(word, 16).ok();
+        let (base, rotation) = match text.split(' ').collect::<Vec<_>>()[..] {
+            [base] => (base, None),
+            [base, id, phase] => (base, Some((number(id)?, Phase::of_name(phase)?))),
+            _ => return None,
+        };
+        Some(Self { base: number(base)?, rotation })
+    }
+
+    /// Whether this node is in a rotation, and `member` is not known to have come as far in it.
+    pub(crate) fn is_ahead_of(self, member: Option<Self>) -> bool {
+        let Some((own, phase)) = self.rotation else { return false };
+        member.is_none_or(|member| {
+            let has_finished = member.base == own;
+            !has_finished && member.rotation.is_none_or(|other| other.0 != own || other.1 < phase)
+        })
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.base)?;
+        self.rotation.map_or(Ok(()), |(id, phase)| write!(f, " {id:016x} {}", phase.name()))
+    }
+}
+
+fn fingerprint(key: Option<&Key>) -> u64 {
+    key.map_or(0, |key| key.tag(&[b"quorate rotation fingerprint"]))
+}
+
+/// Why a node cannot take part in a rotation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error(
+        "the key file has several group or client keys; finish that manual rotation with \
+         `quorate key use` and `quorate key remove`"
+    )]
+    Manual,
+    #[error(
+        "its group key is not the one that the rotation replaces; copy another member's key file"
+    )]
+    OtherBase,
+    #[error("the new keys do not fit into the key file: {0}")]
+    NoRoom(KeyFault),
+    #[error("the rotation is not waiting to switch to client key {0}")]
+    NotWaiting(u32),
+}
+
+/// The secrets of the new keys.
+#[derive(Clone, Copy)]
+pub(crate) struct Secrets {
+    pub(crate) group: [u8; SECRET_BYTES],
+    pub(crate) client: [u8; SECRET_BYTES],
+    pub(crate) identity: Option<[u8; SECRET_BYTES]>,
+}
+
+/// The keys with which a rotation begins. `None` if one is in progress.
+pub(crate) fn begin(keys: &Keyring, secrets: &Secrets) -> Result<Option<Keyring>, Obstacle> {
+    if keys.rotation().is_some() {
+        return Ok(None);
+    }
+    if KeyKind::ALL.into_iter().any(|kind| keys.of(kind).count() != 1) {
+        return Err(Obstacle::Manual);
+    }
+    // Ids rise, so that a client that missed a rotation is not taken for one with the new key.
+    let after = |id: u8| id % u8::MAX + 1;
+    let [group, client] = KeyKind::ALL.map(|kind| after(keys.signer(kind).map_or(0, |it| it.id)));
+    let mut identity = after(keys.identity().iter().next().map_or(0, |(id, _)| id));
+    while keys.identity().contains(identity) {
+        identity = after(identity);
+    }
+    let (base, identity) = (Progress::of(keys).base, secrets.identity.map(|_| identity));
+    let rotation = Rotation { phase: Phase::Accepting, base, group, client, identity };
+    with_new_keys(keys.clone(), rotation, secrets).map(Some)
+}
+
+/// The new keys and the phase, for a member that is behind. It is secret.
+pub(crate) fn offer(keys: &Keyring) -> Option<Keyring> {
+    with_new_keys(Keyring::default(), keys.rotation()?, &new_secrets(keys)?).ok()
+}
+
+/// The keys after a member's offer. `None` if it changes nothing.
+pub(crate) fn accept(keys: &Keyring, offer: &Keyring) -> Result<Option<Keyring>, Obstacle> {
+    let (own, other) = (Progress::of(keys), Progress::of(offer));
+    let (Some(offered), Some((id, phase)), Some(secrets)) =
+        (offer.rotation(), other.rotation, new_secrets(offer))
+    else {
+        return Ok(None);
+    };
+    let may_replace = match own.rotation {
+        None if own.base != other.base && own.base != id => return Err(Obstacle::OtherBase),
+        None => true,
+        // A rotation that is in use wins too. That happens if the other one's first node was removed.
+        Some((rival, Phase::Accepting)) => rival != id && (id > rival || phase > Phase::Accepting),
+        Some(_) => false,
+    };
+    if own.base != other.base || !may_replace {
+        return Ok(None);
+    }
+    let mut keys = keys.clone();
+    if let Some(rival) = keys.rotation() {
+        for (kind, id) in rival.new_keys() {
+            keys.remove(kind, id);
+        }
+        if let Some(id) = rival.identity {
+            keys.identity_mut().remove(id);
+        }
+    }
+    with_new_keys(keys, Rotation { phase: Phase::Accepting, ..offered }, &secrets).map(Some)
+}
+
+/// The keys of the next phase, if it may begin. `members` has the last report of each other member.
+pub(crate) fn advance(keys: &Keyring, members: &[Option<Progress>]) -> Option<Keyring> {
+    let (rotation, own) = (keys.rotation()?, Progress::of(keys));
+    let is_due = if rotation.phase == Phase::Waiting {
+        let finishing = own.rotation.map(|(id, _)| (id, Phase::Finishing));
+        members.iter().flatten().any(|member| member.rotation == finishing)
+    } else {
+        !members.iter().any(|member| own.is_ahead_of(*member))
+    };
+    is_due.then(|| next_phase(keys, rotation))
+}
+
+/// The keys after an operator has allowed the switch to the client key with this id. `None` if the
+/// node has already switched.
+pub(crate) fn finish(keys: &Keyring, client: u32) -> Result<Option<Keyring>, Obstacle> {
+    let is_new = |id: u8| u32::from(id) == client;
+    match keys.rotation() {
+        _ if keys.signer(KeyKind::Client).is_some_and(|key| is_new(key.id)) => Ok(None),
+        Some(own) if own.phase == Phase::Waiting && is_new(own.client) => {
+            Ok(Some(next_phase(keys, own)))
+        }
+        _ => Err(Obstacle::NotWaiting(client)),
+    }
+}
+
+fn next_phase(before: &Keyring, rotation: Rotation) -> Keyring {
+    let mut keys = before.clone();
+    let mut retire = |kind, kept: u8| {
+        for old in before.of(kind).filter(|key| key.id != kept) {
+            keys.remove(kind, old.id);
+        }
+    };
+    let phase = match rotation.phase {
+        Phase::Accepting => {
+            keys.put_first(KeyKind::Group, rotation.group);
+            if let Some(id) = rotation.identity {
+                keys.identity_mut().put_first(id);
+            }
+            Some(Phase::Using)
+        }
+        Phase::Using => {
+            retire(KeyKind::Group, rotation.group);
+            Some(Phase::Waiting)
+        }
+        Phase::Waiting => {
+            keys.put_first(KeyKind::Client, rotation.client);
+            Some(Phase::Finishing)
+        }
+        Phase::Finishing => {
+            retire(KeyKind::Client, rotation.client);
+            for (id, _) in before.identity().iter() {
+                if rotation.identity.is_some_and(|kept| kept != id) {
+                    keys.identity_mut().remove(id);
+                }
+            }
+            None
+        }
+    };
+    keys.set_rotation(phase.map(|phase| Rotation { phase, ..rotation }));
+    keys
+}
+
+fn new_secrets(keys: &Keyring) -> Option<Secrets> {
+    let rotation = keys.rotation()?;
+    let [group, client] = rotation.new_keys().map(|(kind, id)| keys.find(kind, id));
+    let identity = keys.identity().iter().find(|(id, _)| Some(*id) == rotation.identity);
+    let identity = identity.map(|(_, secret)| secret);
+    Some(Secrets { group: group?.secret(), client: client?.secret(), identity })
+}
+
+fn with_new_keys(
+    before: Keyring,
+    rotation: Rotation,
+    secrets: &Secrets,
+) -> Result<Keyring, Obstacle> {
+    // A removed key leaves a gap, and a key that filled the first one would sign at once.
+    let mut keys = before.without_gaps();
+    for ((kind, id), secret) in rotation.new_keys().into_iter().zip([secrets.group, secrets.client])
+    {
+        keys.add(Key::new(kind, id, secret)).map_err(Obstacle::NoRoom)?;
+    }
+    if let Some((id, secret)) = rotation.identity.zip(secrets.identity) {
+        keys.identity_mut().add(id, secret).map_err(Obstacle::NoRoom)?;
+    }
+    keys.set_next_client_key(rotation.client);
+    keys.set_rotation(Some(rotation));
+    Ok(keys)
+}
