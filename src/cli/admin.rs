@@ -1,5 +1,6 @@
 //! The node that an admin subcommand talks to: the local one, or one on another host.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use quorate::runtime::admin::{health_socket, remote_list};
 use quorate::runtime::config::Settings;
 use quorate::runtime::status::Health;
 use quorate::runtime::{AdminError, LocationCaller};
+use quorate::types::GroupId;
 
 use super::failure::Failure;
 use super::flags::{ConfigFlags, directory};
@@ -37,6 +39,10 @@ pub(crate) struct Target {
     settings: Option<Settings>,
 }
 
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
 impl NodeFlags {
     /// The selected node, for a subcommand that ends after `wait_s` seconds at the latest.
     pub(crate) fn target_within(&self, wait_s: u64) -> Result<(Target, Arc<Deadline>), Failure> {
@@ -45,8 +51,12 @@ impl NodeFlags {
         Ok((Target { channel: deadline.clone(), settings }, deadline))
     }
 
+    /// The credential for a remote node.
+    pub(crate) fn operator_file(&self) -> Option<PathBuf> {
+        self.operator.clone().or_else(|| variable("QUORATE_OPERATOR").map(Into::into))
+    }
+
     pub(crate) fn target(&self) -> Result<Target, Failure> {
-        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let is_local = self.config.is_given();
         if is_local && !self.remote.is_empty() {
             return Err(Failure::usage("--remote cannot be used with --config or --set"));
@@ -62,8 +72,7 @@ impl NodeFlags {
             let channel = Arc::new(settings.node.admin_socket.clone());
             return Ok(Target { channel, settings: Some(settings) });
         };
-        let file = self.operator.clone().or_else(|| variable("QUORATE_OPERATOR").map(Into::into));
-        let file = file.ok_or_else(|| {
+        let file = self.operator_file().ok_or_else(|| {
             Failure::usage(
                 "a remote node needs --operator FILE or QUORATE_OPERATOR; `quorate operator \
                  issue` writes that file",
@@ -115,6 +124,15 @@ impl Target {
     /// The settings of a local node; `None` for a remote one.
     pub(crate) fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref()
+    }
+
+    /// The cluster's id. Only a remote node must be running.
+    pub(crate) fn group(&self) -> Result<GroupId, Failure> {
+        if let Some(settings) = &self.settings {
+            return Ok(settings.group.id);
+        }
+        let id = u64::from_str_radix(&self.admin().status()?.identity.group, 16);
+        id.map(GroupId).map_err(|error| Failure::during("reading the cluster's id", error))
     }
 
     /// The settings for `action`, which works on the node's files.

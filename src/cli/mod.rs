@@ -32,7 +32,7 @@ use self::data::{backup, events, query, replay, restore, schema, send, snapshot,
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::Failure;
 use self::program::Program;
-use self::security::{cert, identity, key, operator};
+use self::security::{cert, identity, key, operator, rotate};
 
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
@@ -43,7 +43,7 @@ const GROUPS: Groups = &[
         &["transfer", "step-down", "set", "member", "site", "readdress", "upgrade", "stop"],
     ),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
-    ("Secure", &["key", "cert", "identity", "operator"]),
+    ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
 ];
@@ -96,6 +96,7 @@ enum Command {
     Guard(guard::Args),
     #[command(hide = true)]
     Crew(supervisor::Args),
+    Rotate(rotate::Args),
     #[command(subcommand)]
     Key(key::Args),
     #[command(subcommand)]
@@ -180,6 +181,7 @@ fn run(
         Command::Client(args) => client::run(&args),
         Command::Guard(args) => guard::run(&args),
         Command::Crew(args) => supervisor::run(args),
+        Command::Rotate(args) => rotate::run(&args),
         Command::Key(args) => key::run(&args),
         Command::Identity(args) => identity::run(&args),
         Command::Operator(args) => operator::run(&args),

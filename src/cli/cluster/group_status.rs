@@ -97,7 +97,7 @@ fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
 }
 
 /// Prints rows with their columns aligned.
-pub(super) fn print_table<const N: usize>(
+pub(crate) fn print_table<const N: usize>(
     out: &mut dyn Write,
     rows: &[[String; N]],
 ) -> io::Result<()> {

@@ -9,7 +9,7 @@ mod delta_profile;
 pub(crate) mod discard;
 mod discard_running;
 pub(crate) mod doctor;
-mod group_status;
+pub(crate) mod group_status;
 pub(crate) mod health;
 pub(crate) mod init;
 pub(crate) mod member_file;

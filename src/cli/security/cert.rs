@@ -12,6 +12,7 @@ use quorate::runtime::{
     Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_secret,
 };
 use quorate::text::escape;
+use quorate::types::GroupId;
 use serde_json::Map;
 
 use crate::cli::admin::{NodeFlags, Target};
@@ -59,7 +60,7 @@ pub(crate) struct SiteArgs {
 #[derive(clap::Args)]
 pub(crate) struct AuthorityArgs {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// File to write
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
@@ -83,7 +84,7 @@ pub(crate) struct NodeArgs {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let written = match args {
-        Args::Authority(AuthorityArgs { config, to }) => authority(&config.settings()?, to),
+        Args::Authority(AuthorityArgs { node, to }) => authority(node.target()?.group()?, to),
         Args::Trust(args) => trust(&args.node.target()?, &args.to),
         Args::Site(args) => site(args, &args.node.target()?),
         Args::Node(args) => {
@@ -99,14 +100,14 @@ pub(crate) fn run(args: &Args) -> Outcome {
     written.map(print_line)
 }
 
-fn authority(settings: &Settings, to: &Path) -> Result<String, Failure> {
+fn authority(group: GroupId, to: &Path) -> Result<String, Failure> {
     if to.exists() {
         return Err(Failure::refused(format_args!(
             "{} already exists; nothing was written",
             to.display()
         )));
     }
-    let made = Authority::new(settings.group.id).map_err(Failure::refused)?;
+    let made = Authority::new(group).map_err(Failure::refused)?;
     write_certificates(to, &made.text()).map_err(Failure::refused)?;
     Ok(format!("wrote the certificate authority to {}; store it away from the nodes", to.display()))
 }

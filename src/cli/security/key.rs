@@ -15,10 +15,10 @@ use crate::cli::cluster::status::Unanswered;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
-/// Rotate the keys that authenticate datagrams, or turn encryption on
+/// Edit and reload a node's key file, or turn encryption on
 ///
-/// To rotate without downtime, `add` a key, `use` it, and `remove` the old one. After each step,
-/// copy the key file to every node and run `reload` on each.
+/// `quorate rotate` replaces the keys of all nodes. To do that by hand, `add` a key, `use` it, and
+/// `remove` the old one. After each step, copy the key file to every node and run `reload` on each.
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
     /// Add a new key to the key file; it is accepted, but does not sign yet
@@ -153,7 +153,13 @@ fn change(
     edit: impl FnOnce(&mut Keyring, KeyKind) -> Result<String, Failure>,
 ) -> Outcome {
     let kind = if args.client { KeyKind::Client } else { KeyKind::Group };
-    rewrite(&args.config, |keys| edit(keys, kind))
+    rewrite(&args.config, |keys| {
+        if keys.rotation().is_some() {
+            let why = "a rotation is in progress; end it with `quorate rotate finish` first";
+            return Err(Failure::refused(why));
+        }
+        edit(keys, kind)
+    })
 }
 
 /// Rewrites the key file. `edit` returns a description of its change.

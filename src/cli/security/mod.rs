@@ -5,3 +5,4 @@ pub(crate) mod credential;
 pub(crate) mod identity;
 pub(crate) mod key;
 pub(crate) mod operator;
+pub(crate) mod rotate;

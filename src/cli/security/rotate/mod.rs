@@ -1,0 +1,310 @@
+//! `quorate rotate`: replaces the keys and certificates of all members, from one host.
+//!
+//! The nodes rotate their keys by themselves, so this only begins and ends that. Certificates need the
+//! authority's key, so this takes each of their steps. It keeps no state, and can be repeated after a crash.
+
+mod status;
+mod survey;
+
+use std::collections::BTreeMap;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use quorate::error::EXIT_DONE;
+use quorate::runtime::admin::operator_file::OperatorFile;
+use quorate::runtime::admin::protocol::response::Exported;
+use quorate::runtime::admin::protocol::{Hex, Request};
+use quorate::runtime::config::units;
+use quorate::runtime::security::certificates::rollout::{self, Member, Step};
+use quorate::runtime::{Authority, write_secret};
+use quorate::stream::auth::rotation::Phase;
+use quorate::text::escape;
+use quorate::types::NodeId;
+use serde_json::Value;
+
+use self::survey::{Driver, Pending, Survey, refused};
+use super::cert::DAYS;
+use crate::cli::admin::NodeFlags;
+use crate::cli::failure::{Failure, Outcome, print_line};
+use crate::cli::flags::directory;
+
+/// Replace the keys and certificates of all nodes, while the cluster serves
+///
+/// Run `start`, give the clients the files that it writes, and run `finish`. If a command is
+/// interrupted, run it again.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Wait this long for the members and the clients
+    #[arg(long, value_name = "TIME", default_value_t = 60, value_parser = units::seconds,
+          global = true)]
+    wait: u64,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// Replace the group key, add a new client key, and write the files for clients
+    Start(Start),
+    /// Show each member's keys, and the clients that still use an old key
+    Status {
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Retire the old client and identity keys, and optionally renew all certificates
+    ///
+    /// Exits with 1 if a client still uses an old key when the wait ends.
+    Finish(Finish),
+    /// Give every node a new private key and certificate, and leave the other keys alone
+    Certificates {
+        /// Certificate authority that signs; the nodes then trust no other
+        #[arg(long, value_name = "FILE")]
+        authority: PathBuf,
+        #[command(flatten)]
+        validity: Validity,
+    },
+}
+
+#[derive(clap::Args)]
+struct Start {
+    /// Write client.key and trust.pem to this directory
+    #[arg(long, value_name = "DIR", value_parser = directory())]
+    to: PathBuf,
+    /// Also make the nodes trust this authority, from `quorate cert authority`
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
+    /// Also replace the identity key; every credential must then be issued again
+    #[arg(long)]
+    identity: bool,
+}
+
+#[derive(clap::Args)]
+struct Finish {
+    /// Also give every node a certificate from this authority; the nodes then trust no other
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
+    #[command(flatten)]
+    validity: Validity,
+    /// Write client.key and trust.pem, without the old key and authority, to this directory
+    #[arg(long, value_name = "DIR", value_parser = directory())]
+    to: Option<PathBuf>,
+    /// Lock out the clients that still use an old key
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(clap::Args)]
+struct Validity {
+    /// Validity of the certificates, in days
+    #[arg(long, value_name = "N", default_value_t = DAYS,
+          value_parser = clap::value_parser!(u32).range(1..=36500))]
+    days: u32,
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    let driver = Driver::new(&args.node, args.wait)?;
+    match &args.action {
+        Action::Start(args) => start(&driver, args)?,
+        Action::Status { json } => return driver.repeat(|survey| Ok(status::print(survey, *json))),
+        Action::Finish(args) => finish(&driver, args)?,
+        Action::Certificates { authority, validity } => {
+            renew(&driver, &read_authority(&driver, authority)?, validity.days)?;
+        }
+    }
+    Ok(EXIT_DONE)
+}
+
+fn read_authority(driver: &Driver<'_>, path: &Path) -> Result<Authority, Failure> {
+    Authority::read(path, driver.flags.target()?.group()?).map_err(Failure::refused)
+}
+
+fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
+    let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
+    create_directory(&args.to)?;
+    let group_key = driver.repeat(|survey| {
+        survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
+        if let Some(authority) = &authority {
+            spread_trust(survey, authority)?;
+        }
+        let mut rotating = survey.answers().filter(|(_, keys)| keys.phase.is_some()).peekable();
+        if rotating.peek().is_none() {
+            let request = if args.identity {
+                Request::StartRotationWithIdentity
+            } else {
+                Request::StartRotation
+            };
+            survey.ask::<Value>(None, &request)?;
+            return Err(Pending::Stepped);
+        }
+        survey.require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
+        if args.identity && rotating.any(|(_, keys)| keys.new_identity_key.is_none()) {
+            return Err(refused(
+                "the rotation in progress keeps the identity key; finish it, and start another",
+            ));
+        }
+        Ok(survey.answers().find_map(|(_, keys)| keys.group.first().copied()).unwrap_or(0))
+    })?;
+    print_line(format_args!(
+        "all members use group key {group_key}, and accept the new client key"
+    ));
+    if authority.is_some() {
+        update_operator_file(driver)?;
+    }
+    write_client_files(driver, &args.to)?;
+    print_line("give these files to the clients, and then run `quorate rotate finish`");
+    Ok(())
+}
+
+/// Makes one more member trust the authority, unless all that answer do.
+fn spread_trust(survey: &Survey, authority: &Authority) -> Result<(), Pending> {
+    survey.refuse_if(|keys| keys.certificate_file_problem.as_ref())?;
+    let wanted = authority.fingerprint();
+    for (node, keys) in survey.answers() {
+        if !keys.certificates.as_ref().is_some_and(|own| own.authorities.contains(&wanted)) {
+            survey.ask::<Value>(Some(node), &Request::TrustAuthority(node, authority.word()))?;
+            return Err(Pending::Stepped);
+        }
+    }
+    Ok(())
+}
+
+fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
+    let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
+    args.to.as_deref().map(create_directory).transpose()?;
+    let mut was_rotating = false;
+    driver.repeat(|survey| {
+        // The old keys stay if the certificates cannot follow.
+        if let Some(authority) = &authority {
+            plan(survey, authority, &BTreeMap::new())?;
+        }
+        let is_in = |phase| survey.answers().any(|(_, keys)| keys.phase == Some(phase));
+        if survey.answers().all(|(_, keys)| keys.phase.is_none()) {
+            return survey.require_all();
+        }
+        was_rotating = true;
+        survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
+        if is_in(Phase::Finishing) {
+            return survey.require("retire the old client key", |keys| keys.phase.is_none());
+        }
+        allow_retirement(survey, args.force)
+    })?;
+    print_line(if was_rotating {
+        "all members have retired the old keys"
+    } else {
+        "no key rotation is in progress"
+    });
+    if let Some(authority) = &authority {
+        renew(driver, authority, args.validity.days)?;
+    }
+    args.to.as_deref().map_or(Ok(()), |to| write_client_files(driver, to))
+}
+
+/// Tells one member to switch to the new client key, once nobody needs the old keys. The others follow it.
+fn allow_retirement(survey: &Survey, force: bool) -> Result<(), Pending> {
+    // A member that joined late may still wait when the others have finished.
+    let goal = "retire the old group key";
+    survey.require(goal, |keys| keys.phase.is_none_or(|phase| phase == Phase::Waiting))?;
+    match survey.old_key_users() {
+        _ if force => {}
+        None => {
+            let why =
+                "no leader has said which sessions use the old client key; --force skips that";
+            return Err(Pending::Waits(why.to_owned()));
+        }
+        Some(users) if users.is_empty() => {}
+        Some(users) => {
+            return Err(Pending::Waits(format!(
+                "old keys are still in use ({}); give these clients the new files, or lock them \
+                 out with --force",
+                users.join("; ")
+            )));
+        }
+    }
+    if let Some((node, key)) = survey.answers().find_map(|it| Some((it.0, it.1.new_client_key?))) {
+        survey.ask::<Value>(Some(node), &Request::FinishRotation(node, key.into()))?;
+    }
+    Err(Pending::Stepped)
+}
+
+/// The next step of a renewal. `first` has the certificate that each member had when it first answered.
+fn plan(
+    survey: &Survey,
+    authority: &Authority,
+    first: &BTreeMap<NodeId, u64>,
+) -> Result<Step, Pending> {
+    survey.refuse_if(|keys| keys.certificate_file_problem.as_ref())?;
+    let members = survey.members.iter().map(|(node, answer)| {
+        let holdings = answer.as_ref().ok().and_then(|keys| keys.certificates.as_ref());
+        let is_renewed = first.get(node).copied() != holdings.map(|own| own.certificate);
+        Member { node: *node, holdings, is_renewed }
+    });
+    match rollout::next_step(authority.fingerprint(), &members.collect::<Vec<_>>()) {
+        Step::Refuse(node) => Err(refused(&format!(
+            "node {node} does not trust this authority, or has been given a newer one; pass the \
+             newest authority, or introduce a new one with `quorate rotate start --authority`"
+        ))),
+        step => Ok(step),
+    }
+}
+
+fn renew(driver: &Driver<'_>, authority: &Authority, days: u32) -> Result<(), Failure> {
+    update_operator_file(driver)?;
+    let mut first = BTreeMap::new();
+    driver.repeat(|survey| {
+        for (node, keys) in survey.answers() {
+            first.entry(node).or_insert(keys.certificates.as_ref().map_or(0, |it| it.certificate));
+        }
+        let (node, request) = match plan(survey, authority, &first)? {
+            Step::Issue(node) => {
+                let key: Exported = survey.ask(Some(node), &Request::RequestCertificate(node))?;
+                let signed = authority.sign(node, &key.text.unwrap_or_default(), days);
+                (node, Request::InstallCertificate(node, signed.map_err(Failure::failed)?))
+            }
+            Step::Prune(node) => {
+                (node, Request::PruneAuthorities(node, Hex(authority.fingerprint())))
+            }
+            Step::WaitFor(_) | Step::Refuse(_) | Step::Done => return survey.require_all(),
+        };
+        survey.ask::<Value>(Some(node), &request)?;
+        Err(Pending::Stepped)
+    })?;
+    print_line(format_args!(
+        "all members have a new certificate for {days} days, and trust only its authority"
+    ));
+    update_operator_file(driver)
+}
+
+fn export(driver: &Driver<'_>, request: &Request) -> Result<String, Failure> {
+    driver.repeat(|survey| Ok(survey.ask::<Exported>(None, request)?.text.unwrap_or_default()))
+}
+
+/// Makes the file of a remote operator trust the same authorities as the nodes, so that it keeps working.
+fn update_operator_file(driver: &Driver<'_>) -> Result<(), Failure> {
+    let is_remote = driver.flags.target()?.settings().is_none();
+    let Some(path) = driver.flags.operator_file().filter(|_| is_remote) else { return Ok(()) };
+    let trust = export(driver, &Request::ExportTrust)?;
+    if OperatorFile::set_trust(&path, &trust).map_err(Failure::refused)? {
+        print_line(format_args!("updated the authorities in {}", escape::path(&path)));
+    }
+    Ok(())
+}
+
+fn create_directory(path: &Path) -> Result<(), Failure> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    made.map_err(|error| Failure::file(path, error))
+}
+
+fn write_client_files(driver: &Driver<'_>, to: &Path) -> Result<(), Failure> {
+    for (name, request) in
+        [("client.key", Request::ExportClientKey), ("trust.pem", Request::ExportTrust)]
+    {
+        let path = to.join(name);
+        write_secret(&path, &export(driver, &request)?).map_err(Failure::failed)?;
+        print_line(format_args!("wrote {}", escape::path(&path)));
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! `quorate rotate status`.
+
+use std::io::{self, Write};
+
+use quorate::error::EXIT_DONE;
+use quorate::runtime::admin::rotation::MemberKeys;
+use quorate::runtime::terminal::with_stdout;
+use quorate::stream::auth::rotation::Phase;
+use quorate::text::escape;
+use quorate::types::NodeId;
+use serde_json::json;
+
+use super::survey::Survey;
+use crate::cli::cluster::group_status::print_table;
+use crate::cli::failure::print_line;
+
+pub(super) fn print(survey: &Survey, as_json: bool) -> u8 {
+    if !as_json {
+        return with_stdout(|out| write_text(out, survey).map(|()| EXIT_DONE));
+    }
+    let members = survey.members.iter().map(|(node, answer)| {
+        json!({"node": node.0, "keys": answer.as_ref().ok(), "error": answer.as_ref().err()})
+    });
+    print_line(escape::json(&json!({"members": members.collect::<Vec<_>>()}).to_string()))
+}
+
+fn write_text(out: &mut dyn Write, survey: &Survey) -> io::Result<()> {
+    let headings = ["NODE", "PHASE", "GROUP", "CLIENT", "AUTHORITIES", "CERTIFICATE UNTIL"];
+    let mut rows = vec![headings.map(str::to_owned)];
+    rows.extend(survey.members.iter().map(|(node, answer)| row(*node, answer.as_ref().ok())));
+    print_table(out, &rows)?;
+    for (node, answer) in &survey.members {
+        match answer {
+            Err(why) => writeln!(out, "{}", escape::text(why))?,
+            Ok(keys) => {
+                let all = [&keys.key_file_problem, &keys.certificate_file_problem, &keys.problem];
+                for why in all.into_iter().flatten() {
+                    writeln!(out, "node {node}: {}", escape::text(why))?;
+                }
+            }
+        }
+    }
+    let phases = || survey.answers().map(|(_, keys)| keys.phase);
+    if phases().all(|phase| phase.is_none()) {
+        return writeln!(out, "\nNo key rotation is in progress.");
+    }
+    if !phases().all(|phase| phase == Some(Phase::Waiting)) {
+        return writeln!(out, "\nThe rotation goes on by itself once every member takes part.");
+    }
+    match survey.old_key_users() {
+        None => writeln!(out, "\nNo leader has said yet which sessions use the old client key."),
+        Some(users) if users.is_empty() => {
+            writeln!(out, "\nNo client uses an old key. Run `quorate rotate finish`.")
+        }
+        Some(users) => {
+            writeln!(out, "\nThese still use an old key:")?;
+            users.iter().try_for_each(|user| writeln!(out, "  {}", escape::text(user)))
+        }
+    }
+}
+
+fn row(node: NodeId, keys: Option<&MemberKeys>) -> [String; 6] {
+    let Some(keys) = keys else {
+        return [node.to_string().as_str(), "unknown", "-", "-", "-", "-"].map(str::to_owned);
+    };
+    let ids = |ids: &[u8]| ids.iter().map(u8::to_string).collect::<Vec<_>>().join(",");
+    [
+        node.to_string(),
+        keys.phase.map_or("none", Phase::name).to_owned(),
+        ids(&keys.group),
+        ids(&keys.client),
+        keys.certificates.as_ref().map_or(0, |own| own.authorities.len()).to_string(),
+        escape::text(keys.certificate_until.as_deref().unwrap_or("-")).into_owned(),
+    ]
+}
