@@ -8,6 +8,41 @@ const LIMITS: &str = "how-to/raise-a-limit.md";
 const QUORUM_LOSS: &str = "how-to/recover-from-quorum-loss.md";
 
 #[test]
+fn everything_rotates_from_one_host_through_crashes() {
+    const START: &str = "quorate rotate start --authority new.pem --identity --to new-files";
+    const FINISH: &str = "quorate rotate finish --authority new.pem";
+    let start = format!(
+        "chmod 400 group.key; refuses 'group.key is read-only' {START}; chmod 600 group.key
+        # Node 2 is down, and has its own key file, as on another host.
+        crash 2; cp group.key own.key; sed -i s/group.key/own.key/ node-2.toml
+        eventually refuses 'node 2 does not answer' {START} --wait 1
+        progress; cmp own.key old.key; crash 0; start 0 2
+        # No command runs, and the nodes go on.
+        eventually grep 'rotate: waiting' own.key; settle 0 1 2; progress
+        {START}
+        eventually refuses 'session [0-9].*credential of alice' {FINISH} --wait 1"
+    );
+    let finish = format!(
+        "unload; load --set keys.file=new-files/client.key --credential alice.credential; progress
+        {FINISH} & rotation=$!
+        eventually grep -q 'certificate install' node-1/events.jsonl
+        kill $rotation || true; wait $rotation || true; crash 1; start 1; settle 1
+        {FINISH}"
+    );
+    Runbook::start(3, &[])
+        .shell("export QUORATE_CONFIG=node-0.toml; quorate identity issue alice risk")
+        .shell("cp group.key old.key; cat node-?.pem authority.pem > old.pem")
+        .follow(KEYS, "Rotate everything")
+        .replace(FINISH, &finish)
+        .replace(START, &start)
+        .shell("progress; cmp group.key own.key; [ $(wc -l < group.key) = 3 ]")
+        .shell("absent old.key group.key; absent old.pem node-?.pem")
+        .shell("absent group.key node-?/events.jsonl <(quorate status --json) <(quorate rotate status --json)")
+        .shell("refuses . quorate send --set keys.file=old.key --timeout 1 <<< x")
+        .run();
+}
+
+#[test]
 fn keys_and_the_authority_rotate_and_all_nodes_restart() {
     Runbook::start(3, &[])
         .shell("cp group.key old.key")

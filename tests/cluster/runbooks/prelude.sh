@@ -15,6 +15,15 @@ eventually() {
   until "$@"; do ((SECONDS < deadline)) || return; sleep 0.2; done
 }
 
+# refuses PATTERN COMMAND…: the command fails, and its output matches.
+refuses() { ! "${@:2}" > "$results/refusal" 2>&1 && grep -e "$1" "$results/refusal"; }
+
+# absent SECRETS FILE…: no file has a key, or the last full line of a PEM section, from the file SECRETS.
+absent() {
+  { grep -oE ' [0-9a-f]{64}$' "$1" | tr -d ' '; grep -B2 '^-----END' "$1" | grep -E '^.{64}$'; } > "$results/secrets" || true
+  [ -s "$results/secrets" ] && ! grep -lFf "$results/secrets" "${@:2}"
+}
+
 # reports NODE CODE: waits for an event.
 reports() { eventually grep -q "$2" "node-$1/events.jsonl"; }
 
