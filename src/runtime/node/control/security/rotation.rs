@@ -163,7 +163,13 @@ impl RotationHandler {
         step: KeyStep<'_>,
         events: &mut EventSink,
     ) -> bool {
-        let Err(refusal) = keys.rotate(step, events) else { return true };
+        let before = keys.guard.keys().map(Progress::of);
+        let Err(refusal) = keys.rotate(step, events) else {
+            if keys.guard.keys().map(Progress::of) != before {
+                self.problem = None;
+            }
+            return true;
+        };
         let why = format!("the rotation cannot go on: {refusal}");
         // Nodes that share a key file often want to change it at the same moment.
         let is_brief = matches!(refusal, Refusal::Unavailable { .. });
