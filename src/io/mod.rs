@@ -3,6 +3,7 @@
 //! Applications use [`LogReader`] to read a node's log from another thread or process.
 
 pub mod clock;
+pub(crate) mod clock_sync;
 mod compat;
 pub mod disk;
 pub mod log_reader;

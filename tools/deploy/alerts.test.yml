@@ -367,6 +367,36 @@ tests:
             exp_annotations:
               summary: "a found corrupt files. Check its disk."
               runbook: "docs/how-to/respond-to-alerts.md#quoratecorruption"
+  - name: ClockUnsynchronised and ClockInaccurate
+    interval: 10s
+    input_series:
+      - {series: 'quorate_clock_state{job="quorate",instance="a",state="synchronised"}', values: 1x30 0x90}
+      - {series: 'quorate_clock_state{job="quorate",instance="a",state="unsynchronised"}', values: 0x30 1x90}
+      - {series: 'quorate_clock_estimated_error_seconds{job="quorate",instance="a"}', values: 0.001x30 16x90}
+      - {series: 'quorate_clock_state{job="quorate",instance="b",state="synchronised"}', values: 1x120}
+      - {series: 'quorate_clock_estimated_error_seconds{job="quorate",instance="b"}', values: 0.001x30 0.02x90}
+      - {series: 'quorate_clock_state{job="quorate",instance="c",state="unknown"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateClockUnsynchronised}
+      - {eval_time: 5m, alertname: QuorateClockInaccurate}
+      - eval_time: 12m
+        alertname: QuorateClockUnsynchronised
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, state: unsynchronised}
+            exp_annotations:
+              summary: "The clock state of a is unsynchronised."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateclockunsynchronised"
+          - exp_labels: {severity: warning, job: quorate, instance: c, state: unknown}
+            exp_annotations:
+              summary: "The clock state of c is unknown."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateclockunsynchronised"
+      - eval_time: 12m
+        alertname: QuorateClockInaccurate
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: b}
+            exp_annotations:
+              summary: "The estimated clock error of b is above 10 ms."
+              runbook: "docs/how-to/respond-to-alerts.md#quorateclockinaccurate"
   - name: CertificateExpiring
     interval: 10s
     input_series:

@@ -186,6 +186,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found corrupt files. Check its disk."
           runbook: "docs/how-to/respond-to-alerts.md#quoratecorruption"
+      - alert: QuorateClockUnsynchronised
+        expr: quorate_clock_state{state!="synchronised"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock state of {{ $labels.instance }} is {{ $labels.state }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateclockunsynchronised"
+      - alert: QuorateClockInaccurate
+        expr: quorate_clock_estimated_error_seconds > 0.01 and ignoring (state) quorate_clock_state{state="synchronised"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The estimated clock error of {{ $labels.instance }} is above 10 ms."
+          runbook: "docs/how-to/respond-to-alerts.md#quorateclockinaccurate"
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}

@@ -275,8 +275,15 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     print_drops(out, "control port", &control, &status.keys.refused.control)
 }
 
-/// Prints clock problems, if there are any.
+/// Prints the kernel's view of the clock, and any clock problems.
 fn print_clock(out: &mut dyn Write, clock: &Clock) -> io::Result<()> {
+    if let Some(state) = &clock.sync {
+        let detail = match clock.estimated_error_us.zip(clock.max_error_us) {
+            Some((estimated, max)) => format!("estimated error {estimated} us, at most {max} us"),
+            None => text(&clock.sync_failure),
+        };
+        line(out, "clock_sync", &format!("{state} ({detail})"))?;
+    }
     if let Some(ms) = clock.skew_ms {
         line(
             out,

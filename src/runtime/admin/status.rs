@@ -297,10 +297,16 @@ objects! {
         dropped: u64,
     }
 
-    /// Clock problems. A value is `None` while there is no such problem.
+    /// Clock problems, which are `None` while there are none, and the kernel's view of the clock.
     struct Clock {
         skew_ms: Option<i64>,
         cluster_time_ahead_ms: Option<i64>,
+        /// `synchronised`, `unsynchronised` or `unknown`. Release 0.1.2 does not report it.
+        sync: Option<String>,
+        /// Why `sync` is `unknown`.
+        sync_failure: Option<String>,
+        max_error_us: Option<u64>,
+        estimated_error_us: Option<u64>,
     }
 
     /// The cluster settings.

@@ -4,6 +4,7 @@
 //! are safe beside a running group.
 
 mod catch_up;
+mod clock_sync;
 mod cpu_quota;
 mod diagnose;
 pub mod host;
@@ -23,6 +24,7 @@ pub use self::report::{Check, Report, Verdict};
 pub(super) use self::responder::{NodeState, Responder};
 use self::survey::Survey;
 use super::config::{Settings, TransportKind};
+use crate::io::clock_sync::ClockSync;
 use crate::runtime::admin::peers;
 
 /// Options of [`examine`].
@@ -60,6 +62,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
 
     let mut checks = local::host(settings, options.tuning);
     checks.push(cpu_quota::check(settings, admin_answers));
+    checks.push(clock_sync::check(ClockSync::read()));
     checks.extend(local::subscribers(settings));
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
 use crate::runtime::admin::sites::Site;
-use crate::runtime::admin::status::{Capacity, Identity, Role, Status, VoterStatus};
+use crate::runtime::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
 use crate::runtime::admin::upgrade::UpgradeState;
 use crate::runtime::edge::api::views::ownership;
 
@@ -33,6 +33,7 @@ pub(super) fn render(
 ) -> String {
     let (mut page, status) = (Page::default(), &sample.status);
     node(&mut page, status);
+    clock(&mut page, &status.clock);
     security(&mut page, status, http_until);
     consensus(&mut page, status);
     members(&mut page, sample);
@@ -105,6 +106,17 @@ fn node(page: &mut Page, status: &Status) {
     let events = rows(status, "events").iter();
     page.metric("events_total", "Events by code.")
         .by("code", events.filter_map(|row| Some((row["code"].as_str()?, number(&row["count"])))));
+}
+
+fn clock(page: &mut Page, clock: &Clock) {
+    let states = ["synchronised", "unsynchronised", "unknown"];
+    page.metric("clock_state", "1 for the state of the wall clock, as the kernel reports it.")
+        .by("state", states.map(|state| (state, u8::from(clock.sync.as_deref() == Some(state)))));
+    let seconds_of_us = |us: u64| us as f64 / 1e6;
+    page.metric("clock_max_error_seconds", "The kernel's bound on the error of the wall clock.")
+        .optional(clock.max_error_us.map(seconds_of_us));
+    page.metric("clock_estimated_error_seconds", "The estimated error of the wall clock.")
+        .optional(clock.estimated_error_us.map(seconds_of_us));
 }
 
 fn security(page: &mut Page, status: &Status, http_until: Option<SystemTime>) {

@@ -16,6 +16,7 @@ use self::open::{Front, Handles, Opened, Opener};
 use self::settings::{description, output_settings, snapshot_settings, state_limits};
 use self::wiring::{Ready, Wakers, wire};
 use super::{Node, NodeError, NodeOptions, has_diverged, host};
+use crate::io::clock_sync::ClockSync;
 use crate::journal::output::QueueWakers;
 use crate::journal::snapshot::SnapshotError;
 use crate::journal::state::divergence::DivergencePoint;
@@ -54,6 +55,8 @@ impl Node {
         if has_diverged(settings) {
             return Err(NodeError::StateDiverged { directory: settings.node.data_dir.clone() });
         }
+        // The first reading may fork, which would cause page faults once the node has its memory.
+        let _ = ClockSync::read();
         let placement = Placement::enter(&settings.threads);
         let (name, monitoring) = (service.name(), &handles.monitoring);
         monitoring.begin(settings, name);

@@ -97,8 +97,8 @@ fn check_page(group: &Group, address: &str) {
 fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
-        // Only a FIX gateway has these.
-        if !name.starts_with("quorate_fix_") {
+        // Only a FIX gateway has the first, and a host may deny reading the second.
+        if !name.starts_with("quorate_fix_") && !name.ends_with("_error_seconds") {
             prometheus.wait_for(name);
         }
     }
@@ -120,6 +120,17 @@ fn metrics_count_sessions_subscribers_and_locations() {
     let mut caller = group.client("one");
     caller.call(b"one");
     wait_for_metric(&address, "quorate_sessions", equals(1));
+
+    // The state depends on the host, but the metrics, the status and the doctor all report one.
+    let page = wait_for(&address, "/metrics", 200);
+    let is_state = |line: &&str| line.starts_with("quorate_clock_state{") && line.ends_with(" 1");
+    assert_eq!(page.lines().filter(is_state).count(), 1, "{page}");
+    let is_unknown = page.contains("quorate_clock_state{state=\"unknown\"} 1");
+    assert_eq!(page.contains("\nquorate_clock_max_error_seconds "), !is_unknown, "{page}");
+    for (command, wanted) in [("status", "\nclock_sync "), ("doctor", " clock sync ")] {
+        let text = out(&group.run(0, command, &[]));
+        assert!(text.contains(wanted), "{text}");
+    }
 
     let created = group.run(0, "location", &["create", "lab"]);
     assert!(created.status.success(), "{}", err(&created));

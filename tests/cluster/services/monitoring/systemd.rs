@@ -27,6 +27,16 @@ fn the_unit_file_is_valid_and_hardened() {
     }
 }
 
+#[test]
+fn the_unit_file_lets_a_node_read_the_state_of_the_clock_but_not_set_it() {
+    let unit = fs::read_to_string(project_file("tools/deploy/quorate@.service")).unwrap();
+    let values = |key| unit.lines().filter_map(move |line| line.strip_prefix(key));
+    let allowed: Vec<_> = values("SystemCallFilter=").flat_map(str::split_whitespace).collect();
+    assert!(allowed.contains(&"adjtimex") && allowed.contains(&"clock_adjtime"), "{allowed:?}");
+    assert_eq!(values("ProtectClock=").next(), None, "it denies both calls");
+    assert_eq!(values("CapabilityBoundingSet=").collect::<Vec<_>>(), [""]);
+}
+
 /// Receives until a notification has this line.
 fn expect(socket: &UnixDatagram, line: &str) {
     let (mut buffer, deadline) = ([0; 256], Instant::now() + PATIENCE);

@@ -1,8 +1,11 @@
 //! Publishes the checked wall-clock time to the core, and reports clock problems.
 
+use std::io;
+
 use crate::control::election::Member;
 use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use crate::io::clock::{Anchor, Anchoring, STEP_NS, SystemClock, WallOffset};
+use crate::io::clock_sync::ClockSync;
 use crate::runtime::admin::status::Clock;
 use crate::runtime::node::threads::checked_time::CheckedTime;
 use crate::runtime::telemetry::event_sink::EventSink;
@@ -106,6 +109,41 @@ impl ClockMonitor {
     }
 
     pub(crate) fn status(&self) -> Clock {
-        Clock { skew_ms: self.skew.size_ms, cluster_time_ahead_ms: self.ahead.size_ms }
+        Clock {
+            skew_ms: self.skew.size_ms,
+            cluster_time_ahead_ms: self.ahead.size_ms,
+            ..sync_status(ClockSync::read())
+        }
+    }
+}
+
+/// The fields of the status that come from the kernel.
+fn sync_status(reading: io::Result<ClockSync>) -> Clock {
+    let state = |name: &str| Clock { sync: Some(name.to_owned()), ..Clock::default() };
+    match reading {
+        Ok(sync) => Clock {
+            max_error_us: Some(sync.max_error_us),
+            estimated_error_us: Some(sync.estimated_error_us),
+            ..state(if sync.is_synchronised { "synchronised" } else { "unsynchronised" })
+        },
+        Err(error) => Clock { sync_failure: Some(error.to_string()), ..state("unknown") },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_has_the_kernels_errors_or_says_why_they_are_unknown() {
+        for (is_synchronised, name) in [(true, "synchronised"), (false, "unsynchronised")] {
+            let sync = ClockSync { is_synchronised, max_error_us: 900, estimated_error_us: 12 };
+            let clock = sync_status(Ok(sync));
+            assert_eq!((clock.sync.as_deref(), clock.sync_failure), (Some(name), None));
+            assert_eq!((clock.max_error_us, clock.estimated_error_us), (Some(900), Some(12)));
+        }
+        let clock = sync_status(Err(io::Error::other("denied")));
+        assert_eq!(clock.sync.as_deref(), Some("unknown"));
+        assert_eq!((clock.sync_failure.as_deref(), clock.max_error_us), (Some("denied"), None));
     }
 }
