@@ -82,6 +82,21 @@ pub fn stored_ranges(frame: Position, payload: &[u8]) -> impl Iterator<Item = Ra
     })
 }
 
+/// Changes the header of a verified run so that it ends with its entry `last`, and returns the new
+/// payload. The caller must compute the checksum.
+pub(crate) fn shorten(header: &mut FrameHeader, payload: &[u8], last: Sequence) -> Vec<u8> {
+    let further = last.0 - header.first_sequence().0;
+    let (prefix, commands) = payload.split_at(COMMAND_PREFIX_BYTES);
+    let kept = Items(commands).take(further as usize + 1);
+    let bytes: usize = kept.map(|command| LENGTH_BYTES + command.len()).sum();
+    // A single command is no run, and has no length before it.
+    let start = if further == 0 { LENGTH_BYTES } else { 0 };
+    let payload = [prefix, &commands[start..bytes]].concat();
+    header.length.set((FRAME_HEADER_BYTES + payload.len()) as u32);
+    (header.flags, header.sequence) = (further as u8, last.0.into());
+    payload
+}
+
 /// Iterates over commands that each follow their length. It ends before an impossible length.
 #[derive(Clone, Debug)]
 pub(crate) struct Items<'a>(pub(crate) &'a [u8]);

@@ -706,11 +706,14 @@ impl<S: Service> State<S> {
         if found == computed { Ok(()) } else { Err(ImageError::Hash { found, computed }.into()) }
     }
 
-    /// The number of messages that were published up to an image, which may be of any service.
+    /// The streams' generation and last message numbers in an image, which may be of any service.
     #[cfg(feature = "main")]
-    pub(crate) fn published_in(mut self, reader: &mut dyn Read) -> io::Result<u64> {
+    pub(crate) fn streams_in(
+        mut self,
+        reader: &mut dyn Read,
+    ) -> io::Result<(Generation, Vec<u64>)> {
         self.restore_engine(reader, false)?;
-        Ok(self.output().streams().map(|(_, last)| last).sum())
+        Ok((self.output().generation(), self.output().streams().map(|(_, last)| last).collect()))
     }
 
     /// Reads an image up to the service's part. `checks_build` refuses what this build cannot run.

@@ -161,7 +161,7 @@ pub(super) fn confirm(
 }
 
 /// As [`confirm`], with the name of any `kind` of thing.
-pub(super) fn ask_operator(
+pub(crate) fn ask_operator(
     yes: bool,
     json: bool,
     kind: &str,

@@ -25,7 +25,7 @@ use quorate::runtime::terminal::complain;
 use quorate::service::Echo;
 use quorate::session::State;
 use quorate::text::counted;
-use quorate::types::{Position, Timestamp};
+use quorate::types::{Generation, GroupId, Position, Timestamp};
 
 use crate::cli::admin::Admin;
 use crate::cli::failure::{Failure, Outcome, print_line};
@@ -127,12 +127,21 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     Ok(report(args, &taken))
 }
 
+/// The streams' generation and last message numbers in the snapshot of `group` at `position`.
+pub(super) fn streams_at(
+    disk: &impl Disk,
+    settings: &Settings,
+    group: GroupId,
+    position: Position,
+) -> std::io::Result<(Generation, Vec<u64>)> {
+    let mut image = SnapshotReader::open(disk, group, position).map_err(std::io::Error::other)?;
+    State::new(Echo::new(), state_limits(settings)).streams_in(&mut image)
+}
+
 /// The number of messages that were published up to the snapshot at `position`.
 fn published(disk: &impl Disk, settings: &Settings, position: Position) -> Option<u64> {
-    let state = State::new(Echo::new(), state_limits(settings));
-    let reader = SnapshotReader::open(disk, settings.group.id, position);
-    let total =
-        reader.map_err(std::io::Error::other).and_then(|mut image| state.published_in(&mut image));
+    let streams = streams_at(disk, settings, settings.group.id, position);
+    let total = streams.map(|(_, last)| last.iter().sum::<u64>());
     let warn = |error: &_| {
         complain(&format_args!("warning: cannot check that the output is complete: {error}"));
     };

@@ -14,6 +14,7 @@ mod remote;
 pub(crate) mod replay;
 pub(crate) mod restore;
 pub(crate) mod restore_check;
+mod restore_point;
 pub(crate) mod schema;
 pub(crate) mod send;
 pub(crate) mod session_file;

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
+use quorate::error::EXIT_FINDINGS;
 use quorate::frame::members::MemberRole;
 use quorate::io::disk::files::FileDisk;
 use quorate::io::disk::read_only::BesideDisk;
+use quorate::journal::backup::point::{Plan, PlanError};
 use quorate::journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
 use quorate::runtime::admin::members::Member;
 use quorate::runtime::config::Settings;
@@ -15,14 +17,18 @@ use quorate::runtime::node::recovery::stored_members::stored_members;
 use quorate::runtime::terminal::complain;
 use quorate::types::GroupId;
 
-use super::backup::PaceFlags;
+use super::backup::{PaceFlags, streams_at};
+use super::restore_point::{self, PointFlags};
+use crate::cli::cluster::recover::ask_operator;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
 
 /// Restore a backup into a node's empty data directory
 ///
-/// The restored node cannot vote until it has caught up with the leader.
+/// The restored node cannot vote until it has caught up with the leader. With --archive, --to-entry
+/// or --to-time, the command shows its plan and asks for confirmation. It then exits with 1 and
+/// changes nothing if the point cannot be reached, or if you do not confirm.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -30,6 +36,8 @@ pub(crate) struct Args {
     /// Backup directory
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
+    #[command(flatten)]
+    point: PointFlags,
     /// Start a new group from the backup; an ID, if given, must equal group.id
     #[arg(long, value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
@@ -56,18 +64,52 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         segment_bytes: settings.group.segment_bytes,
         as_new_group: args.as_new_group.is_some(),
     };
-    let disk = FileDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed)?;
     let from = BesideDisk::new(&args.from);
-    let fits = super::restore_check::check(&from, &settings, program.service(&settings.group));
-    fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))?;
-    let restored = restore(&from, &disk, &restoring, &mut args.pace.pace());
-    let restored = restored.map_err(|error| failure(args, &error))?;
-    if let Some(why) = why_insufficient(&settings) {
-        complain(&format_args!(
-            "warning: {why}. To start a cluster from this backup, restore every node"
+    let check_fit = |version| {
+        let service = program.service(&settings.group);
+        let fits = super::restore_check::check(&from, &settings, service, version);
+        fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))
+    };
+    let open = || FileDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed);
+    let Some(target) = args.point.target() else {
+        let disk = open()?;
+        check_fit(None)?;
+        let restored = restore(&from, &disk, &restoring, &mut args.pace.pace());
+        return Ok(report(
+            args,
+            &settings,
+            &restored.map_err(|error| failure(args, &error))?,
+            None,
         ));
+    };
+
+    // The data directory is opened only after the confirmation, so a plan can be made beside a running node.
+    let sources = args.point.sources()?;
+    let plan = Plan::make(&from, &sources, target, restoring).map_err(|error| match error {
+        PlanError::Backup(error) => failure(args, &error),
+        PlanError::TooEarly { earliest } => restore_point::too_early(&args.from, earliest),
+        PlanError::TooLate { last, uncommitted, gap, flaws } => {
+            restore_point::warn(&flaws);
+            restore_point::too_late(last, uncommitted, gap.as_ref())
+        }
+    })?;
+    check_fit(Some(plan.contents.service_version))?;
+    restore_point::warn(&plan.log.flaws);
+    let is_confirmed =
+        ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {
+            restore_point::print(out, &plan, &args.from, &settings.node.data_dir)
+        })?;
+    let planned = restore_point::to_json(&plan);
+    if !is_confirmed {
+        if args.json {
+            print_line(json!({ "done": false, "plan": planned }));
+        }
+        return Ok(EXIT_FINDINGS);
     }
-    Ok(report(args, &settings, &restored))
+    let disk = open()?;
+    let streams = |position| streams_at(&from, &settings, plan.backup.group, position);
+    let restored = plan.restore(&disk, &streams, &mut args.pace.pace());
+    Ok(report(args, &settings, &restored.map_err(|error| failure(args, &error))?, Some(planned)))
 }
 
 /// Why empty nodes could not be relied on to elect this restored node.
@@ -100,10 +142,16 @@ fn failure(args: &Args, error: &BackupError) -> Failure {
     }
 }
 
-fn report(args: &Args, settings: &Settings, restored: &Restored) -> u8 {
+/// Prints the result. `plan` is present after a restore to a chosen point.
+fn report(args: &Args, settings: &Settings, restored: &Restored, plan: Option<Value>) -> u8 {
+    if let Some(why) = why_insufficient(settings) {
+        complain(&format_args!(
+            "warning: {why}. To start a cluster from this backup, restore every node"
+        ));
+    }
     let (manifest, end) = (&restored.manifest, restored.end);
     if args.json {
-        return print_line(json!({
+        let mut object = json!({
             "directory": settings.node.data_dir.display().to_string(),
             "group": format!("{:016x}", settings.group.id.0),
             "of_group": format!("{:016x}", manifest.group.0),
@@ -111,15 +159,19 @@ fn report(args: &Args, settings: &Settings, restored: &Restored) -> u8 {
             "position": end.position.0,
             "sequence": end.sequence.0,
             "bytes": manifest.bytes(),
-        }));
+        });
+        if let Some(plan) = plan {
+            (object["done"], object["plan"]) = (true.into(), plan);
+        }
+        return print_line(object);
     }
+    let size = if plan.is_some() { String::new() } else { format!(", {} bytes", manifest.bytes()) };
     print_line(format_args!(
-        "{}: restored the log of group {:016x} up to entry {} at position {}, {} bytes",
+        "{}: restored the log of group {:016x} up to entry {} at position {}{size}",
         settings.node.data_dir.display(),
         settings.group.id.0,
         end.sequence,
-        end.position,
-        manifest.bytes()
+        end.position
     ))
 }
 

@@ -18,11 +18,13 @@ use quorate::text::escape::quoted;
 
 use crate::cli::program;
 
-/// Returns the difference as an error. Damage is left for the restore to report.
+/// Returns the difference as an error. Damage is left for the restore to report. `version` is the
+/// service version of a log that is restored to another entry than the backup's last.
 pub(crate) fn check<S: Service>(
     backup: &BesideDisk,
     settings: &Settings,
     service: S,
+    version: Option<u32>,
 ) -> Result<(), String> {
     let Ok(manifest) = read_manifest(backup) else { return Ok(()) };
     if !manifest.describing_files_are_intact(backup) {
@@ -43,7 +45,7 @@ pub(crate) fn check<S: Service>(
         complain(&format_args!("warning: {differences}"));
     }
     let build = VersionRange::from(service.versions());
-    match recorded.get("service_version").and_then(|version| version.parse().ok()) {
+    match version.or_else(|| recorded.get("service_version")?.parse().ok()) {
         Some(version @ 1..) if is_own && !build.contains(version) => {
             Err(format!("the backup has service version {version}, but this build runs {build}"))
         }

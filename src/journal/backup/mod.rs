@@ -23,6 +23,8 @@
 mod check;
 pub mod log_copy;
 mod manifest;
+#[cfg(feature = "main")]
+pub(crate) mod point;
 mod restore;
 mod take;
 #[cfg(test)]

@@ -21,12 +21,13 @@ use super::{
     seal_at, sum,
 };
 use crate::frame::crc::{self, crc32c};
+use crate::frame::entry_id::EntryId;
 use crate::frame::members::{LIST_IMAGE, ListImage};
-use crate::frame::run::is_inner;
+use crate::frame::run::{self, is_inner};
 use crate::frame::skip::Resolution;
 use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::journal::output::copy::{adopt, is_output_file};
-use crate::journal::segment::file::{file_bytes, file_offset, write_seal, write_zeroes};
+use crate::journal::segment::file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
 use crate::journal::segment::files::LogFiles;
 use crate::journal::segment::files::Presence;
 use crate::journal::segment::header::SegmentHeader;
@@ -38,10 +39,11 @@ use crate::journal::state::replay_hashes::{HASHES_NAME, read_records};
 use crate::journal::storage::small_file;
 use crate::journal::storage::{Disk, DurableFile, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Chain, CutEpoch, GroupId, Position};
+use crate::types::{Chain, CutEpoch, GroupId, Position, Sequence};
 
 /// The marker file of an unfinished restore. A node refuses to start while it exists.
 pub const RESTORE_MARK: &str = "restore.unfinished";
+const CHANGED: &str = "the file changed after it was verified";
 
 /// The parameters of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +76,20 @@ pub fn restore<S: Disk, T: Disk>(
     restoring: &Restoring,
     pace: &mut Pace<'_>,
 ) -> Result<Restored, BackupError> {
+    let manifest = verify_for(from, restoring, pace)?;
+    prepare(to)?;
+    let mut work = Work { from, to, manifest: &manifest, group: restoring.group, pace };
+    let end = if restoring.as_new_group { work.chain_anew()? } else { work.copy_all()? };
+    conclude(to, end.position)?;
+    Ok(Restored { manifest, end })
+}
+
+/// Verifies the whole backup, and that it may be restored with these parameters.
+pub(super) fn verify_for<S: Disk>(
+    from: &S,
+    restoring: &Restoring,
+    pace: &mut Pace<'_>,
+) -> Result<Manifest, BackupError> {
     let checked = check(from, pace).map_err(BackupError::Manifest)?;
     let manifest = checked.manifest;
     let (found, expected) = (manifest.group, restoring.group);
@@ -89,15 +105,14 @@ pub fn restore<S: Disk, T: Disk>(
     if !checked.flaws.is_empty() {
         return Err(BackupError::Damaged(checked.flaws));
     }
+    Ok(manifest)
+}
+
+/// Marks the directory as unfinished, and leaves nothing else in it.
+pub(super) fn prepare<T: Disk>(to: &T) -> Result<(), BackupError> {
     begin(to)?;
-    for name in SIDE_FILES {
-        small_file::remove(to, name).map_err(failed("removing", name))?;
-    }
-    let mut work = Work { from, to, manifest: &manifest, group: restoring.group, pace };
-    let end = if restoring.as_new_group { work.chain_anew()? } else { work.copy_all()? };
-    Description::record_restored_end(to, end.position).map_err(failed("writing", OF_BACKUP))?;
-    finish(to)?;
-    Ok(Restored { manifest, end })
+    let remove = |name: &&str| small_file::remove(to, name).map_err(failed("removing", name));
+    SIDE_FILES.iter().try_for_each(remove)
 }
 
 /// Checks that the directory is empty and creates the marker, or clears an interrupted restore.
@@ -121,21 +136,27 @@ fn begin<T: Disk>(to: &T) -> Result<(), BackupError> {
     mark.sync().and_then(|()| to.sync_directory()).map_err(failed("writing", RESTORE_MARK))
 }
 
-/// Makes the file names durable and then removes the marker, after which a node may start.
-fn finish<T: Disk>(to: &T) -> Result<(), BackupError> {
+/// Records the end of the log, makes the file names durable and then removes the marker, after which
+/// a node may start.
+pub(super) fn conclude<T: Disk>(to: &T, end: Position) -> Result<(), BackupError> {
+    Description::record_restored_end(to, end).map_err(failed("writing", OF_BACKUP))?;
     to.sync_directory()
         .and_then(|()| to.remove(RESTORE_MARK))
         .and_then(|()| to.sync_directory())
         .map_err(failed("finishing", "the data directory"))
 }
 
-struct Work<'a, 'p, S, T> {
-    from: &'a S,
-    to: &'a T,
-    manifest: &'a Manifest,
+/// The entry that ends at each snapshot's position in the new log, once it has been written.
+type Ends = BTreeMap<Position, Option<Predecessor>>;
+
+/// Copies or rewrites the files of the log that `manifest` describes.
+pub(super) struct Work<'a, 'p, S, T> {
+    pub(super) from: &'a S,
+    pub(super) to: &'a T,
+    pub(super) manifest: &'a Manifest,
     /// Identity of the group for which it is restored.
-    group: GroupId,
-    pace: &'a mut Pace<'p>,
+    pub(super) group: GroupId,
+    pub(super) pace: &'a mut Pace<'p>,
 }
 
 impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
@@ -145,27 +166,36 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         Ok(self.manifest.end)
     }
 
-    fn copy_file(&mut self, FileSum { name, bytes, crc }: &FileSum) -> Result<(), BackupError> {
+    pub(super) fn copy_file(
+        &mut self,
+        FileSum { name, bytes, crc }: &FileSum,
+    ) -> Result<(), BackupError> {
         let source = self.from.open(name).map_err(failed("opening", name))?;
         let mut target = self.to.create(name).map_err(failed("creating", name))?;
         let summed = copy(&source, &mut target, 0, *bytes, self.pace)
             .and_then(|()| target.sync())
             .and_then(|()| sum(&target, &mut |_| Ok(())));
         if summed.map_err(failed("copying", name))? != (*bytes, *crc) {
-            let flaw = Flaw::new(name, "the file changed after it was verified");
+            let flaw = Flaw::new(name, CHANGED);
             return Err(BackupError::Damaged(vec![flaw]));
         }
         Ok(())
     }
 
-    /// Copies an output file, with the checksums that its entries have in the new log. An entry that
+    fn is_new_group(&self) -> bool {
+        self.group != self.manifest.group
+    }
+
+    /// Gives a copied output file the checksums that its entries have in the new log. An entry that
     /// the old log lacks keeps its checksum, so the first start judges it as it would have before.
-    fn output_file(&mut self, file: &FileSum) -> Result<(), BackupError> {
-        self.copy_file(file)?;
+    pub(super) fn adopt_output(&self, name: &str) -> Result<(), BackupError> {
+        if !self.is_new_group() {
+            return Ok(());
+        }
         let bytes = self.manifest.segment_bytes;
         let (old, new) = (LogFiles::new(self.from, bytes), LogFiles::new(self.to, bytes));
         let (mut in_old, mut in_new) = (None, None);
-        let adopted = adopt(self.to, &file.name, self.group, |mark| {
+        let adopted = adopt(self.to, name, self.group, |mark| {
             if mark.position < self.manifest.first {
                 return Ok(mark.chain);
             }
@@ -173,55 +203,90 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             let new = chain_at(&new, self.group, &mut in_new, mark.position)?;
             Ok(new.filter(|_| old == Some(mark.chain)).unwrap_or(mark.chain))
         });
-        adopted.map_err(failed("rewriting", &file.name))
+        adopted.map_err(failed("rewriting", name))
     }
 
     /// Rewrites the log, the snapshots and the output files for a new group.
     fn chain_anew(&mut self) -> Result<Predecessor, BackupError> {
-        let mut ends: BTreeMap<_, _> = self.manifest.snapshots().map(|at| (at, None)).collect();
-        let mut end = None;
-        let mut epoch = CutEpoch(0);
-        for base in self.manifest.segments() {
-            let name = segment_name(base);
-            let source = self.from.open(&name).map_err(failed("opening", &name))?;
-            let mut page = [0; SEGMENT_HEADER_BYTES];
-            let read = source.read_at(&mut page, 0).map_err(failed("reading", &name))?;
-            let (group, bytes) = (self.manifest.group, self.manifest.segment_bytes);
-            let old = SegmentHeader::decode_segment(&page[..read], group, bytes, base)
-                .map_err(|error| BackupError::Damaged(vec![Flaw::new(&name, error)]))?;
-            let before = end.unwrap_or_else(|| beginning(self.group, old.before));
-            end = Some(self.segment(&source, &old, before, &mut ends)?);
-            epoch = epoch.max(old.cut_epoch);
-        }
-        let end = end.ok_or(BackupError::Nothing)?;
-        let last = self.manifest.segments().last().map(segment_name).unwrap_or_default();
-        let mut file = self.to.open(&last).map_err(failed("opening", &last))?;
-        write_seal(&mut file, &seal_at(end, epoch), self.group)
-            .and_then(|()| file.sync())
-            .map_err(failed("sealing", &last))?;
+        let mut ends = self.manifest.snapshots().map(|at| (at, None)).collect();
+        let (header, end) = self.segments(self.manifest.end.sequence, &mut ends)?;
+        self.seal(end, header.cut_epoch)?;
         for (position, before) in ends {
             self.snapshot(position, before)?;
         }
         for file in &self.manifest.files {
             match file.name.as_str() {
-                HASHES_NAME => self.replay_hashes().map_err(failed("rewriting", HASHES_NAME))?,
+                HASHES_NAME => {
+                    self.replay_hashes(end.position).map_err(failed("rewriting", HASHES_NAME))?;
+                }
                 name if SIDE_FILES.contains(&name) => self.copy_file(file)?,
-                name if is_output_file(name) => self.output_file(file)?,
+                name if is_output_file(name) => {
+                    self.copy_file(file)?;
+                    self.adopt_output(name)?;
+                }
                 _ => {}
             }
         }
         Ok(end)
     }
 
-    /// Copies the replay hashes of the backup's entries, with their checksums in the new log.
-    fn replay_hashes(&self) -> io::Result<()> {
-        let Manifest { group, segment_bytes, first, end, .. } = *self.manifest;
+    /// Rewrites the log up to entry `last`, which is in its last frame. Returns the last segment's
+    /// header, with the highest truncation epoch of all, and the end of the new log.
+    pub(super) fn segments(
+        &mut self,
+        last: Sequence,
+        ends: &mut Ends,
+    ) -> Result<(SegmentHeader, Predecessor), BackupError> {
+        let Manifest { group, segment_bytes, first, end: expected, .. } = *self.manifest;
+        let (mut written, mut epoch) = (None::<(SegmentHeader, Predecessor)>, CutEpoch(0));
+        let mut read_to = None;
+        for base in (first.0..expected.position.0).step_by(segment_bytes as usize).map(Position) {
+            let name = segment_name(base);
+            let flaw =
+                |what: &dyn core::fmt::Display| BackupError::Damaged(vec![Flaw::new(&name, what)]);
+            let source = self.from.open(&name).map_err(failed("opening", &name))?;
+            let mut page = [0; SEGMENT_HEADER_BYTES];
+            let read = source.read_at(&mut page, 0).map_err(failed("reading", &name))?;
+            let old = SegmentHeader::decode_segment(&page[..read], group, segment_bytes, base)
+                .map_err(|error| flaw(&error))?;
+            if read_to.is_some_and(|end| end != old.before) {
+                return Err(flaw(&CHANGED));
+            }
+            let before = match written {
+                Some((_, end)) => end,
+                None if self.is_new_group() => beginning(self.group, old.before),
+                None => old.before,
+            };
+            let (old_end, end) = self.segment(&source, &old, before, last, ends)?;
+            if base.plus(segment_bytes) >= expected.position && old_end != expected {
+                return Err(flaw(&CHANGED));
+            }
+            epoch = epoch.max(old.cut_epoch);
+            let header = SegmentHeader { group: self.group, before, cut_epoch: epoch, ..old };
+            (written, read_to) = (Some((header, end)), Some(old_end));
+        }
+        written.ok_or(BackupError::Nothing)
+    }
+
+    /// Marks the new log as durable and committed up to its `end`.
+    pub(super) fn seal(&self, end: Predecessor, epoch: CutEpoch) -> Result<(), BackupError> {
+        let Manifest { first, segment_bytes, .. } = *self.manifest;
+        let last = segment_name(seal_base(end.position, first, segment_bytes));
+        let mut file = self.to.open(&last).map_err(failed("opening", &last))?;
+        write_seal(&mut file, &seal_at(end, epoch), self.group)
+            .and_then(|()| file.sync())
+            .map_err(failed("sealing", &last))
+    }
+
+    /// Copies the replay hashes of the entries up to `limit`, with their checksums in the new log.
+    pub(super) fn replay_hashes(&self, limit: Position) -> io::Result<()> {
+        let Manifest { group, segment_bytes, first, .. } = *self.manifest;
         let old = LogFiles::new(self.from, segment_bytes);
         let new = LogFiles::new(self.to, segment_bytes);
         let (mut in_old, mut in_new, mut kept) = (None, None, Vec::new());
         for mut record in read_records(self.from)?.0 {
             let position = Position(record.position.get());
-            if (first..=end.position).contains(&position)
+            if (first..=limit).contains(&position)
                 && chain_at(&old, group, &mut in_old, position)? == Some(Chain(record.chain.get()))
                 && let Some(chain) = chain_at(&new, self.group, &mut in_new, position)?
             {
@@ -233,14 +298,16 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         small_file::replace(self.to, HASHES_NAME, kept.as_bytes())
     }
 
-    /// Rewrites a segment so that its frames chain from `before`. Returns the end of its last frame.
+    /// Rewrites a segment so that its frames chain from `before`, and shortens a run that continues
+    /// after entry `last`. Returns the end of its last frame in the old and in the new log.
     fn segment(
         &mut self,
         source: &S::File,
         old: &SegmentHeader,
         before: Predecessor,
-        ends: &mut BTreeMap<Position, Option<Predecessor>>,
-    ) -> Result<Predecessor, BackupError> {
+        last: Sequence,
+        ends: &mut Ends,
+    ) -> Result<(Predecessor, Predecessor), BackupError> {
         let base = before.position;
         let name = segment_name(base);
         let mut file = self.to.create(&name).map_err(failed("creating", &name))?;
@@ -254,30 +321,27 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         note(before);
         let mut at = before;
         let mut out = Out { file: &mut file, base, bytes: Vec::new(), from: base };
-        let limit = self.manifest.end.position;
+        let (limit, is_new_group) = (self.manifest.end.position, self.is_new_group());
         let pace = &mut *self.pace;
         let followed = follow(source, old, limit, |found, _| {
             let mut header = found.header;
             // The old member lists do not apply to the new group. Zeros encode an empty list.
-            let nobody =
-                (header.kind() == Some(Kind::Membership)).then(|| vec![0; found.payload.len()]);
+            let nobody = (is_new_group && header.kind() == Some(Kind::Membership))
+                .then(|| vec![0; found.payload.len()]);
             // A skip record names its entry by checksum. With the old one, the entry would be applied.
             let mut renamed = None;
             if let Some(Resolution { entry, .. }) = Resolution::read(&header, found.payload)
+                && is_new_group
                 && (self.manifest.first..found.position).contains(&entry.position)
             {
                 out.flush(pace)?;
-                let checksum = if is_inner(entry.position) {
-                    let log = LogFiles::new(self.to, old.segment_bytes);
-                    chain_at(&log, self.group, &mut None, entry.position)?.ok_or_else(|| {
-                        io::Error::other(format!("the log lacks the skipped entry {entry}"))
-                    })?
-                } else {
-                    header_at(self.to, old.segment_bytes, entry.position)?.chain()
-                };
+                let checksum = checksum_of(self.to, self.group, old.segment_bytes, entry)?;
                 renamed = Some(Resolution::with_checksum(found.payload, checksum));
             }
-            let payload = nobody.as_deref().or(renamed.as_deref()).unwrap_or(found.payload);
+            let shortened =
+                (header.sequence() > last).then(|| run::shorten(&mut header, found.payload, last));
+            let changed = nobody.or(renamed).or(shortened);
+            let payload = changed.as_deref().unwrap_or(found.payload);
             header.crc = crc::chain(at.chain, &header, found.position, payload).0.into();
             at = at.after(&header);
             note(at);
@@ -287,13 +351,13 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             }
             Ok(())
         });
-        match followed {
-            Ok(_) => {}
+        let old_end = match followed {
+            Ok(place) => place.before,
             Err(FollowError::Each(error)) => return Err(failed("writing", &name)(error)),
             Err(FollowError::Log(failure)) => {
                 return Err(BackupError::Damaged(vec![Flaw::new(&name, failure)]));
             }
-        }
+        };
         out.flush(pace)
             .and_then(|()| {
                 let written = file_offset(base, out.from);
@@ -301,11 +365,11 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             })
             .and_then(|()| file.sync())
             .map_err(failed("writing", &name))?;
-        Ok(at)
+        Ok((old_end, at))
     }
 
     /// Rewrites the snapshot at `position` with a new stamp, whose last entry is `before` in the new log.
-    fn snapshot(
+    pub(super) fn snapshot(
         &mut self,
         position: Position,
         before: Option<Predecessor>,
@@ -319,11 +383,12 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         let mut reader = SnapshotReader::open(self.from, self.manifest.group, position)
             .map_err(|error| flaw(&error))?;
         let stamp = Stamp { group: self.group, before, ..reader.stamp().clone() };
+        let is_new_group = self.is_new_group();
         let pace = &mut *self.pace;
         let mut pace = |bytes| pace(bytes);
         let mut writer = SnapshotWriter::create(self.to, before, &mut pace)
             .map_err(failed("creating", &name))?;
-        copy_state(&mut reader, &mut writer)
+        copy_state(&mut reader, &mut writer, is_new_group)
             .and_then(|()| writer.flush())
             .and_then(|()| reader.finish())
             .and_then(|()| writer.finish(stamp))
@@ -332,12 +397,21 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
     }
 }
 
-/// The header of the frame that starts at `position`.
-fn header_at(disk: &impl Disk, segment_bytes: u64, position: Position) -> io::Result<FrameHeader> {
-    let base = Position(position.0 - position.0 % segment_bytes);
-    let mut header = FrameHeader::new_zeroed();
-    disk.open(&segment_name(base))?.read_at(header.as_mut_bytes(), file_offset(base, position))?;
-    Ok(header)
+/// The checksum that the log in `disk` has for the entry at the position of `entry`.
+pub(super) fn checksum_of(
+    disk: &impl Disk,
+    group: GroupId,
+    segment_bytes: u64,
+    entry: EntryId,
+) -> io::Result<Chain> {
+    if is_inner(entry.position) {
+        return chain_at(&LogFiles::new(disk, segment_bytes), group, &mut None, entry.position)?
+            .ok_or_else(|| io::Error::other(format!("the log lacks the skipped entry {entry}")));
+    }
+    let base = entry.position.segment_base(segment_bytes);
+    let (file, mut header) = (disk.open(&segment_name(base))?, FrameHeader::new_zeroed());
+    file.read_at(header.as_mut_bytes(), file_offset(base, entry.position))?;
+    Ok(header.chain())
 }
 
 /// The checksum of the entry that ends at `position`. `walker` continues from the previous call.
@@ -360,11 +434,11 @@ fn chain_at<'a, 'd, D: Disk>(
     Ok(Some(walker.before()).filter(|at| at.position == position).map(|at| at.chain))
 }
 
-/// Copies a state image with an empty member list. The new group's configuration supplies the members.
-fn copy_state(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
+/// Copies a state image. A new group gets an empty member list, so its configuration supplies the members.
+fn copy_state(from: &mut impl Read, to: &mut impl Write, is_new_group: bool) -> io::Result<()> {
     let mut start = Vec::new();
     from.take(LIST_IMAGE.end as u64).read_to_end(&mut start)?;
-    if let Some(list) = start.get_mut(LIST_IMAGE) {
+    if let Some(list) = start.get_mut(LIST_IMAGE).filter(|_| is_new_group) {
         list.copy_from_slice(ListImage::new(Default::default()).as_bytes());
     }
     to.write_all(&start)?;

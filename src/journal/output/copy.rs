@@ -4,11 +4,11 @@ use core::ops::Range;
 use std::io::{self, ErrorKind};
 
 use super::catalog::Segment;
-use super::format::{encode_index, relabel};
+use super::format::{Block, BlockBuilder, BlockInfo, encode_index, messages, relabel};
 use super::purged::parse_purged_name;
 use super::scan::{Scan, invalid, read_block};
 use super::{
-    Mark, OUTPUT_FOLDER, fills_among, index_name, output_segment_name, segment_number,
+    FIRST_FILL, Mark, OUTPUT_FOLDER, fills_among, index_name, output_segment_name, segment_number,
     segments_among,
 };
 use crate::journal::backup::Pace;
@@ -66,6 +66,22 @@ pub(in crate::journal) fn back_up(
     limit: Position,
     pace: &mut Pace<'_>,
 ) -> io::Result<Copied> {
+    back_up_keeping(from, to, group, limit, None, pace)
+}
+
+/// An entry, and each stream's last message number there.
+type Streams<'a> = (Mark, &'a [u64]);
+
+/// As [`back_up`]. If the block that reaches beyond `limit` begins before the entry of `keeps`, its
+/// messages up to that entry are copied too.
+pub(in crate::journal) fn back_up_keeping(
+    from: &impl Disk,
+    to: &impl Disk,
+    group: GroupId,
+    limit: Position,
+    keeps: Option<Streams<'_>>,
+    pace: &mut Pace<'_>,
+) -> io::Result<Copied> {
     let (names, mut copied) = (from.list()?, Copied::default());
     let segments = segments_among(&names);
     for &number in fills_among(&names).iter().chain(&segments) {
@@ -74,7 +90,8 @@ pub(in crate::journal) fn back_up(
             Err(error) if error.kind() == ErrorKind::NotFound => continue, // purged meanwhile
             source => source?,
         };
-        let (scan, damage) = copy_blocks(&source, to, group, number, limit, pace)?;
+        let keeps = keeps.filter(|_| number < FIRST_FILL);
+        let (scan, damage) = copy_blocks(&source, to, group, number, limit, keeps, pace)?;
         // The newest segment ends within a block during a write, and after a crash.
         let is_torn = |error: &io::Error| Some(&number) == segments.last() && is_cut_short(error);
         if let Some(error) = damage.filter(|error| !is_torn(error)) {
@@ -109,16 +126,22 @@ fn copy_blocks(
     group: GroupId,
     number: u64,
     limit: Position,
+    keeps: Option<Streams<'_>>,
     pace: &mut Pace<'_>,
 ) -> io::Result<(Scan, Option<io::Error>)> {
     let (mut scan, mut block, mut target, mut damage) = (Scan::default(), Vec::new(), None, None);
     let length = source.length()?.min(u32::MAX.into());
-    while scan.bytes() < length.max(1) {
+    let mut is_past_limit = false;
+    while scan.bytes() < length.max(1) && !is_past_limit {
         let offset = scan.bytes();
         let added = read_block(source, offset, &mut block).and_then(|()| {
-            let mark = super::format::Block::decode(&block).map_err(invalid)?.info.mark;
-            if mark.position > limit {
-                return Ok(false);
+            let decoded = Block::decode(&block).map_err(invalid)?;
+            is_past_limit = decoded.info.mark.position > limit;
+            if is_past_limit {
+                let is_lacking =
+                    |(mark, _): &Streams<'_>| offset > 0 && scan.mark().position < mark.position;
+                let Some(keeps) = keeps.filter(is_lacking) else { return Ok(false) };
+                block = shorten(&decoded, scan.names.len(), keeps)?;
             }
             scan.add(&block, Some(group), number).map_err(|(_, error)| invalid(error))?;
             Ok(true)
@@ -138,6 +161,21 @@ fn copy_blocks(
     Ok((scan, damage))
 }
 
+/// A copy of `block` that ends with an earlier entry. Earlier blocks have `named` streams.
+fn shorten(block: &Block<'_>, named: usize, (mark, last): Streams<'_>) -> io::Result<Vec<u8>> {
+    let mut builder = BlockBuilder::default();
+    let streams = block.streams.iter().copied().take(last.len().saturating_sub(named));
+    builder.start(&BlockInfo { mark, ..block.info }, streams);
+    for (_, run) in block.runs() {
+        let run = run.map_err(invalid)?;
+        let end = last.get(run.stream as usize).map_or(0, |last| last.saturating_add(1));
+        let kept = messages(run.body()).take(end.saturating_sub(run.first) as usize);
+        let bytes: usize = kept.map(|message| message.length).sum();
+        builder.add(run.stream, run.first, &run.body()[..bytes]);
+    }
+    Ok(builder.finish().to_vec())
+}
+
 /// If `name` is a segment, rewrites its blocks for `group`. `chain` gives the checksum that each
 /// block's last entry has in the new log, in ascending order.
 pub(in crate::journal) fn adopt(
@@ -153,7 +191,7 @@ pub(in crate::journal) fn adopt(
     let length = file.length()?;
     while offset < length {
         read_block(&file, offset, &mut block)?;
-        let mark = super::format::Block::decode(&block).map_err(invalid)?.info.mark;
+        let mark = Block::decode(&block).map_err(invalid)?.info.mark;
         file.write_at(relabel(&mut block, group, chain(&mark)?), offset)?;
         offset += block.len() as u64;
     }

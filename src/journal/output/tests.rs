@@ -26,6 +26,24 @@ fn messages(numbers: RangeInclusive<u64>) -> Vec<Vec<u8>> {
     numbers.map(message).collect()
 }
 
+#[test]
+fn copy_that_ends_within_a_block_keeps_the_messages_up_to_an_earlier_entry() {
+    let mut rig = Rig::new();
+    let mut marks = Vec::new();
+    for number in 1..=6 {
+        rig.publish(if number < 5 { TRADES } else { QUOTES }, &message(number));
+        marks.push(rig.mark);
+    }
+    rig.settle();
+    let (to, keeps) = (MemoryDisk::new(), Some((marks[2], &[3][..])));
+    let (group, limit) = (settings().group, marks[4].position);
+    copy::back_up_keeping(&rig.disk, &to, group, limit, keeps, &mut |_| Ok(())).unwrap();
+    let copy = Rig::open(&to, settings(), limit);
+    assert_eq!(copy.store.mark(), marks[2]);
+    assert!(copy.store.matches([(TRADES, 3)].into_iter()));
+    assert_eq!(copy.read(TRADES, 1).0, messages(1..=3));
+}
+
 /// Publishes these numbers on two streams.
 fn publish(rig: &mut Rig, numbers: RangeInclusive<u64>) {
     for number in numbers {

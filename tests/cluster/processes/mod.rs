@@ -34,6 +34,7 @@ mod plugins;
 mod quorum;
 mod recover;
 mod requests;
+mod restore_point;
 mod resume;
 mod retention;
 mod scrub;

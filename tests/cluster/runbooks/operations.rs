@@ -1,10 +1,12 @@
 //! Rotation, replacement, backups, quorum loss, limits and upgrades.
 
 use super::Runbook;
+use crate::group::SMALL;
 
 const BACKUP: &str = "how-to/back-up-and-restore.md";
 const KEYS: &str = "how-to/keys-and-certificates.md";
 const LIMITS: &str = "how-to/raise-a-limit.md";
+const POINT: &str = "how-to/restore-to-a-point.md";
 const QUORUM_LOSS: &str = "how-to/recover-from-quorum-loss.md";
 
 #[test]
@@ -105,6 +107,57 @@ fn backup_restores_a_node_and_then_a_whole_cluster() {
         .replace("/backups/", "")
         .replace("--dir new", &format!("--dir new --base-port {port}"))
         .shell("cd new; settle 0 1 2; load")
+        .run();
+}
+
+/// Makes node 1 archive and delete its log until the backup's last segment is only in the archive.
+const FILL_ARCHIVE: &str = r"
+quorate stop --config node-1.toml; flock --timeout 60 node-1/lock true
+quorate node --config node-1.toml --set retention.archive_dir=$PWD/archive/node-1 \
+  --set retention.size_bytes=131072 --set retention.member_bytes=131072 &
+settle 1
+archived() {
+  seq -f %04000.0f 40 | quorate send --config node-0.toml --timeout 60 > /dev/null
+  quorate snapshot --config node-1.toml
+  [ -e archive/node-1/0000000000020000.qlog ]
+}
+eventually archived";
+
+/// Kills a slow restore. On a busy host it may finish first, and its result is then removed.
+const INTERRUPT_RESTORE: &str = r"
+quorate restore --config node-1.toml --from /backups/monday --archive archive/node-1.old \
+  --archive node-1.old --yes --bytes-per-second 65536 &
+eventually test -e node-1/0000000000000000.qlog
+kill -KILL $! || true; wait $! || true
+[ -e node-1/restore.unfinished ] || rm -r node-1";
+
+#[test]
+fn bad_command_is_undone() {
+    Runbook::start(3, SMALL)
+        .follow(BACKUP, "Back up")
+        .shell(FILL_ARCHIVE)
+        .shell("progress; cp acknowledged good; progress")
+        .shell("echo bad-command | quorate send --config node-0.toml --timeout 60; progress")
+        .shell(
+            "entry() { quorate-log grep $1 bad-command --json | grep -oP '\"sequence\":\\K\\d+'; }",
+        )
+        .shell("eventually entry node-1; point=$(($(entry node-1) - 1))")
+        .shell("state() { quorate replay --config node-1.toml --to $point | grep state_hash; }")
+        .shell("eventually state; before=$(state)")
+        .follow(POINT, "Find the entry")
+        .shell("abandon; mv good acknowledged")
+        .follow(POINT, "Stop the cluster")
+        .shell("wait")
+        .follow(POINT, "Set the old data aside")
+        .shell(INTERRUPT_RESTORE)
+        .follow(POINT, "Restore one voter")
+        .follow(POINT, "Start the cluster")
+        .replace("--to-entry", "--yes --to-entry")
+        .replace("41217", "$point")
+        .replace("/backups/", "")
+        .replace(" /archive/", " archive/")
+        .shell("[ \"$(state)\" = \"$before\" ]; load; progress")
+        .shell("for n in 0 1 2; do if entry node-$n; then false; fi; done")
         .run();
 }
 

@@ -1,0 +1,232 @@
+//! Restores a backup to a chosen entry or time, with later segments from archives and data
+//! directories.
+//!
+//! `sources` joins the segments into one log. [`Plan::make`] finds the last entry to keep, and only
+//! reads. [`Plan::restore`] then writes the log up to that entry, as any other restore would.
+//!
+//! # Invariants
+//!
+//! * Only entries that some file records as committed are restored.
+//! * The restored state at the last entry is the one that the cluster had there. A run is therefore
+//!   shortened to that entry, and later skip records for the kept entries are appended after it.
+//! * No snapshot, replay hash, output message or feature level of a later entry is restored.
+
+mod sources;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::io::{self, Read};
+
+use super::restore::{Restoring, verify_for};
+use super::{BackupError, Flaw, Manifest, failed};
+use crate::frame::levels::{LEVEL_5, image_needs_level_5, level_in};
+use crate::frame::skip::{Resolution, SKIPPED_MAX};
+use crate::frame::versions::version_in;
+use crate::frame::{Kind, Predecessor};
+use crate::journal::segment::files::LogFiles;
+use crate::journal::segment::reader::{Found, FrameWalker};
+use crate::journal::snapshot::{SnapshotReader, Stamp, snapshot_name};
+use crate::journal::storage::{Disk, segment_name};
+use crate::types::{Generation, Position, Sequence, Timestamp};
+
+pub(crate) use sources::{Gap, JoinedLog, Source};
+
+/// Where the restored log ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Target {
+    /// At the last committed entry of the sources.
+    End,
+    Entry(Sequence),
+    /// Before the first entry with a later timestamp, even if timestamps fall again after it.
+    Time(Timestamp),
+}
+
+/// An entry's number and timestamp.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Entry {
+    pub(crate) sequence: Sequence,
+    pub(crate) time: Timestamp,
+}
+
+/// Why the sources cannot be restored to the target.
+#[derive(Debug)]
+pub(crate) enum PlanError {
+    Backup(BackupError),
+    /// The backup has no state from before `earliest`.
+    TooEarly {
+        earliest: Sequence,
+    },
+    /// The committed log of the sources ends with `last`, before the target.
+    TooLate {
+        last: Entry,
+        uncommitted: u64,
+        gap: Option<Gap>,
+        flaws: Vec<Flaw>,
+    },
+}
+
+impl From<BackupError> for PlanError {
+    fn from(error: BackupError) -> Self {
+        Self::Backup(error)
+    }
+}
+
+/// What a restore would write.
+pub(crate) struct Plan<'a, D> {
+    pub(crate) backup: Manifest,
+    pub(crate) log: JoinedLog<'a, D>,
+    pub(crate) contents: Contents,
+    /// The snapshots that stay, oldest first.
+    pub(crate) snapshots: Vec<Stamp>,
+    restoring: Restoring,
+}
+
+/// What the joined log holds before and after the target.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// The last entry that stays.
+    pub(crate) kept: Entry,
+    /// The generation of that entry.
+    pub(crate) generation: Generation,
+    /// The last committed entry.
+    pub(crate) last: Entry,
+    /// The skip records after `kept` that name an entry up to it.
+    pub(crate) skips: Vec<Vec<u8>>,
+    /// The highest version that the kept snapshots and entries use, or 0.
+    pub(crate) service_version: u32,
+    needs_level_5: bool,
+    /// The end of the frame that holds `kept`, or of the padding after it.
+    end: Predecessor,
+    /// The restored frames equal the original ones up to here.
+    unchanged_to: Position,
+    /// Whether an entry after the target was found.
+    is_past: bool,
+}
+
+impl<'a, D: Disk> Plan<'a, D> {
+    /// Verifies the backup, reads the sources to their end, and finds the target.
+    pub(crate) fn make(
+        from: &'a D,
+        sources: &'a [Source<D>],
+        target: Target,
+        restoring: Restoring,
+    ) -> Result<Self, PlanError> {
+        let backup = verify_for(from, &restoring, &mut |_| Ok(()))?;
+        let log = JoinedLog::join(from, &backup, sources)?;
+        let mut contents = Contents::read(&log, &backup, target)?;
+        let is_reached = match target {
+            Target::End => log.gap.is_none(),
+            Target::Entry(sequence) => sequence <= contents.last.sequence,
+            // Without a later entry, the sources may lack entries from before that time.
+            Target::Time(_) => contents.is_past,
+        };
+        if !is_reached {
+            let uncommitted = log.end.sequence.0 - contents.last.sequence.0;
+            let JoinedLog { gap, flaws, .. } = log;
+            return Err(PlanError::TooLate { last: contents.last, uncommitted, gap, flaws });
+        }
+        let mut earliest = None;
+        let mut snapshots = Vec::new();
+        for position in backup.snapshots() {
+            let (stamp, needs_level_5) = read_snapshot(from, &backup, position)
+                .map_err(failed("reading", snapshot_name(position)))?;
+            earliest.get_or_insert(stamp.before.sequence);
+            if stamp.before.sequence <= contents.kept.sequence {
+                contents.add_snapshot(&stamp, needs_level_5);
+                snapshots.push(stamp);
+            }
+        }
+        // A log that begins at its first entry needs no snapshot.
+        let earliest = earliest.filter(|_| backup.first > Position(0)).unwrap_or_default();
+        let earliest = earliest.max(log.start.before.sequence.next());
+        if contents.kept.sequence < earliest {
+            return Err(PlanError::TooEarly { earliest });
+        }
+        Ok(Self { backup, log, contents, snapshots, restoring })
+    }
+}
+
+impl Contents {
+    fn read<D: Disk>(
+        log: &JoinedLog<'_, D>,
+        backup: &Manifest,
+        target: Target,
+    ) -> Result<Self, BackupError> {
+        let bytes = backup.segment_bytes;
+        let mut walker = FrameWalker::new(LogFiles::new(log, bytes), bytes, log.start.before);
+        let mut contents = Self { generation: log.start.generation, ..Self::default() };
+        loop {
+            let before = walker.before();
+            match walker.next_frame(log.committed) {
+                Ok(Some(found)) if found.header.kind() == Some(Kind::Padding) => {}
+                Ok(Some(found)) => contents.add_frame(before, &found, target, backup.first),
+                Ok(None) => return Ok(contents),
+                Err(failure) => {
+                    let name = segment_name(failure.position.segment_base(bytes));
+                    let what = format!("it changed while it was read: {failure}");
+                    return Err(BackupError::Damaged(vec![Flaw::new(&name, what)]));
+                }
+            }
+        }
+    }
+
+    fn add_frame(
+        &mut self,
+        before: Predecessor,
+        found: &Found<'_>,
+        target: Target,
+        log_start: Position,
+    ) {
+        let Found { header, payload, .. } = found;
+        self.last = Entry { sequence: header.sequence(), time: header.timestamp() };
+        self.is_past |= match target {
+            Target::End => false,
+            Target::Entry(sequence) => header.first_sequence() > sequence,
+            Target::Time(time) => header.timestamp() > time,
+        };
+        if self.is_past {
+            if let Some(Resolution { entry, skip: true }) = Resolution::read(header, payload)
+                && entry.sequence <= self.kept.sequence
+                && entry.position >= log_start
+                && self.skips.len() < SKIPPED_MAX
+            {
+                self.skips.push(payload.to_vec());
+            }
+            return;
+        }
+        (self.kept, self.end) = (self.last, before.after(header));
+        self.unchanged_to = self.end.position;
+        if let Target::Entry(sequence) = target
+            && sequence < header.sequence()
+        {
+            (self.kept.sequence, self.unchanged_to) = (sequence, before.position);
+        }
+        if let Some(opened) = found.leadership(self.generation) {
+            self.generation = opened.generation;
+        }
+        self.service_version = self.service_version.max(version_in(header, payload).unwrap_or(0));
+        self.needs_level_5 |= level_in(header, payload) >= Some(LEVEL_5);
+    }
+
+    fn add_snapshot(&mut self, stamp: &Stamp, needs_level_5: bool) {
+        self.service_version = self.service_version.max(stamp.service_version);
+        self.needs_level_5 |= needs_level_5;
+        // The snapshot was taken after the padding that follows the last entry.
+        if stamp.before.position > self.end.position {
+            (self.end, self.unchanged_to) = (stamp.before, stamp.before.position);
+        }
+    }
+}
+
+/// Returns a snapshot's stamp, and whether its state is at feature level 5.
+fn read_snapshot(
+    disk: &impl Disk,
+    backup: &Manifest,
+    position: Position,
+) -> io::Result<(Stamp, bool)> {
+    let image = SnapshotReader::open(disk, backup.group, position).map_err(io::Error::other)?;
+    let (stamp, mut start) = (image.stamp().clone(), Vec::new());
+    image.take(8).read_to_end(&mut start)?;
+    Ok((stamp, image_needs_level_5(&start)))
+}

@@ -1,0 +1,150 @@
+//! Carries out a [`Plan`].
+
+use std::io;
+
+use zerocopy::IntoBytes;
+
+use super::{Contents, Plan};
+use crate::frame::levels::LEVEL_5_MARKER;
+use crate::frame::skip::Resolution;
+use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
+use crate::journal::backup::restore::{Work, checksum_of, conclude, prepare};
+use crate::journal::backup::{BackupError, Manifest, Pace, Restored, failed};
+use crate::journal::output::copy::back_up_keeping;
+use crate::journal::output::{Mark, OUTPUT_FOLDER};
+use crate::journal::segment::file::{file_bytes, file_offset, write_zeroes};
+use crate::journal::segment::header::SegmentHeader;
+use crate::journal::snapshot::snapshot_name;
+use crate::journal::state::description::{Description, OF_BACKUP};
+use crate::journal::state::replay_hashes::HASHES_NAME;
+use crate::journal::state::service_name;
+use crate::journal::storage::{Disk, DurableFile, segment_name, small_file};
+use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use crate::types::{Generation, Position, Timestamp};
+
+/// Returns the streams' generation and last message numbers in the backup's snapshot at a position.
+type StreamsAt<'a> = dyn Fn(Position) -> io::Result<(Generation, Vec<u64>)> + 'a;
+
+impl<D: Disk> Plan<'_, D> {
+    /// Writes the data directory `to`, which must be empty or hold only an interrupted restore.
+    /// After an error it is either unchanged, or marked so that no node starts in it.
+    pub(crate) fn restore<T: Disk>(
+        &self,
+        to: &T,
+        streams_at: &StreamsAt<'_>,
+        pace: &mut Pace<'_>,
+    ) -> Result<Restored, BackupError> {
+        let Contents { kept, unchanged_to, .. } = self.contents;
+        prepare(to)?;
+        let manifest = Manifest { end: self.contents.end, ..self.backup.clone() };
+        let group = self.restoring.group;
+        let mut work = Work { from: &self.log, to, manifest: &manifest, group, pace };
+        let mut ends = self.snapshots.iter().map(|stamp| (stamp.before.position, None)).collect();
+        let (header, end) = work.segments(kept.sequence, &mut ends)?;
+        let header = SegmentHeader { generation: self.contents.generation, ..header };
+        let mut tail = Tail { disk: to, header, end, time: kept.time };
+        for record in &self.contents.skips {
+            tail.append_skip(record).map_err(failed("appending", "a skip record"))?;
+        }
+        work.seal(tail.end, header.cut_epoch)?;
+        for (position, before) in ends {
+            work.snapshot(position, before)?;
+        }
+        for name in self.copy_output(to, streams_at, work.pace)? {
+            work.adopt_output(&name)?;
+        }
+        for file in &manifest.files {
+            match file.name.as_str() {
+                HASHES_NAME => {
+                    work.replay_hashes(unchanged_to).map_err(failed("rewriting", HASHES_NAME))?;
+                }
+                OF_BACKUP | service_name::FILE => work.copy_file(file)?,
+                _ => {}
+            }
+        }
+        self.describe(to).map_err(failed("writing", "the description of the log"))?;
+        conclude(to, tail.end.position)?;
+        Ok(Restored { manifest: self.backup.clone(), end: tail.end })
+    }
+
+    /// Copies the output of the unchanged entries. The first start publishes the later messages again,
+    /// which it can do only from the oldest snapshot on.
+    fn copy_output(
+        &self,
+        to: &impl Disk,
+        streams_at: &StreamsAt<'_>,
+        pace: &mut Pace<'_>,
+    ) -> Result<Vec<String>, BackupError> {
+        let (backup, limit) = (&self.backup, self.contents.unchanged_to);
+        let is_needed = backup.first > Position(0) && limit < backup.end.position;
+        let mut oldest = None;
+        if let Some(stamp) = self.snapshots.first().filter(|_| is_needed) {
+            let Predecessor { position, chain, .. } = stamp.before;
+            let (generation, last) =
+                streams_at(position).map_err(failed("reading", snapshot_name(position)))?;
+            oldest = Some((Mark { position, chain, generation, time: stamp.time }, last));
+        }
+        let keeps = oldest.as_ref().map(|(mark, last)| (*mark, last.as_slice()));
+        let copied = back_up_keeping(&self.log, to, backup.group, limit, keeps, pace);
+        Ok(copied.map_err(failed("copying", OUTPUT_FOLDER))?.files)
+    }
+
+    /// Records the service version and the feature level of the restored log, not those of the backup.
+    fn describe(&self, to: &impl Disk) -> io::Result<()> {
+        if let Some(mut description) = Description::of_backup(to)? {
+            description.set("service_version", self.contents.service_version);
+            small_file::replace(to, OF_BACKUP, description.encode().as_bytes())?;
+        }
+        if self.contents.needs_level_5 {
+            small_file::replace(to, LEVEL_5_MARKER, b"feature level 5\n")?;
+        }
+        Ok(())
+    }
+}
+
+/// Appends entries to the restored log, in the term and at the time of its last entry.
+struct Tail<'a, T> {
+    disk: &'a T,
+    /// The header for a further segment, apart from its predecessor.
+    header: SegmentHeader,
+    end: Predecessor,
+    time: Timestamp,
+}
+
+impl<T: Disk> Tail<'_, T> {
+    /// Appends a copy of a skip record, with the checksum that its entry has in this log.
+    fn append_skip(&mut self, record: &[u8]) -> io::Result<()> {
+        let SegmentHeader { group, segment_bytes, .. } = self.header;
+        let skip = Resolution::of_setting(record).ok_or(io::ErrorKind::InvalidData)?;
+        let checksum = checksum_of(self.disk, group, segment_bytes, skip.entry)?;
+        let payload = Resolution::with_checksum(record, checksum);
+        let length = (FRAME_HEADER_BYTES + payload.len()) as u32;
+        let Predecessor { position, term, sequence, .. } = self.end;
+        let room = segment_bytes - position.0 % segment_bytes;
+        if room < span(length) {
+            self.append(
+                FrameHeader::new(room as u32, Kind::Padding, term, sequence, self.time),
+                &[],
+            )?;
+        }
+        let header = FrameHeader::new(length, Kind::GroupSetting, term, sequence.next(), self.time);
+        self.append(header, &payload)
+    }
+
+    fn append(&mut self, mut header: FrameHeader, payload: &[u8]) -> io::Result<()> {
+        let (position, segment_bytes) = (self.end.position, self.header.segment_bytes);
+        let base = position.segment_base(segment_bytes);
+        let mut file = if position == base {
+            let mut file = self.disk.create(&segment_name(base))?;
+            file.write_at(&SegmentHeader { before: self.end, ..self.header }.encode(), 0)?;
+            write_zeroes(&mut file, SEGMENT_HEADER_BYTES as u64, file_bytes(segment_bytes))?;
+            file
+        } else {
+            self.disk.open(&segment_name(base))?
+        };
+        header.crc = crc::chain(self.end.chain, &header, position, payload).0.into();
+        file.write_at(&[header.as_bytes(), payload].concat(), file_offset(base, position))?;
+        self.end = self.end.after(&header);
+        file.sync()
+    }
+}
