@@ -391,8 +391,8 @@ impl<M: Machine> TextForm for Text<M> {
     fn parse(&self, kind: MessageKind, line: &str) -> Result<Vec<u8>, String> {
         let schema = schema::<M>();
         match kind {
-            MessageKind::Command => schema.parse_request::<M::Command>(&schema.command, line),
-            _ => schema.parse_request::<M::Query>(&schema.query, line),
+            MessageKind::Command => schema.encode_request(&M::Command::from_text(line)?),
+            _ => schema.encode_request(&M::Query::from_text(line)?),
         }
     }
 

@@ -66,13 +66,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
         super::nesting::decode(bytes)
     }
     fn from_text(text: &str) -> Result<Self, String> {
-        serde_json::from_str(text).map_err(|error| {
-            // The caller names the line; serde would quote input of any length.
-            let reason = error.to_string();
-            let reason = reason.rsplit_once(" at line ").map_or(&*reason, |(reason, _)| reason);
-            let reason: String = reason.chars().take(200).collect();
-            format!("expected JSON: {reason} at column {}", error.column())
-        })
+        super::schema::from_json(text)
     }
     fn to_text(&self) -> Option<String> {
         serde_json::to_string(self).ok()
@@ -101,7 +95,9 @@ impl<T: FromBytes + IntoBytes + Immutable + Send + 'static> Message for Raw<T> {
         T::read_from_bytes(bytes).ok().map(Self)
     }
     fn from_text(text: &str) -> Result<Self, String> {
-        let message = hex::decode(text.trim()).ok().and_then(|bytes| Self::decode(&bytes));
+        let digits = text.trim();
+        let digits = digits.strip_prefix('"').and_then(|it| it.strip_suffix('"')).unwrap_or(digits);
+        let message = hex::decode(digits).ok().and_then(|bytes| Self::decode(&bytes));
         message.ok_or_else(|| format!("expected {} hexadecimal digits", 2 * size_of::<T>()))
     }
     fn to_text(&self) -> Option<String> {

@@ -54,6 +54,9 @@ impl Codec {
 
     /// The schema of a typed service.
     pub(crate) fn schema(self) -> Option<Schema> {
+        if let Self::Json(schema) = self {
+            return Some(schema.clone());
+        }
         self.with_text_form(|form| Schema::from_json(form.schema()?.json()).ok())?
     }
 

@@ -1,4 +1,4 @@
-//! Reads commands or queries, one per line, for `send`, `query` and `demo`.
+//! Reads commands or queries for `send`, `query` and `demo`.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, SeekFrom};
@@ -18,6 +18,7 @@ use quorate::text::{Lines, ReadError, editor_artifact, escape};
 use quorate::typed::Schema;
 
 use super::codec::Codec;
+use super::json_input::{self, JsonInput};
 use crate::cli::failure::Failure;
 
 /// Validation stops after this many invalid lines.
@@ -58,6 +59,19 @@ pub(crate) struct Format {
 impl Format {
     fn noun(self) -> &'static str {
         if self.queries { "queries" } else { "commands" }
+    }
+
+    fn parse(self, text: &[u8]) -> Result<Vec<u8>, String> {
+        let kind = if self.queries { MessageKind::Query } else { MessageKind::Command };
+        self.service.parse(kind, text)
+    }
+
+    /// The step for a message in a text form, which starts on `line`.
+    fn parsed(self, name: &str, (line, parsed): json_input::Parsed) -> Result<Step, Failure> {
+        match parsed {
+            Ok(bytes) => self.request(name, line, bytes),
+            Err(why) => Ok(Step::Invalid(format!("{name}: line {line}: {why}"))),
+        }
     }
 
     /// The request that a line encodes to, unless it is too long.
@@ -205,7 +219,7 @@ impl Input {
                         batch.push(step);
                     }
                 }
-                let due = ended || batch.len() == BATCH_REQUESTS_MAX || !parser.lines.is_ready();
+                let due = ended || batch.len() == BATCH_REQUESTS_MAX || !parser.is_ready();
                 if due && !batch.is_empty() && sender.send(mem::take(&mut batch)).is_err() {
                     return;
                 }
@@ -285,6 +299,8 @@ struct Parser<R> {
     format: Format,
     /// Only for the book.
     orders: Option<OrderFile>,
+    /// Only for a typed service.
+    json: Option<JsonInput>,
     /// False on the second pass over a file.
     warns: bool,
 }
@@ -292,19 +308,33 @@ struct Parser<R> {
 impl<R: Read> Parser<R> {
     fn new(name: String, reader: R, format: Format, titles: bool) -> Self {
         let orders = format.service.is_book().then(|| OrderFile::new(titles));
+        let json = format.service.schema().and_then(|schema| {
+            JsonInput::new(&schema, if format.queries { &schema.query } else { &schema.command })
+        });
         let lines = match orders {
             Some(_) => Lines::text(reader, LINE_BYTES_MAX),
+            None if json.is_some() => Lines::text(reader, json_input::LINE_BYTES_MAX),
             None if format.service.has_text_form() => {
                 Lines::text(reader, TEXT_EXPANSION_MAX * format.payload_bytes_max)
             }
             None => Lines::opaque(reader, format.payload_bytes_max),
         };
-        Self { name, lines, format, orders, warns: true }
+        Self { name, lines, format, orders, json, warns: true }
     }
 
-    /// Reads one line. An error means that reading cannot continue.
+    /// Whether [`Parser::step`] can return without waiting for the reader.
+    fn is_ready(&mut self) -> bool {
+        self.json.as_ref().is_some_and(JsonInput::is_ready) || self.lines.is_ready()
+    }
+
+    /// Returns a message that is complete, or reads one line. An error means that reading cannot
+    /// continue.
     fn step(&mut self) -> Result<Step, Failure> {
-        let Self { name, lines, format, orders, warns } = self;
+        let Self { name, lines, format, orders, json, warns } = self;
+        let parse = |text: &[u8]| format.parse(text);
+        if let Some(parsed) = json.as_mut().and_then(|json| json.next(&parse)) {
+            return format.parsed(name, parsed);
+        }
         let invalid = |error: FileError| Step::Invalid(format!("{name}: {error}"));
         let next = lines.next_line().map_err(|error| match error {
             ReadError::LineTooLong { .. } if orders.is_none() => {
@@ -312,6 +342,14 @@ impl<R: Read> Parser<R> {
             }
             _ => Failure::usage(format_args!("{name}: {error}")),
         })?;
+        if let Some(json) = json {
+            let Some((line, text)) = next else {
+                json.finish();
+                return Ok(if json.is_ready() { Step::Skipped } else { Step::End });
+            };
+            let too_long = |why| Failure::new(format.too_long_code, format_args!("{name}: {why}"));
+            return json.read_line(line, text, &parse).map(|()| Step::Skipped).map_err(too_long);
+        }
         let Some((line, text)) = next else {
             let finished = orders.as_mut().map_or(Ok(()), OrderFile::finish);
             return Ok(finished.map_or_else(invalid, |()| Step::End));
@@ -320,11 +358,7 @@ impl<R: Read> Parser<R> {
             if text.trim_ascii().is_empty() {
                 return Ok(Step::Skipped);
             }
-            let kind = if format.queries { MessageKind::Query } else { MessageKind::Command };
-            return match format.service.parse(kind, text) {
-                Ok(bytes) => format.request(name, line, bytes),
-                Err(why) => Ok(Step::Invalid(format!("{name}: line {line}: {why}"))),
-            };
+            return format.parsed(name, (line, parse(text)));
         }
         let Some(orders) = orders else {
             if let Some(artifact) = (line == 1 && *warns).then(|| editor_artifact(text)).flatten() {

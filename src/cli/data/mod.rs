@@ -6,6 +6,7 @@ mod connection;
 mod dead_commands;
 pub(crate) mod events;
 pub(crate) mod input;
+mod json_input;
 mod local_node;
 mod log_end;
 mod output;

@@ -60,19 +60,6 @@ impl Schema {
             .map_err(|change| format!("this client's types differ from the cluster's: {change}"))
     }
 
-    /// Encodes the text form of a command or a query whose layout is `shape`.
-    pub(crate) fn parse_request<T: Message>(
-        &self,
-        shape: &Shape,
-        text: &str,
-    ) -> Result<Vec<u8>, String> {
-        let with_path = |why| match self.encode(shape, text) {
-            Err(error) if !error.path().is_empty() => format!("{why}; see {}", error.path()),
-            _ => why,
-        };
-        self.encode_request(&T::from_text(text).map_err(with_path)?)
-    }
-
     /// Encodes a command or a query, unless the service could not decode it.
     pub(crate) fn encode_request<T: Message>(&self, request: &T) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();

@@ -1,20 +1,16 @@
 //! Converts JSON to encoded messages, with a schema instead of the Rust types.
-//!
-//! Values stay JSON text until their type is known, so no number passes through a float.
 
 use core::fmt::{self, Display, Write};
 use core::str::FromStr;
 use std::collections::BTreeSet;
 
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::value::RawValue;
+use serde::Serialize;
 
 use super::decode::DEPTH_MAX;
+use super::json::{self, Entries, expected, parse, read};
 use super::{Member, Schema, Shape, printable};
 use crate::typed::changed::marker;
 
-const JSON_BYTES_MAX: usize = 16 << 20;
 /// Omitted fields make a message longer than its JSON.
 const ENCODED_BYTES_MAX: usize = 64 << 20;
 
@@ -37,7 +33,7 @@ impl EncodeError {
 
 impl Schema {
     /// Encodes JSON as a message whose layout is `shape`. This is the inverse of [`Schema::decode`].
-    /// A field of an `Option` type may be omitted, and an integer may be a decimal string.
+    /// A field of an `Option` type may be omitted, and an integer may be a decimal string or `10.0`.
     ///
     /// # Errors
     /// A value has the wrong type or is out of range; a field is unknown, repeated or missing; or
@@ -45,24 +41,13 @@ impl Schema {
     pub fn encode(&self, shape: &Shape, json: &str) -> Result<Vec<u8>, EncodeError> {
         let mut encoder =
             Encoder { schema: self, bytes: Vec::new(), path: String::new(), is_in_new_form: false };
-        let result = if json.len() > JSON_BYTES_MAX {
-            Err(format!("the JSON has {} bytes; the limit is {JSON_BYTES_MAX}", json.len()))
-        } else {
-            parse(json).and_then(|json| encoder.value(shape, json, 0))
-        };
+        let result = parse(json).and_then(|json| encoder.value(shape, json, 0));
         let Encoder { bytes, path, .. } = encoder;
         result.map(|()| bytes).map_err(|reason| EncodeError {
             path: printable(path.strip_prefix('.').unwrap_or(&path)),
             reason: printable(&reason),
         })
     }
-}
-
-/// Checks the syntax, and removes the surrounding white space.
-fn parse(json: &str) -> Result<&str, String> {
-    serde_json::from_str(json).map(RawValue::get).map_err(|error| {
-        format!("expected JSON: {error}").replace(" at line 1 column ", " at column ")
-    })
 }
 
 struct Encoder<'a> {
@@ -148,11 +133,9 @@ impl Encoder<'_> {
         json: &str,
         depth: usize,
     ) -> Encoded {
-        let items: Vec<&RawValue> = read(json, "an array")?;
-        match length {
-            None => self.put(&items.len())?,
-            Some(length) if length == items.len() => {}
-            Some(length) => return Err(format!("expected {length} values, found {}", items.len())),
+        let items = json::array(json, length)?;
+        if length.is_none() {
+            self.put(&items.len())?;
         }
         items.iter().enumerate().try_for_each(|(index, item)| {
             self.at(format_args!("[{index}]"), |it| it.value(shape(index), item.get(), depth))
@@ -160,24 +143,28 @@ impl Encoder<'_> {
     }
 
     fn fields(&mut self, fields: &[Member], json: &str, depth: usize) -> Encoded {
+        if json.starts_with('[') {
+            return self.array(Some(fields.len()), |at| &fields[at].shape, json, depth);
+        }
         let mut values = vec![None; fields.len()];
         for (name, value) in read::<Entries<'_>>(json, "an object")?.0 {
             self.at(format_args!(".{name}"), |_| {
                 let earlier = values[find(fields, &name, "field")?].replace(value.get());
-                earlier.map_or(Ok(()), |_| Err("the field is repeated".to_owned()))
+                earlier.map_or(Ok(()), |_| Err(json::FIELD_REPEATED.to_owned()))
             })?;
         }
         fields.iter().zip(values).try_for_each(|(field, value)| {
             let is_optional = matches!(field.shape, Shape::Option(_) | Shape::Since(..));
             self.at(format_args!(".{}", field.name), |it| {
                 let value = value.or(is_optional.then_some("null"));
-                it.value(&field.shape, value.ok_or("the field is missing")?, depth)
+                it.value(&field.shape, value.ok_or(json::FIELD_MISSING)?, depth)
             })
         })
     }
 
     fn map(&mut self, key: &Shape, value: &Shape, json: &str, depth: usize) -> Encoded {
-        let (Entries(entries), mut keys) = (read(json, "an object")?, BTreeSet::new());
+        let (Entries(entries), mut keys) =
+            (read::<Entries<'_>>(json, "an object")?, BTreeSet::new());
         self.put(&entries.len())?;
         entries.iter().try_for_each(|(name, item)| {
             let quoted = serde_json::Value::from(name.as_str()).to_string();
@@ -190,7 +177,7 @@ impl Encoder<'_> {
                     it.value(key, parse(name).map_err(|_| reason)?, depth)?;
                 }
                 if !keys.insert(it.bytes[start..].to_vec()) {
-                    return Err("the key is repeated".to_owned());
+                    return Err(json::KEY_REPEATED.to_owned());
                 }
                 it.value(value, item.get(), depth)
             })
@@ -198,20 +185,13 @@ impl Encoder<'_> {
     }
 
     fn variant(&mut self, variants: &[Member], json: &str, depth: usize) -> Encoded {
-        let wanted = "a variant's name, or an object with that name as its only key";
-        let (name, contents) = if json.starts_with('"') {
-            (read(json, wanted)?, None)
-        } else {
-            let entries = <[_; 1]>::try_from(read::<Entries<'_>>(json, wanted)?.0);
-            let [(name, contents)] = entries.map_err(|_| expected(wanted, json))?;
-            (name, Some(contents.get()))
-        };
+        let (name, contents) = json::variant(json)?;
         let index = find(variants, &name, "variant")?;
         self.put(&index)?;
         self.at(format_args!(".{name}"), |it| match (&variants[index].shape, contents) {
             (shape, Some(contents)) => it.value(shape, contents, depth),
             (Shape::Unit, None) => Ok(()),
-            (_, None) => Err("the variant's value is missing".to_owned()),
+            (_, None) => Err(json::VALUE_MISSING.to_owned()),
         })
     }
 
@@ -229,8 +209,8 @@ impl Encoder<'_> {
             Shape::I32 => self.integer(json, [i32::MIN, i32::MAX]),
             Shape::I64 => self.integer(json, [i64::MIN, i64::MAX]),
             Shape::I128 => self.integer(json, [i128::MIN, i128::MAX]),
-            Shape::F32 => self.float(json, f32::is_finite),
-            Shape::F64 => self.float(json, f64::is_finite),
+            Shape::F32 => self.put(&json::float(json, f32::is_finite)?),
+            Shape::F64 => self.put(&json::float(json, f64::is_finite)?),
             Shape::Char => self.put(&read::<char>(json, "one character")?),
             Shape::String => self.put(&read::<String>(json, "a Unicode string")?),
             Shape::Raw(length) => {
@@ -243,64 +223,15 @@ impl Encoder<'_> {
         }
     }
 
-    fn integer<T>(&mut self, json: &str, [min, max]: [T; 2]) -> Encoded
-    where
-        T: FromStr + Display + Serialize,
-    {
-        let wrong = |_| expected(&format!("an integer from {min} to {max}"), json);
-        self.put(&json.trim_matches('"').parse::<T>().map_err(wrong)?)
+    fn integer<T: FromStr + Display + Serialize>(&mut self, json: &str, range: [T; 2]) -> Encoded {
+        self.put(&json::integer(json, range)?)
     }
-
-    fn float<T: FromStr + Serialize + Copy>(
-        &mut self,
-        json: &str,
-        finite: fn(T) -> bool,
-    ) -> Encoded {
-        let number = match json.trim_matches('"') {
-            word @ ("NaN" | "Infinity" | "-Infinity") => word.parse().ok(),
-            _ => json.parse().ok().filter(|number| finite(*number)),
-        };
-        let wrong = || expected(&format!("a {}-bit float", 8 * size_of::<T>()), json);
-        self.put(&number.ok_or_else(wrong)?)
-    }
-}
-
-fn read<'a, T: Deserialize<'a>>(json: &'a str, wanted: &str) -> Result<T, String> {
-    serde_json::from_str(json).map_err(|_| expected(wanted, json))
-}
-
-fn expected(wanted: &str, json: &str) -> String {
-    format!("expected {wanted}, found {json:.60}")
 }
 
 fn find(members: &[Member], name: &str, noun: &str) -> Result<usize, String> {
     let is_named = |it: &Member| it.name == name || it.aliases.iter().any(|alias| alias == name);
     members.iter().position(is_named).ok_or_else(|| {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-        format!("unknown {noun} \"{name:.60}\"; expected one of {}", names.join(", "))
+        json::unknown(noun, name, &names)
     })
-}
-
-/// An object's entries in order. A map would hide repeated keys.
-struct Entries<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'a> Deserialize<'a> for Entries<'a> {
-    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Self(Vec::new()))
-    }
-}
-
-impl<'a> Visitor<'a> for Entries<'a> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(entry) = map.next_entry()? {
-            self.0.push(entry);
-        }
-        Ok(self)
-    }
 }

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::tests::of_command;
-use super::{Schema, Shape};
+use super::{Schema, Shape, from_json};
 
 #[derive(Serialize, Deserialize)]
 enum Command {
@@ -33,8 +33,17 @@ struct Leg {
 fn assert_round_trip<T: Serialize + DeserializeOwned>(schema: &Schema, value: &T) -> String {
     let bytes = postcard::to_stdvec(value).unwrap();
     let json = schema.decode(&schema.command, &bytes).unwrap().to_string();
-    assert_eq!(schema.encode(&schema.command, &json), Ok(bytes), "{json}");
+    assert_eq!(both::<T>(schema, &json), Ok(bytes), "{json}");
     json
+}
+
+/// Reads `json` with the schema and with the type, which must agree.
+#[track_caller]
+fn both<T: Serialize + DeserializeOwned>(schema: &Schema, json: &str) -> Result<Vec<u8>, String> {
+    let encoded = schema.encode(&schema.command, json).map_err(|error| error.to_string());
+    let typed = from_json::<T>(json).map(|value| postcard::to_stdvec(&value).unwrap());
+    assert_eq!(encoded, typed, "{json}");
+    encoded
 }
 
 #[test]
@@ -75,7 +84,7 @@ fn wrong_value_is_refused_with_its_path() {
         error
     };
     let leg = |leg: &str| format!(r#"{{"Transfer":{{"legs":[{{"quantity":1}},{{{leg}}}]}}}}"#);
-    for wrong in ["-1", "1.0", "1e3", "18446744073709551616", "true", "null", r#""""#] {
+    for wrong in ["-1", "1.5", "1e-3", "18446744073709551616", "true", "null", r#""""#] {
         let json = leg(&format!(r#""quantity":{wrong}"#));
         refused(&json, "Transfer.legs[1].quantity: expected an integer from 0 to");
     }
@@ -93,4 +102,76 @@ fn wrong_value_is_refused_with_its_path() {
     assert!(!refused(r#""\u001b""#, "unknown variant").contains('\x1b'));
     let deep = format!(r#"{}"Ping"{}"#, r#"{"Nest":"#.repeat(5000), "}".repeat(5000));
     assert!(refused(&deep, "Nest.Nest").contains("deeper than 128"));
+}
+
+#[derive(Serialize, Deserialize)]
+enum Trade {
+    Cancel,
+    Buy { size: u64, limit_price: Option<i64>, tags: Option<BTreeMap<String, u8>> },
+}
+
+#[test]
+fn type_and_schema_refuse_the_same_mistakes_with_the_same_words() {
+    let schema = of_command::<Trade>();
+    for (json, start) in [
+        (r#"{"Buy":{"size":1,"limit_prise":5}}"#, "Buy.limit_prise: unknown field"),
+        (r#"{"Buy":{"size":1,"size":2}}"#, "Buy.size: the field is repeated"),
+        (r#"{"Buy":{}}"#, "Buy.size: the field is missing"),
+        (r#"{"Buy":{"size":1,"tags":{"a":1,"a":2}}}"#, r#"Buy.tags["a"]: the key is repeated"#),
+        (r#"{"Buy":{"size":1,"tags":{"a":256}}}"#, r#"Buy.tags["a"]: expected an integer"#),
+        (r#"{"Buy":[1,null,null,4]}"#, "Buy: expected 3 values, found 4"),
+        (r#"{"Cancel":1}"#, "Cancel: expected null"),
+        (r#""Buy""#, "Buy: the variant's value is missing"),
+        (r#""Sell""#, "unknown variant"),
+        ("{\n\"Buy\" 1}", "expected JSON: expected `:` at line 2 column 7 of the message"),
+    ] {
+        let error = both::<Trade>(&schema, json).unwrap_err();
+        assert!(error.starts_with(start), "{json}: {error}");
+    }
+    let plain = both::<Trade>(&schema, r#"{"Buy":{"size":10}}"#).unwrap();
+    for json in ["\u{FEFF}{\r\n \"Buy\": {\"size\": 10.0}\r\n}", r#"{"Buy":["10",null,null]}"#] {
+        assert_eq!(both::<Trade>(&schema, json).as_ref(), Ok(&plain));
+    }
+}
+
+#[test]
+fn whole_number_is_an_integer_unless_a_float_may_have_rounded_it() {
+    let schema = of_command::<i64>();
+    let read =
+        |json| both::<i64>(&schema, json).map(|it| postcard::from_bytes::<i64>(&it).unwrap());
+    for (json, value) in [
+        ("10.0", 10),
+        ("-10.000", -10),
+        ("1.5e3", 1500),
+        ("0.05E+2", 5),
+        ("1200e-2", 12),
+        ("-0.0", 0),
+        ("9007199254740991.0", (1 << 53) - 1),
+        ("9007199254740993", (1 << 53) + 1),
+    ] {
+        assert_eq!(read(json), Ok(value), "{json}");
+    }
+    for json in ["10.5", "1.0000000000000000001", "1e-1", "1e99999999999999999999", r#""1.000""#] {
+        assert!(read(json).is_err(), "{json}");
+    }
+    assert!(read("9007199254740992.0").unwrap_err().contains("may have been rounded"));
+}
+
+#[test]
+fn type_keeps_its_text_form_and_its_defaults() {
+    #[derive(Deserialize, PartialEq, Debug)]
+    struct Host {
+        address: core::net::Ipv4Addr,
+        #[serde(default)]
+        port: u16,
+        #[serde(deserialize_with = "length")]
+        name: usize,
+    }
+    fn length<'de, D: serde::Deserializer<'de>>(text: D) -> Result<usize, D::Error> {
+        <&str>::deserialize(text).map(str::len)
+    }
+    let host = from_json(r#"{"address":"10.0.0.1","name":"abc"}"#);
+    assert_eq!(host, Ok(Host { address: [10, 0, 0, 1].into(), port: 0, name: 3 }));
+    let deep = format!(r#"{}"Ping"{}"#, r#"{"Nest":"#.repeat(500), "}".repeat(500));
+    assert!(from_json::<Command>(&deep).err().unwrap().contains("deeper than 128"));
 }

@@ -9,7 +9,9 @@ mod compare;
 #[cfg(test)]
 mod conformance_tests;
 mod decode;
+mod deserialize;
 mod encode;
+mod json;
 #[cfg(test)]
 mod json_tests;
 mod limits;
@@ -26,6 +28,7 @@ mod trace;
 pub use build::schema;
 pub use compare::SchemaChange;
 pub use decode::DecodeError;
+pub(super) use deserialize::from_json;
 pub use encode::EncodeError;
 pub(super) use search::unordered_collection;
 pub use shape::{InvalidSchema, Member, Schema, Shape};

@@ -121,7 +121,10 @@ fn send_query_and_tail_use_the_text_form_and_the_stock_program_sends_bytes() {
     let overdraft = LEDGER.run(&group, 0, &["send"], &TRANSFER.replace("10", "101"));
     assert_fails(&overdraft, 1, r#"rejected: {"Insufficient":{"available":100}}"#);
     assert_fails(&LEDGER.run(&group, 0, &["send"], "\n{\"Shut\":1}\n"), 2, "stdin: line 2: ");
+    let misspelt = TRANSFER.replace("10", r#"10,"fee":1"#);
+    assert_fails(&LEDGER.run(&group, 0, &["send"], &misspelt), 2, "Transfer.fee: unknown field");
     assert_eq!(LEDGER.ok(&group, 0, &["query"], "1\n9\n"), "100\nnull\n");
+    assert_eq!(LEDGER.ok(&group, 0, &["query"], "[\n  1.0,\n  9\n]\n"), "100\nnull\n");
     assert_eq!(LEDGER.ok(&group, 0, &["send", "--query"], "2\n"), "0\n");
     let log = LEDGER.ok(&group, 0, &["tail", "--no-follow"], "");
     assert!(OPEN.lines().all(|command| log.contains(command)), "{log}");

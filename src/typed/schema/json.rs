@@ -1,0 +1,125 @@
+//! The rules by which JSON is read, for a schema (`encode`) and for Rust types (`deserialize`).
+//!
+//! Values stay JSON text until their type is known, so no number passes through a float.
+
+use core::fmt::{self, Display};
+use core::str::FromStr;
+
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+const JSON_BYTES_MAX: usize = 16 << 20;
+/// From here on, a 64-bit float does not hold every integer.
+const EXACT_FLOAT_END: u64 = 1 << 53;
+
+pub(super) const FIELD_MISSING: &str = "the field is missing";
+pub(super) const FIELD_REPEATED: &str = "the field is repeated";
+pub(super) const KEY_REPEATED: &str = "the key is repeated";
+pub(super) const VALUE_MISSING: &str = "the variant's value is missing";
+
+/// Checks the size and the syntax, and removes a byte order mark and the surrounding white space.
+pub(super) fn parse(json: &str) -> Result<&str, String> {
+    if json.len() > JSON_BYTES_MAX {
+        return Err(format!("the JSON has {} bytes; the limit is {JSON_BYTES_MAX}", json.len()));
+    }
+    let json = json.strip_prefix('\u{FEFF}').unwrap_or(json);
+    serde_json::from_str(json).map(RawValue::get).map_err(|error| match error.line() {
+        0 | 1 => format!("expected JSON: {error}").replace(" at line 1 column ", " at column "),
+        _ => format!("expected JSON: {error} of the message"),
+    })
+}
+
+pub(super) fn read<'a, T: Deserialize<'a>>(json: &'a str, wanted: &str) -> Result<T, String> {
+    serde_json::from_str(json).map_err(|_| expected(wanted, json))
+}
+
+pub(super) fn expected(wanted: &str, json: &str) -> String {
+    let lines: Vec<_> = json.lines().take(60).map(str::trim).collect();
+    format!("expected {wanted}, found {:.60}", lines.join(" "))
+}
+
+/// The error for a field or a variant that is not among `names`.
+pub(super) fn unknown(noun: &str, name: &str, names: &[&str]) -> String {
+    format!("unknown {noun} \"{name:.60}\"; expected one of {}", names.join(", "))
+}
+
+/// Reads a decimal string, or a number whose value is whole, such as `10`, `10.0` or `1e1`.
+pub(super) fn integer<T: FromStr + Display>(json: &str, [min, max]: [T; 2]) -> Result<T, String> {
+    json.trim_matches('"').parse().or_else(|_| {
+        let wrong = || expected(&format!("an integer from {min} to {max}"), json);
+        let number = whole(json).ok_or_else(wrong)?;
+        let value = number.to_string().parse().map_err(|_| wrong())?;
+        if number.unsigned_abs() >= EXACT_FLOAT_END.into() {
+            let why = "a float of this size may have been rounded, so write only digits";
+            return Err(format!("{}; {why}", wrong()));
+        }
+        Ok(value)
+    })
+}
+
+/// The exact value of a JSON number, if it is whole and fits.
+fn whole(json: &str) -> Option<i128> {
+    let (mantissa, exponent) = json.split_once(['e', 'E']).unwrap_or((json, "0"));
+    let (units, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [units, fraction].concat();
+    let significant = digits.trim_end_matches('0');
+    if matches!(significant, "" | "-") {
+        return Some(0);
+    }
+    let point = units.len().checked_add_signed(exponent.parse().ok()?)?;
+    let zeros = point.checked_sub(significant.len())?;
+    significant.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(zeros.try_into().ok()?)?)
+}
+
+pub(super) fn float<T: FromStr + Copy>(json: &str, finite: fn(T) -> bool) -> Result<T, String> {
+    let number = match json.trim_matches('"') {
+        word @ ("NaN" | "Infinity" | "-Infinity") => word.parse().ok(),
+        _ => json.parse().ok().filter(|number| finite(*number)),
+    };
+    number.ok_or_else(|| expected(&format!("a {}-bit float", 8 * size_of::<T>()), json))
+}
+
+/// Reads an array, which must have `length` values if that is given.
+pub(super) fn array(json: &str, length: Option<usize>) -> Result<Vec<&RawValue>, String> {
+    let items: Vec<_> = read(json, "an array")?;
+    match length.filter(|length| *length != items.len()) {
+        Some(length) => Err(format!("expected {length} values, found {}", items.len())),
+        None => Ok(items),
+    }
+}
+
+/// Reads the name of a variant, and its value if it has one.
+pub(super) fn variant(json: &str) -> Result<(String, Option<&str>), String> {
+    let wanted = "a variant's name, or an object with that name as its only key";
+    if json.starts_with('"') {
+        return Ok((read(json, wanted)?, None));
+    }
+    let entries = <[_; 1]>::try_from(read::<Entries<'_, String>>(json, wanted)?.0);
+    let [(name, contents)] = entries.map_err(|_| expected(wanted, json))?;
+    Ok((name, Some(contents.get())))
+}
+
+/// An object's entries in order. A map would hide repeated keys.
+pub(super) struct Entries<'a, K = String>(pub(super) Vec<(K, &'a RawValue)>);
+
+impl<'a, K: Deserialize<'a>> Deserialize<'a> for Entries<'a, K> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'a, K: Deserialize<'a>> Visitor<'a> for Entries<'a, K> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(entry) = map.next_entry()? {
+            self.0.push(entry);
+        }
+        Ok(self)
+    }
+}
