@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use super::review::{Review, Unstorable};
-use super::schema::{Shape, Types, short};
+use super::schema::{Member, Shape, Types, short};
 use super::since::in_layout;
 use crate::service::{Fingerprint, read_words, write_words};
 
@@ -24,6 +24,12 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> Value for T {}
 
 /// State that rolls back, keeps a running hash and snapshots itself. The collections implement it,
 /// and [`state!`](crate::state) implements it for a struct of them.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not replicated state",
+    label = "this type does not roll back, hash or snapshot itself",
+    note = "a field of `state!` is a `Cell`, `Map`, `OrderedMap`, `Queue` or another `state!` struct; \
+            for a single value, write `Cell<{Self}>`"
+)]
 pub trait Replicated: Send + 'static {
     /// Commits the changes since the last `keep` or `roll_back`.
     fn keep(&mut self);
@@ -43,6 +49,31 @@ pub trait Replicated: Send + 'static {
     /// # Errors
     /// The reader's errors, and `InvalidData` if the bytes do not match the type.
     fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()>;
+    // `state!` uses each field only as `<Field as Replicated>::…`. For a field of a wrong type, all
+    // the errors are then equal, and the compiler prints one.
+    #[doc(hidden)]
+    #[inline]
+    fn as_field(this: &Self) -> &dyn Replicated
+    where
+        Self: Sized,
+    {
+        this
+    }
+    #[doc(hidden)]
+    #[inline]
+    fn as_field_mut(this: &mut Self) -> &mut dyn Replicated
+    where
+        Self: Sized,
+    {
+        this
+    }
+    #[doc(hidden)]
+    fn field_shape(types: &mut Types, name: &str, used: Option<&Self>) -> Member
+    where
+        Self: Sized,
+    {
+        types.field(name, used)
+    }
     /// Returns the layout of the snapshot, without the collections that are empty in `used`. By
     /// default it is unknown, and changes are not detected.
     fn state_shape(types: &mut Types, _used: Option<&Self>) -> Shape
@@ -66,6 +97,16 @@ pub trait Replicated: Send + 'static {
 /// reorder fields. It may not rename one or change its type: add a field instead, and move the data
 /// in [`Machine::upgrade`](crate::typed::Machine::upgrade). A stored type gains a field with
 /// [`Since`](crate::typed::Since).
+///
+/// A plain value is not a collection, so put it into a [`Cell`](crate::typed::Cell):
+///
+/// ```compile_fail,E0277
+/// quorate::state! {
+///     struct Counter {
+///         total: u64,
+///     }
+/// }
+/// ```
 #[macro_export]
 macro_rules! state {
     (
@@ -83,10 +124,10 @@ macro_rules! state {
         impl $crate::typed::Replicated for $name {
             #[inline]
             fn keep(&mut self) {
-                $($crate::typed::Replicated::keep(&mut self.$field);)+
+                $(<$type as $crate::typed::Replicated>::keep(&mut self.$field);)+
             }
             fn roll_back(&mut self) {
-                $($crate::typed::Replicated::roll_back(&mut self.$field);)+
+                $(<$type as $crate::typed::Replicated>::roll_back(&mut self.$field);)+
             }
             #[inline]
             fn review_changes(
@@ -98,31 +139,37 @@ macro_rules! state {
                 ::core::result::Result::Ok(())
             }
             fn is_empty(&self) -> bool {
-                $($crate::typed::Replicated::is_empty(&self.$field))&&+
+                $(<$type as $crate::typed::Replicated>::is_empty(&self.$field))&&+
             }
             fn state_hash(&self) -> u64 {
-                $crate::typed::state::hash_fields(&[$((stringify!($field), &self.$field)),+])
+                $crate::typed::state::hash_fields(&[$(
+                    (stringify!($field), <$type as $crate::typed::Replicated>::as_field(&self.$field))
+                ),+])
             }
             fn snapshot(&self, writer: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-                $crate::typed::state::write_fields(
-                    writer,
-                    &[$((stringify!($field), &self.$field)),+],
-                )
+                $crate::typed::state::write_fields(writer, &[$(
+                    (stringify!($field), <$type as $crate::typed::Replicated>::as_field(&self.$field))
+                ),+])
             }
             fn restore(
                 &mut self,
                 reader: ::core::option::Option<&mut dyn ::std::io::Read>,
             ) -> ::std::io::Result<()> {
-                let fields: &mut [(&str, &mut dyn $crate::typed::Replicated)] =
-                    &mut [$((stringify!($field), &mut self.$field)),+];
-                $crate::typed::state::read_fields(reader, fields)
+                $crate::typed::state::read_fields(reader, &mut [$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field_mut(&mut self.$field),
+                )),+])
             }
             fn state_shape(
                 types: &mut $crate::typed::Types,
                 used: ::core::option::Option<&Self>,
             ) -> $crate::typed::schema::Shape {
                 $crate::typed::schema::Shape::State(::std::vec![
-                    $(types.field(stringify!($field), used.map(|state| &state.$field))),+
+                    $(<$type as $crate::typed::Replicated>::field_shape(
+                        types,
+                        stringify!($field),
+                        used.map(|state| &state.$field),
+                    )),+
                 ])
             }
         }
@@ -192,7 +239,8 @@ pub(super) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io:
     writer.write_all(&bytes)
 }
 
-pub(super) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
+/// Reads what [`write_value`] wrote: the encoded value, and its layout.
+pub(crate) fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
     let [length] = read_words(reader)?;
     let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
     let (length, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
@@ -201,6 +249,11 @@ pub(super) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Resu
     if reader.take(length).read_to_end(&mut bytes)? as u64 != length {
         return Err(ErrorKind::UnexpectedEof.into());
     }
+    Ok((bytes, layout))
+}
+
+pub(super) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
+    let (bytes, layout) = read_encoded(reader)?;
     let why = match in_layout(layout, || postcard::take_from_bytes(&bytes)).0 {
         Ok((value, [])) => return Ok(value),
         Ok(_) => "the data is longer than its type".to_owned(),
