@@ -48,6 +48,9 @@ number!(/// Counts cuts of a log, so that reports about bytes that are gone are 
 number!(/// A time on a monotonic clock, in nanoseconds.
     Nanos(u64));
 number!(/// Cluster time in nanoseconds since the Unix epoch, as the leader recorded it in an entry.
+    ///
+    /// You can add or subtract a `Duration`, and subtract two timestamps. With the feature `io`, it
+    /// converts to and from the standard library's system time.
     Timestamp(u64));
 
 /// Identifies one history of a group. A forced recovery starts a new generation.
@@ -156,6 +159,24 @@ impl core::ops::Add<core::time::Duration> for Timestamp {
     /// Saturates at the maximum.
     fn add(self, duration: core::time::Duration) -> Self {
         Self(self.0.saturating_add(duration.as_nanos().try_into().unwrap_or(u64::MAX)))
+    }
+}
+
+impl core::ops::Sub<core::time::Duration> for Timestamp {
+    type Output = Self;
+
+    /// Saturates at the Unix epoch.
+    fn sub(self, duration: core::time::Duration) -> Self {
+        Self(self.0.saturating_sub(duration.as_nanos().try_into().unwrap_or(u64::MAX)))
+    }
+}
+
+impl core::ops::Sub for Timestamp {
+    type Output = core::time::Duration;
+
+    /// The time since `earlier`, or zero if that is later.
+    fn sub(self, earlier: Self) -> core::time::Duration {
+        core::time::Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 

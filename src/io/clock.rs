@@ -7,7 +7,7 @@
 
 use core::sync::atomic::{AtomicI64, Ordering};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::types::{Nanos, Timestamp};
 
@@ -35,6 +35,22 @@ impl SystemClock {
         assert!(answer == 0, "every Linux has a monotonic clock");
         let seconds = time.tv_sec.cast_unsigned() * Nanos::SECOND;
         Nanos(seconds + time.tv_nsec.cast_unsigned())
+    }
+}
+
+impl From<Timestamp> for SystemTime {
+    fn from(time: Timestamp) -> Self {
+        UNIX_EPOCH + Duration::from_nanos(time.0)
+    }
+}
+
+impl TryFrom<SystemTime> for Timestamp {
+    type Error = core::num::TryFromIntError;
+
+    /// Fails for a time before 1970 or after July 2554.
+    fn try_from(time: SystemTime) -> Result<Self, Self::Error> {
+        let nanos = time.duration_since(UNIX_EPOCH).map_or(u128::MAX, |since| since.as_nanos());
+        nanos.try_into().map(Self)
     }
 }
 
@@ -144,6 +160,17 @@ mod tests {
 
     fn anchor(monotonic: u64, wall: u64) -> Anchor {
         Anchor { wall: Timestamp(wall), monotonic: Nanos(monotonic) }
+    }
+
+    #[test]
+    fn timestamp_subtracts_and_converts_exactly() {
+        let (early, late, gap) = (Timestamp(5), Timestamp(12), Duration::from_nanos(7));
+        assert_eq!((late - early, early - late), (gap, Duration::ZERO));
+        assert_eq!((late - gap, early - gap), (early, Timestamp(0)));
+        let last = SystemTime::from(Timestamp(u64::MAX));
+        assert_eq!(Timestamp::try_from(last - gap), Ok(Timestamp(u64::MAX - 7)));
+        assert!(Timestamp::try_from(last + gap).is_err());
+        assert!(Timestamp::try_from(UNIX_EPOCH - gap).is_err());
     }
 
     #[test]

@@ -133,6 +133,9 @@ pub enum OpenError {
 /// The commands of a [run] are returned one by one. They share a checksum, and their positions are
 /// not byte offsets. An entry ends at its position plus [`FrameHeader::span`].
 ///
+/// An entry's payload starts with a prefix of the engine. [`Found::commands`] returns the bytes that
+/// the client sent, which [`Message::decode`](crate::typed::Message::decode) turns into a typed command.
+///
 /// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
 ///
 /// ```no_run
@@ -141,7 +144,9 @@ pub enum OpenError {
 /// let mut reader = LogReader::open("group/node-0".as_ref(), ReadOptions::default())?;
 /// loop {
 ///     while let Some(entry) = reader.next_frame()? {
-///         println!("{}: {} bytes", entry.header.sequence(), entry.payload.len());
+///         for command in entry.commands() {
+///             println!("{}: {command:?}", entry.header.sequence());
+///         }
 ///     }
 ///     std::thread::sleep(std::time::Duration::from_millis(10));
 ///     reader.keep_up()?;

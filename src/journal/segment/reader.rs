@@ -16,12 +16,12 @@ use std::io;
 
 use zerocopy::FromBytes;
 
-use crate::frame::payload::TermStart;
+use crate::frame::payload::{CommandPrefix, TermStart, batch_items};
 use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place, run};
 use crate::journal::hot::terms::TermStartAt;
 use crate::journal::storage::{DurableFile, SegmentMemory};
 use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
-use crate::types::{Generation, Leadership, Position, Sequence, Timestamp};
+use crate::types::{Generation, Leadership, Position, Sequence, SessionId, Timestamp};
 
 pub use walker::Walker;
 
@@ -110,7 +110,9 @@ pub struct Found<'a> {
     pub position: Position,
     /// Kind, term, sequence number and timestamp.
     pub header: FrameHeader,
-    /// The payload. Empty for padding.
+    /// The payload. Empty for padding. That of a command starts with 24 bytes of the engine: the
+    /// session, the client's number for the command, and the last reply that the client had, each
+    /// as a little-endian `u64`. [`Found::commands`] returns what follows them.
     pub payload: &'a [u8],
 }
 
@@ -123,6 +125,26 @@ impl<'a> Found<'a> {
             &frame[FRAME_HEADER_BYTES..header.length() as usize]
         };
         Self { position, header: *header, payload }
+    }
+
+    /// The commands of this entry, as the client sent them: one, or those of an atomic batch. Other
+    /// kinds of entry have none. The service may have rejected them.
+    pub fn commands(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let body = self.command_parts().map(|(_, body)| body);
+        let is_list = self.header.kind() == Some(Kind::CommandBatch) || self.header.is_run();
+        let items = batch_items(body.filter(|_| is_list).unwrap_or_default());
+        body.filter(|_| !is_list).into_iter().chain(items.flatten())
+    }
+
+    /// The session that sent the [commands](Self::commands), if the entry has any.
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.command_parts().map(|(prefix, _)| SessionId(prefix.session.get()))
+    }
+
+    fn command_parts(&self) -> Option<(&'a CommandPrefix, &'a [u8])> {
+        let is_command = matches!(self.header.kind(), Some(Kind::Command | Kind::CommandBatch));
+        CommandPrefix::ref_from_prefix(self.payload).ok().filter(|_| is_command)
     }
 
     /// The leadership that this entry starts, if it is a term start. `before` is used as the

@@ -2,6 +2,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate::log::{LogReader, ReadOptions};
 use quorate::service::Sequencer;
 use quorate::testing::{Action, Rejected, Replay, ReplayError, ReplayOptions, Step};
 use quorate::typed::Message;
@@ -61,6 +62,14 @@ fn steps_have_typed_commands_results_and_messages() {
     let mut live = Replay::open(&data, Venue::default()).unwrap();
     assert_eq!(commands(&mut live).unwrap()[0].sequence, first);
     engine.stop();
+
+    let (mut reader, mut logged) =
+        (LogReader::open(&data, ReadOptions::default()).unwrap(), vec![]);
+    while let Some(entry) = reader.next_frame().unwrap() {
+        assert_eq!(entry.session().is_some(), entry.commands().count() == 1);
+        logged.extend(entry.commands().map(|bytes| Command::decode(bytes).unwrap()));
+    }
+    assert_eq!(logged, [HOUR_MS, 0, HOUR_MS].map(Command::Place));
 
     let mut replay = Replay::open(&data, Venue::default()).unwrap();
     let [placed, refused, _] = &commands(&mut replay).unwrap()[..] else { panic!() };
