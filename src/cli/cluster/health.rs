@@ -19,8 +19,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Check whether a node is ready
 ///
-/// Exits with 0 if the node has a quorum, has caught up and has not diverged, as /readyz answers. Otherwise prints the reason and
-/// exits with 1. It needs no HTTP server.
+/// Exits with 0 if the node has a quorum, has caught up, has not diverged and can take snapshots, as /readyz answers.
+/// Otherwise prints the reason and exits with 1. It needs no HTTP server.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]

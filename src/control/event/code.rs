@@ -194,8 +194,8 @@ catalogue! {
         "A snapshot is unusable. It is moved to `quarantine/`, and an older snapshot or the log is used."
         "Check the disk, and replace it if this recurs.",
     1132 SNAPSHOT_FAILED Warning
-        "A snapshot could not be taken. The node retries after 10 seconds."
-        "Free disk space, or repair the log if it is unreadable.",
+        "A snapshot could not be taken. The node retries after about 10 seconds, and is not ready after three failures in a row."
+        "Do what the event says. The cause may be the disk, an unreadable log, or the service's own code.",
     1140 ADMIN_COMMAND Info
         "Audit record of an admin command: the user, the command and the outcome."
         "",

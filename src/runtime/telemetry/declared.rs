@@ -200,7 +200,8 @@ events! {
     purge_failed(error: Text<'_>) => PURGE_FAILED "cannot purge old segments: {error}";
     snapshot_taken(; stamp: &Stamp) => SNAPSHOT_TAKEN [snapshot_fields(stamp)]
         "took a snapshot {}", snapshot_text(stamp);
-    snapshot_failed(error: Text<'_>) => SNAPSHOT_FAILED "cannot take a snapshot: {error}";
+    snapshot_failed(error: Text<'_>, remedy: &str) => SNAPSHOT_FAILED
+        "cannot take a snapshot: {error}; {remedy}";
     snapshot_unusable(position: Position, error: Text<'_>, file: Option<&str>) => SNAPSHOT_UNUSABLE
         "the snapshot at {position} cannot be used: {error}{}",
         file.map_or_else(String::new, |file| format!("; moved to {file}"));

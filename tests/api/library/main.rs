@@ -33,6 +33,7 @@ mod documented_formats;
 mod engine;
 mod environment;
 mod events;
+mod failing_snapshots;
 mod golden_formats;
 mod help;
 mod lane_garbage;

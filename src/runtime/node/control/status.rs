@@ -93,7 +93,12 @@ impl ControlThread {
             send_error: send_error(load(&words.send_errno)),
             elections: self.monitor.view.elections(),
             latency: self.monitor.latency.status(),
-            health: Some(self.monitor.health.describe(now, words, self.currency(now))),
+            health: Some(self.monitor.health.describe(
+                now,
+                words,
+                self.currency(now),
+                self.storage.snapshots.problem(),
+            )),
             upgrade: Some(self.upgrade(now).summary()),
             capacities: limits::status(&self.controller),
         }

@@ -18,7 +18,7 @@ use crate::io::memory::heap::release_free_memory;
 use crate::io::process::background;
 use crate::io::wake::{Parker, Waker};
 use crate::journal::repair::scrub::trouble_in;
-use crate::journal::snapshot::Stamp;
+use crate::journal::snapshot::{SnapshotError, Stamp};
 use crate::link::{Shared, ThreadOf};
 use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
 use crate::runtime::admin::protocol::response::Queued;
@@ -38,6 +38,12 @@ const PACE_NAP: Duration = Duration::from_millis(50);
 const REPAIR_LOOK: Duration = Duration::from_millis(1);
 /// The most events that are queued for the control thread.
 const EVENTS_MAX: usize = 16;
+
+/// The time after which a failed snapshot is requested again, in nanoseconds. The worker retries a
+/// periodic snapshot by itself a little earlier, but not one that an operator asked for.
+const RETRY_NS: u64 = 11 * Nanos::SECOND;
+/// After this many failures in a row, the node is not ready.
+const FAILURES_MAX: u64 = 3;
 
 /// The number of the newest snapshot request.
 type Asked = Arc<AtomicU64>;
@@ -67,8 +73,51 @@ pub(crate) struct SnapshotHandler {
     events: Receiver<SnapshotEvent>,
     newest: Option<Stamp>,
     answered: u64,
-    failure: Option<String>,
+    failure: Option<Failure>,
     pub(crate) backlog: BacklogHandler,
+}
+
+/// The snapshots that have failed since the last one that succeeded.
+struct Failure {
+    count: u64,
+    /// The last error.
+    text: String,
+    retry_at: Option<Nanos>,
+}
+
+impl Failure {
+    fn after(earlier: Option<&Self>, error: &io::Error, now: Nanos) -> Self {
+        let count = earlier.map_or(0, |it| it.count) + 1;
+        Self { count, text: error.to_string(), retry_at: Some(now.plus(RETRY_NS)) }
+    }
+
+    /// Without the error, which may quote the service's data: a probe needs no login.
+    fn problem(&self) -> Option<String> {
+        let count = self.count;
+        (count >= FAILURES_MAX).then(|| format!("the last {count} snapshots have failed (Q-1132)"))
+    }
+}
+
+/// What to do about a failed snapshot.
+fn remedy(error: &io::Error) -> &'static str {
+    let mut causes = core::iter::successors(Some(error), |error| {
+        let inner = error.get_ref()?;
+        inner.downcast_ref::<io::Error>().or_else(|| inner.source()?.downcast_ref())
+    });
+    let is_full =
+        |it: &io::Error| matches!(it.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+    let is_of_file = |it: &io::Error| {
+        it.raw_os_error().is_some() || it.get_ref().is_some_and(|it| it.is::<SnapshotError>())
+    };
+    if causes.clone().any(is_full) {
+        "free disk space"
+    } else if trouble_in(error).is_some() {
+        "the log is unreadable, so check the disk and the repair of the log"
+    } else if causes.any(is_of_file) {
+        "check the disk and the data directory"
+    } else {
+        "the disk has reported no error, so check the service's code"
+    }
 }
 
 impl SnapshotThread {
@@ -289,18 +338,28 @@ impl SnapshotHandler {
                     events.snapshot_unusable(position, &error, kept_at.as_deref());
                 }
                 SnapshotEvent::Failed { error, answers } => {
-                    events.snapshot_failed(&error);
-                    (self.answered, self.failure) = (answers, Some(error.to_string()));
+                    events.snapshot_failed(&error, remedy(&error));
+                    let failure = Failure::after(self.failure.as_ref(), &error, SystemClock.now());
+                    (self.answered, self.failure) = (answers, Some(failure));
                 }
             }
         }
+        let retry_at = self.failure.as_mut().map(|failure| &mut failure.retry_at);
+        if retry_at.and_then(|at| at.take_if(|at| SystemClock.now() >= *at)).is_some() {
+            self.request();
+        }
+    }
+
+    /// Why the node is not ready, if its snapshots keep failing.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.failure.as_ref()?.problem()
     }
 
     pub(crate) fn status(&self, slowed_by: Option<NodeId>) -> Snapshots {
         Snapshots {
             newest: self.newest.as_ref().map(summary),
             answered: self.answered,
-            failure: self.failure.clone(),
+            failure: self.failure.as_ref().map(|failure| failure.text.clone()),
             backlog_bytes: self.backlog.bytes(),
             slowed_by: slowed_by.map(|node| node.0),
         }
@@ -318,4 +377,29 @@ fn summary(stamp: &Stamp) -> Snapshot {
 
 pub(crate) fn unusable(position: Position, error: &dyn std::error::Error) -> String {
     format!("the snapshot at {position} cannot be used: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn third_failure_in_a_row_is_a_health_problem() {
+        let fails =
+            |earlier: Option<&Failure>| Failure::after(earlier, &ErrorKind::Other.into(), Nanos(0));
+        let second = fails(Some(&fails(None)));
+        assert_eq!(second.problem(), None);
+        assert!(fails(Some(&second)).problem().unwrap().starts_with("the last 3 snapshots"));
+    }
+
+    #[test]
+    fn only_an_error_of_the_disk_blames_the_disk() {
+        let of_host = io::Error::from_raw_os_error;
+        assert_eq!(remedy(&of_host(libc::ENOSPC)), "free disk space");
+        assert_eq!(remedy(&io::Error::other(of_host(libc::EDQUOT))), "free disk space");
+        let unreadable = io::Error::other(SnapshotError::Host(of_host(libc::EIO)));
+        assert!(remedy(&unreadable).starts_with("check the disk"));
+        let of_service = io::Error::other("the service cannot restore its snapshot");
+        assert!(remedy(&of_service).ends_with("the service's code"));
+    }
 }

@@ -18,13 +18,21 @@ impl HealthHandler {
         Self { lag: Lag::new(heartbeat_ns), lacks_space: false }
     }
 
-    pub(crate) fn describe(&self, now: Nanos, words: &SharedWords, verdict: Verdict) -> Health {
+    /// `storage` is a problem that the storage handlers have found.
+    pub(crate) fn describe(
+        &self,
+        now: Nanos,
+        words: &SharedWords,
+        verdict: Verdict,
+        storage: Option<String>,
+    ) -> Health {
         let mut problems = Vec::from_iter(core_problem(words, now));
         let alive = problems.is_empty();
         problems.extend(verdict.stale.map(|stale| stale.to_string()));
         if self.lacks_space {
             problems.push("the leader has no space for its log, and rejects commands".to_owned());
         }
+        problems.extend(storage);
         Health {
             alive,
             ready: problems.is_empty(),
@@ -56,7 +64,7 @@ mod tests {
         let (mut handler, now) = (HealthHandler::new(0), Nanos(now * SECOND));
         words.core_clock.store(core_at * SECOND, Relaxed);
         handler.lag.look(false, true, words);
-        handler.describe(now, words, handler.lag.judge(now, None))
+        handler.describe(now, words, handler.lag.judge(now, None), None)
     }
 
     #[test]
