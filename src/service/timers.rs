@@ -104,6 +104,11 @@ impl Timers {
     pub fn pending(&self, id: u64) -> Option<Timer> {
         self.places.get(id).map(|place| self.heap[place as usize])
     }
+    /// All that are pending, in no particular order.
+    #[cfg(feature = "sim")]
+    pub(crate) fn unordered(&self) -> &[Timer] {
+        &self.heap
+    }
     /// The one that is due first.
     #[must_use]
     pub fn first(&self) -> Option<Timer> {

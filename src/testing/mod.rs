@@ -22,5 +22,5 @@ pub use harness::{Harness, HarnessError};
 #[cfg(feature = "io")]
 pub use replay::{Replay, ReplayError, ReplayOptions};
 #[cfg(feature = "sim")]
-pub use simulation::{Cause, Failure, Rng, Simulation, Summary};
+pub use simulation::{Cause, Failure, Rng, Simulation, Summary, Timers};
 pub use step::{Action, Entry, Rejected, Step};

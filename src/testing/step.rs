@@ -112,7 +112,13 @@ impl Entry {
     /// Describes the call and its results in one line.
     pub(super) fn text(&self, form: Option<&dyn TextForm>) -> String {
         let mut parts = vec![format!("entry {}: {}", self.sequence, self.call_text(form))];
-        parts.extend(match &self.action {
+        parts.extend(self.result_texts(form));
+        parts.join("; ")
+    }
+
+    /// Describes the reply or the rejection, each message, and the events.
+    pub(super) fn result_texts(&self, form: Option<&dyn TextForm>) -> Vec<String> {
+        let mut parts = Vec::from_iter(match &self.action {
             Action::Commands { result: Ok(replies), .. } => {
                 Some(format!("reply {}", list(form, MessageKind::Reply, replies)))
             }
@@ -133,7 +139,7 @@ impl Entry {
         if !self.emitted.is_empty() {
             parts.push(format!("emits {}", list(form, MessageKind::Event, &self.emitted)));
         }
-        parts.join("; ")
+        parts
     }
 }
 
@@ -142,7 +148,7 @@ pub(super) fn list(form: Option<&dyn TextForm>, kind: MessageKind, messages: &[V
     messages.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
-fn shown(text: Option<String>, bytes: &[u8]) -> String {
+pub(super) fn shown(text: Option<String>, bytes: &[u8]) -> String {
     let Some(mut text) = text else { return escape::quoted(bytes) };
     if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
         text.replace_range(end.., "…");
@@ -161,7 +167,11 @@ pub struct Step<S> {
 
 impl<S> Step<S> {
     pub(super) fn new(entry: Entry, form: Option<&dyn TextForm>) -> Self {
-        Self { text: entry.text(form), entry, service: PhantomData }
+        Self::with_text(entry.text(form), entry)
+    }
+
+    pub(super) fn with_text(text: String, entry: Entry) -> Self {
+        Self { entry, text, service: PhantomData }
     }
 
     /// Returns what the entry published on `stream`. Panics if a message is not a `T`.

@@ -4,6 +4,10 @@
 
 pub mod background;
 pub mod cpu;
+#[cfg(feature = "sim")]
+pub(crate) mod false_clock;
+#[cfg(feature = "sim")]
+pub(crate) mod fork_server;
 pub(crate) mod host_process;
 pub(crate) mod open_files;
 pub(crate) mod panic_shield;

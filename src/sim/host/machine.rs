@@ -78,6 +78,9 @@ pub(crate) const SESSIONS_MAX: usize = 32;
 const CHANNEL_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
 const COMMAND_BYTES_MAX: usize = 8192;
 const REPLY_BYTES_MAX: usize = 64;
+/// Room for the longest replies to all unanswered commands of a guest's clients. Each snapshot clears
+/// an index of this space twice, so the default would waste time.
+const GUEST_REPLY_SPACE_BYTES: usize = 36 << 20;
 /// Capacity for timers and for events in short runs. Nodes restart so often there that clearing
 /// larger tables would dominate the run time.
 const SHORT_EFFECTS_MAX: usize = 512;
@@ -661,7 +664,12 @@ fn incoming_settings(plan: &Plan) -> IncomingSettings {
 pub(crate) fn limits(plan: &Plan) -> StateLimits {
     if plan.guest.is_some() {
         let (sessions_max, in_flight_max) = (SESSIONS_MAX, plan.in_flight);
-        let sessions = SessionLimits { sessions_max, in_flight_max, ..SessionLimits::default() };
+        let sessions = SessionLimits {
+            sessions_max,
+            in_flight_max,
+            reply_bytes_total: GUEST_REPLY_SPACE_BYTES,
+            ..SessionLimits::default()
+        };
         return StateLimits { sessions, ..StateLimits::default() };
     }
     let sessions = SessionLimits {

@@ -3,9 +3,12 @@
 //! A *reference* instance only applies the log. Each *variant* applies it too, and differs from the
 //! reference in one respect, so a difference in its results shows the kind of mistake.
 
+use core::cell::OnceCell;
+
+use super::difference::{image_of, state_difference};
 use super::history::{History, Input, Results};
 use super::report::{Cause, Finding, guarded};
-use super::{Build, Setup};
+use super::{Build, Observed, Setup, Timers};
 use crate::limits::REPLY_BYTES_MAX;
 use crate::service::{Rejection, Service};
 use crate::session::StateLimits;
@@ -17,7 +20,7 @@ use crate::typed::schema::UNORDERED;
 /// Variants restart after each of the first entries, and from then on at an interval, because a
 /// snapshot's cost grows with the state.
 const RESTARTS_AT_FIRST: u64 = 32;
-const RESTART_INTERVAL: u64 = 8;
+pub(super) const RESTART_INTERVAL: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Variant {
@@ -109,9 +112,15 @@ impl<'a> Audit<'a> {
                 let detail = "rolling this entry back does not restore the state hash";
                 return Err((Cause::Rollback, detail.to_owned()));
             }
-            results
-                .and_then(|results| results.compare(expected))
-                .map_err(|what| variant.finding(&what))?;
+            let results = results.map_err(|panic| variant.finding(&panic))?;
+            if let Err(what) = results.compare(expected) {
+                let reference = self.reference.service();
+                let mut parts = vec![what];
+                let form = reference.text_form();
+                parts.extend(expected.contrast(&results.text(form), form));
+                parts.extend(state_difference(reference, &image_of(instance.service())));
+                return Err(variant.finding(&parts.join("; ")));
+            }
         }
         Ok(())
     }
@@ -150,12 +159,14 @@ impl<'a> Audit<'a> {
         if let Some((_, code)) = self.reference.state.effects().outbox.dropped {
             return Err((Cause::Hook, format!("a call in this entry's hook was {code}")));
         }
+        let text = OnceCell::new();
         for (place, invariant) in &self.setup.invariants {
             let check = |instance: &Instance| {
-                let holds = guarded(format_args!("the invariant at {place}"), || {
-                    invariant(instance.service(), entry)
-                })?;
-                if holds { Ok(()) } else { Err(format!("the invariant at {place} does not hold")) }
+                let effects = instance.state.effects();
+                let timers = Timers { pending: &effects.timers, now: entry.time };
+                let observed = Observed { service: instance.service(), entry, text: &text, timers };
+                guarded(format_args!("the invariant at {place}"), || invariant(&observed))?
+                    .map_err(|more| format!("the invariant at {place} does not hold{more}"))
             };
             check(&self.reference).map_err(|what| {
                 let call = entry.call_text(self.reference.service().text_form());

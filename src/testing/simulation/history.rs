@@ -1,14 +1,34 @@
 //! The log of one run with the reference instance's results, and the check that they are reproducible.
 
-use super::Setup;
+#[cfg(feature = "io")]
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use super::difference::{image_of, state_difference};
 use super::report::{Cause, Failure, Finding, guarded};
+use super::{CLOCK_TICK, Setup};
 use crate::limits::REPLY_BYTES_MAX;
-use crate::service::MessageKind;
+use crate::service::{MessageKind, TextForm};
 use crate::session::StateLimits;
 use crate::sim::workload::guest::Frame;
 use crate::testing::instance::Instance;
 use crate::testing::step::{Entry, Rejected, list};
 use crate::types::{Sequence, SessionId};
+
+/// What it means if each part of [`Results`] differs, in the order in which they are compared.
+const DIFFERENCES: [&str; 6] = [
+    "the state hash differs",
+    "the result differs",
+    "the published messages differ",
+    "the service events differ",
+    "the timers differ",
+    "the answer to a query differs",
+];
+/// How many further instances are tried, to show the values in which two of them differ.
+const CONTRASTS: usize = 8;
+
+/// A hash of each part of [`Results`].
+#[cfg(feature = "io")]
+pub(super) type Digest = [u64; DIFFERENCES.len()];
 
 /// An entry, and possibly a query to ask after it, with the caller's session.
 pub(super) struct Input {
@@ -19,7 +39,7 @@ pub(super) struct Input {
 /// Everything that can be observed of an instance after one [`Input`].
 pub(super) struct Results {
     pub(super) entry: Entry,
-    service_hash: u64,
+    pub(super) service_hash: u64,
     /// Also covers replies, timers, events and streams.
     pub(super) state_hash: u64,
     answer: Option<Result<Vec<u8>, Rejected>>,
@@ -53,16 +73,61 @@ impl Results {
 
     /// Names the first difference.
     pub(super) fn compare(&self, other: &Self) -> Result<(), String> {
-        let parts = [
-            (self.service_hash == other.service_hash, "the state hash differs"),
-            (self.entry.action == other.entry.action, "the result differs"),
-            (self.entry.messages == other.entry.messages, "the published messages differ"),
-            (self.entry.emitted == other.entry.emitted, "the service events differ"),
-            (self.state_hash == other.state_hash, "the timers differ"),
-            (self.answer == other.answer, "the answer to a query differs"),
-        ];
-        parts.iter().find(|(same, _)| !same).map_or(Ok(()), |(_, text)| Err((*text).to_owned()))
+        first_difference([
+            self.service_hash == other.service_hash,
+            self.entry.action == other.entry.action,
+            self.entry.messages == other.entry.messages,
+            self.entry.emitted == other.entry.emitted,
+            self.state_hash == other.state_hash,
+            self.answer == other.answer,
+        ])
     }
+
+    #[cfg(feature = "io")]
+    pub(super) fn digest(&self) -> Digest {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let messages = self.entry.messages.iter();
+        let messages: Vec<_> =
+            messages.map(|it| (it.stream.as_str(), it.number, &it.bytes)).collect();
+        [
+            self.service_hash,
+            hasher.hash_one(&self.entry.action),
+            hasher.hash_one(messages),
+            hasher.hash_one(&self.entry.emitted),
+            self.state_hash,
+            hasher.hash_one(&self.answer),
+        ]
+    }
+
+    /// Like [`Results::compare`], with the results of another process.
+    #[cfg(feature = "io")]
+    pub(super) fn compare_digest(&self, other: &Digest) -> Result<(), String> {
+        let digest = self.digest();
+        first_difference(core::array::from_fn(|part| digest[part] == other[part]))
+    }
+
+    /// Describes the reply, the messages, the events and the answer.
+    pub(super) fn text(&self, form: Option<&dyn TextForm>) -> String {
+        let answer = self.answer.as_ref().map(|answer| match answer {
+            Ok(bytes) => {
+                format!("answer {}", list(form, MessageKind::Answer, core::slice::from_ref(bytes)))
+            }
+            Err(rejected) => format!("the query is {rejected}"),
+        });
+        let mut parts = self.entry.result_texts(form);
+        parts.extend(answer);
+        parts.join(", ")
+    }
+
+    /// Sets the [text](Results::text) of other results against this one's, if they differ.
+    pub(super) fn contrast(&self, other: &str, form: Option<&dyn TextForm>) -> Option<String> {
+        let own = self.text(form);
+        (own != other).then(|| format!("the results are [{other}] instead of [{own}]"))
+    }
+}
+
+fn first_difference(same: [bool; DIFFERENCES.len()]) -> Result<(), String> {
+    same.iter().position(|same| !same).map_or(Ok(()), |part| Err(DIFFERENCES[part].to_owned()))
 }
 
 pub(super) struct History {
@@ -82,25 +147,51 @@ impl History {
 
     /// Replays the log `times` in new instances, and fails at the earliest entry where one differs.
     pub(super) fn check_determinism(&self, setup: &Setup, times: usize) -> Result<(), Failure> {
-        let (mut agreed, mut result) = (&self.records[..], Ok(()));
+        let (mut agreed, mut found) = (&self.records[..], None);
         let mut buffer = vec![0; REPLY_BYTES_MAX];
         for _ in 0..times {
             let mut instance = Instance::new((setup.build)(), self.limits);
             for (index, (input, expected)) in agreed.iter().enumerate() {
                 let results = Results::of(&mut instance, input, &mut buffer);
                 if let Err(what) = results.and_then(|results| results.compare(expected)) {
-                    let detail = format!("when another instance applies the same log, {what}");
-                    result = Err(self.failure(
-                        setup,
-                        expected.entry.sequence,
-                        (Cause::Nondeterminism, detail),
-                    ));
+                    found = Some((index, what, instance));
                     agreed = &agreed[..index];
                     break;
                 }
             }
         }
-        result
+        let Some((index, what, instance)) = found else { return Ok(()) };
+        let mut parts = vec![format!("when another instance applies the same log, {what}")];
+        parts.extend(self.unstable_value(setup, index, &instance));
+        let entry = self.records[index].1.entry.sequence;
+        Err(self.failure(setup, entry, (Cause::Nondeterminism, parts.join("; "))))
+    }
+
+    /// The state of the reference instance is gone. So this looks for another instance whose state
+    /// differs from that of `odd` after the record `index`.
+    fn unstable_value(&self, setup: &Setup, index: usize, odd: &Instance) -> Option<String> {
+        let odd = odd.service();
+        odd.text_form()?.schema()?;
+        if guarded("", || odd.state_hash()).ok()? == self.records[index].1.service_hash {
+            return None;
+        }
+        let image = image_of(odd);
+        (1..=CONTRASTS).find_map(|attempt| {
+            if attempt == CONTRASTS {
+                std::thread::sleep(CLOCK_TICK);
+            }
+            state_difference(self.instance_after(setup, index)?.service(), &image)
+        })
+    }
+
+    /// A new instance that has applied the records up to and including `index`.
+    pub(super) fn instance_after(&self, setup: &Setup, index: usize) -> Option<Instance> {
+        let mut instance = Instance::new((setup.build)(), self.limits);
+        let mut buffer = vec![0; REPLY_BYTES_MAX];
+        for (input, _) in &self.records[..=index] {
+            Results::of(&mut instance, input, &mut buffer).ok()?;
+        }
+        Some(instance)
     }
 
     pub(super) fn failure(

@@ -1,26 +1,34 @@
 //! A user's service in the deterministic simulator.
 
 mod audit;
+mod difference;
+#[cfg_attr(not(feature = "io"), path = "no_fresh.rs")]
+mod fresh;
 mod history;
 mod report;
 mod rng;
 mod run;
+mod timers;
 
+use core::cell::OnceCell;
 use core::fmt;
 use core::marker::PhantomData;
 use core::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::fresh::FreshProcesses;
 use self::report::Finding;
 pub use self::report::{Cause, Failure, Summary};
 pub use self::rng::Rng;
+pub use self::timers::Timers;
 use super::harness::identity_name;
 use super::instance::check_successor;
 use super::probe::{AnyService, Probe, downcast};
 use super::step::{Entry, Step, encode};
 use crate::service::schema::unreadable_types;
 use crate::service::{IdentityName, Service};
+use crate::sim::workload::guest::Cluster;
 use crate::typed::Machine;
 
 const CLIENTS_MAX: usize = 8;
@@ -32,7 +40,17 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 
 type Build = Arc<dyn Fn() -> Probe + Send + Sync>;
 type Generator = Box<dyn Fn(&mut Rng, &dyn AnyService, Option<&str>) -> Vec<u8>>;
-type Invariant = Box<dyn Fn(&dyn AnyService, &Entry) -> bool>;
+/// Its error is appended to the report.
+type Invariant = Box<dyn Fn(&Observed<'_>) -> Result<(), String>>;
+
+/// What an invariant may look at after an entry.
+struct Observed<'a> {
+    service: &'a dyn AnyService,
+    entry: &'a Entry,
+    /// The entry as text, which all instances and invariants share.
+    text: &'a OnceCell<String>,
+    timers: Timers<'a>,
+}
 
 /// Runs a cluster of your service through crashes, partitions, snapshots, session expiry and
 /// upgrades, on one thread and in virtual time.
@@ -40,9 +58,11 @@ type Invariant = Box<dyn Fn(&dyn AnyService, &Entry) -> bool>;
 /// Each seed is one run of three or five nodes, with a few hundred commands and batches. Every node
 /// must have the same state, replies, timers, events and streams. So must further instances that
 /// roll each command back first, or restart from snapshots. At the end, those instances expire the
-/// remaining sessions and jump to the pending timers.
+/// remaining sessions and jump to the pending timers. The log is then applied again in
+/// [fresh processes](Self::without_fresh_processes), whose wall clock shows another time.
 ///
-/// Optimise the simulator with `opt-level = 2` under `[profile.test.package."*"]`.
+/// Optimise the simulator with `opt-level = 2` and `debug-assertions = false` under
+/// `[profile.test.package."*"]`.
 ///
 /// ```no_run
 /// use quorate::service::Sequencer;
@@ -69,6 +89,7 @@ struct Setup {
     workload: Option<Generator>,
     queries: Option<Generator>,
     invariants: Vec<(&'static Location<'static>, Invariant)>,
+    uses_processes: bool,
 }
 
 impl<S: Service + 'static> Simulation<S> {
@@ -82,6 +103,7 @@ impl<S: Service + 'static> Simulation<S> {
             workload: None,
             queries: None,
             invariants: Vec::new(),
+            uses_processes: true,
         };
         Self { setup, service: PhantomData }.clients(&[Some("alice"), Some("bob"), None])
     }
@@ -127,21 +149,49 @@ impl<S: Service + 'static> Simulation<S> {
 
     /// Adds a condition that must hold after every entry. It may also panic, as `assert_eq!` does.
     #[track_caller]
-    pub fn invariant(mut self, holds: impl Fn(&S) -> bool + 'static) -> Self {
-        self.setup
-            .invariants
-            .push((Location::caller(), Box::new(move |state, _| holds(downcast(state)))));
-        self
+    pub fn invariant(self, holds: impl Fn(&S) -> bool + 'static) -> Self {
+        self.with_invariant(move |it| {
+            holds(downcast(it.service)).then_some(()).ok_or_else(String::new)
+        })
     }
 
     /// Adds an invariant that also sees the entry, with its result and messages. It is called for
     /// several instances, so it should keep no state of its own.
     #[track_caller]
-    pub fn step_invariant(mut self, holds: impl Fn(&S, &Step<S>) -> bool + 'static) -> Self {
-        let invariant: Invariant = Box::new(move |state, entry| {
-            holds(downcast(state), &Step::new(entry.clone(), state.text_form()))
-        });
-        self.setup.invariants.push((Location::caller(), invariant));
+    pub fn step_invariant(self, holds: impl Fn(&S, &Step<S>) -> bool + 'static) -> Self {
+        self.with_invariant(move |it| {
+            let text = it.text.get_or_init(|| it.entry.text(it.service.text_form()));
+            let step = Step::with_text(text.clone(), it.entry.clone());
+            holds(downcast(it.service), &step).then_some(()).ok_or_else(String::new)
+        })
+    }
+
+    /// Adds an invariant that also sees the pending timers. Use it to require a timer for all work
+    /// that waits for one: `timers.scheduled(SWEEP).is_some() || state.orders.is_empty()`.
+    #[track_caller]
+    pub fn timer_invariant(self, holds: impl Fn(&S, &Timers<'_>) -> bool + 'static) -> Self {
+        self.with_invariant(move |it| {
+            let holds = holds(downcast(it.service), &it.timers);
+            holds.then_some(()).ok_or_else(|| format!("; {}", it.timers))
+        })
+    }
+
+    #[track_caller]
+    fn with_invariant(
+        mut self,
+        check: impl Fn(&Observed<'_>) -> Result<(), String> + 'static,
+    ) -> Self {
+        self.setup.invariants.push((Location::caller(), Box::new(check)));
+        self
+    }
+
+    /// Runs everything in this process, which misses most uses of a `static` or of the wall clock.
+    ///
+    /// By default, [`run`](Self::run) forks the process before the first seed. Copies of that
+    /// process apply each log again, with a restart in between. They have no other threads, and
+    /// the files that were open are replaced by `/dev/null`. Opt out if your service needs either.
+    pub fn without_fresh_processes(mut self) -> Self {
+        self.setup.uses_processes = false;
         self
     }
 
@@ -186,10 +236,20 @@ impl<S> fmt::Debug for Simulation<S> {
 impl Setup {
     fn run(&self, seeds: &mut dyn Iterator<Item = u64>) -> Result<Summary, Failure> {
         let (mut summary, mut first) = (Summary::default(), None);
+        let limits = Cluster::limits(&run::guest(self, 0));
+        let mut fresh = FreshProcesses::start(self, limits, &mut summary);
         for seed in seeds {
+            let began = Instant::now();
             let (history, result) = run::run(self, seed, &mut summary);
+            let duration = began.elapsed();
+            // Nondeterminism can fail any check, at any later entry or seed. Rule it out first.
+            let result = match result {
+                Ok(()) => fresh.check(self, &history, duration, &mut summary),
+                Err(failure) => {
+                    fresh.explain(self, &history, duration, &mut summary).and(Err(failure))
+                }
+            };
             if let Err(failure) = result {
-                // Nondeterminism can fail any check, at any later entry or seed. Rule it out first.
                 std::thread::sleep(CLOCK_TICK);
                 let mut histories = first.iter().map(|(first, _)| first).chain([&history]);
                 histories.try_for_each(|history| history.check_determinism(self, REPLAYS))?;

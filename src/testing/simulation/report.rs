@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::panic::AssertUnwindSafe;
+use std::io::Write as _;
 
 use crate::types::Sequence;
 
@@ -31,13 +32,25 @@ pub struct Summary {
     pub snapshot_transfers: u64,
     /// Runs in which the cluster raised the service version.
     pub upgrades: u64,
+    /// Replays of a run's log in fresh processes that agreed with the run.
+    pub fresh_replays: u64,
+    /// The checks that could not be made, each with the reason. They are also printed.
+    pub skipped: Vec<String>,
+}
+
+impl Summary {
+    pub(super) fn skip(&mut self, what: String) {
+        // Not `eprintln!`, which the test harness hides when a test passes.
+        let _ = writeln!(std::io::stderr(), "warning: the simulation skips {what}");
+        self.skipped.push(what);
+    }
 }
 
 /// The kind of mistake that a [`Failure`] points to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Cause {
-    /// Two instances gave different results for the same log.
+    /// Two instances gave different results for the same log, in one process or in a fresh one.
     Nondeterminism,
     /// An instance changed when it was restored from a snapshot.
     Snapshot,

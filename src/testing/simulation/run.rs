@@ -28,20 +28,24 @@ struct Run<'a> {
     queries: Rng,
 }
 
+pub(super) fn guest(setup: &Setup, seed: u64) -> Guest {
+    let hosted = |build: Build| -> guest::Build { Box::new(move || Box::new(build())) };
+    Guest::new(
+        hosted(setup.build.clone()),
+        setup.old_build(seed).map(hosted),
+        setup.clients.clone(),
+    )
+}
+
 /// Runs a seed, and adds what it covered to `summary`.
 pub(super) fn run(
     setup: &Setup,
     seed: u64,
     summary: &mut Summary,
 ) -> (History, Result<(), Failure>) {
-    let hosted = |build: Build| -> guest::Build { Box::new(move || Box::new(build())) };
-    let guest = Guest::new(
-        hosted(setup.build.clone()),
-        setup.old_build(seed).map(hosted),
-        setup.clients.clone(),
-    );
-    let cluster = Cluster::new(seed, &guest);
-    let audit = Audit::new(setup, seed, cluster.limits());
+    let guest = guest(setup, seed);
+    let (cluster, audit) =
+        (Cluster::new(seed, &guest), Audit::new(setup, seed, Cluster::limits(&guest)));
     let (commands, queries) = (Rng::new(seed ^ 0x434F_4D4D), Rng::new(seed ^ 0x5155_4552));
     let mut run = Run { setup, cluster, audit, commands, queries };
     let result = run.run_cluster();

@@ -63,8 +63,9 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn limits(&self) -> StateLimits {
-        limits(&self.world.plan)
+    /// The limits of the state, which are the same for every seed.
+    pub(crate) fn limits(guest: &Guest) -> StateLimits {
+        limits(&guest.clone().plan(0))
     }
 
     pub(crate) fn coverage(&self) -> &Coverage {

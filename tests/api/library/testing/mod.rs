@@ -2,6 +2,8 @@
 
 mod harness;
 #[cfg(feature = "sim")]
+mod hidden_inputs;
+#[cfg(feature = "sim")]
 mod hooks;
 #[cfg(feature = "sim")]
 mod planted;
