@@ -2,8 +2,6 @@
 
 use std::io::{self, Write};
 
-use serde_json::Value;
-
 use super::Message;
 use super::schema::{Shape, Types};
 
@@ -79,17 +77,9 @@ impl<const VERSION: u32, Old: Message, New: Message> Message for Changed<VERSION
             Some(bytes) => New::decode_limited(bytes).map(Self::New),
         }
     }
-    /// Prefers the old form, unless that would ignore a field of the text.
+    /// Prefers the old form, which every service version reads.
     fn from_text(text: &str) -> Result<Self, String> {
-        let is_whole = |old: &Old| {
-            let json = |text: &str| serde_json::from_str::<Value>(text).ok();
-            let kept = old.to_text().and_then(|text| json(&text));
-            json(text).zip(kept).is_none_or(|(given, kept)| has_fields_of(&kept, &given))
-        };
-        match Old::from_text(text) {
-            Ok(old) if is_whole(&old) => Ok(Self::Old(old)),
-            _ => New::from_text(text).map(Self::New),
-        }
+        Old::from_text(text).map(Self::Old).or_else(|_| New::from_text(text).map(Self::New))
     }
     fn to_text(&self) -> Option<String> {
         match self {
@@ -112,18 +102,5 @@ impl<const VERSION: u32, Old: Message, New: Message> Message for Changed<VERSION
             Self::Old(old) => old.is_read_back(is_doubtful),
             Self::New(new) => new.is_read_back(is_doubtful),
         }
-    }
-}
-
-/// Whether `kept` has every object key that `given` has, at any depth.
-fn has_fields_of(kept: &Value, given: &Value) -> bool {
-    match (kept, given) {
-        (Value::Object(kept), Value::Object(given)) => given
-            .iter()
-            .all(|(key, given)| kept.get(key).is_some_and(|kept| has_fields_of(kept, given))),
-        (Value::Array(kept), Value::Array(given)) => {
-            kept.iter().zip(given).all(|(kept, given)| has_fields_of(kept, given))
-        }
-        _ => true,
     }
 }

@@ -21,7 +21,7 @@ type Text = (u64, Vec<u8>);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AsArray {
     Never,
-    /// A struct, by the positions of its fields.
+    /// A struct, by the positions of its fields, or a message with several forms.
     Rarely,
     Always,
 }
@@ -46,14 +46,14 @@ impl JsonInput {
     pub(super) fn new(schema: &Schema, shape: &Shape) -> Option<Self> {
         // Bounded, because a type may contain only itself.
         let inner = std::iter::successors(Some(shape), |shape| match shape {
-            Shape::Type(key) => schema.types.get(key),
+            Shape::Type(key) if !schema.changed.contains_key(key) => schema.types.get(key),
             Shape::Option(inner) | Shape::Since(_, inner) => Some(&**inner),
             _ => None,
         });
         let as_array = match inner.take(128).last()? {
             Shape::Unknown => return None,
             Shape::List(_) | Shape::Array(..) | Shape::Tuple(_) => AsArray::Always,
-            Shape::Struct(_) => AsArray::Rarely,
+            Shape::Struct(_) | Shape::Type(_) => AsArray::Rarely,
             _ => AsArray::Never,
         };
         let (value, ready) = (Text::default(), VecDeque::new());
