@@ -142,14 +142,16 @@ macro_rules! state {
                 $(<$type as $crate::typed::Replicated>::is_empty(&self.$field))&&+
             }
             fn state_hash(&self) -> u64 {
-                $crate::typed::state::hash_fields(&[$(
-                    (stringify!($field), <$type as $crate::typed::Replicated>::as_field(&self.$field))
-                ),+])
+                $crate::typed::state::hash_fields(&[$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field(&self.$field),
+                )),+])
             }
             fn snapshot(&self, writer: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-                $crate::typed::state::write_fields(writer, &[$(
-                    (stringify!($field), <$type as $crate::typed::Replicated>::as_field(&self.$field))
-                ),+])
+                $crate::typed::state::write_fields(writer, &[$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field(&self.$field),
+                )),+])
             }
             fn restore(
                 &mut self,
