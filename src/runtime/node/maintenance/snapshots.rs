@@ -106,10 +106,15 @@ fn remedy(error: &io::Error) -> &'static str {
     });
     let is_full =
         |it: &io::Error| matches!(it.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+    // A service and its encoding give only the general kinds of error.
     let is_of_file = |it: &io::Error| {
-        it.raw_os_error().is_some() || it.get_ref().is_some_and(|it| it.is::<SnapshotError>())
+        use ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof};
+        !matches!(it.kind(), InvalidData | InvalidInput | Other | UnexpectedEof)
+            || it.get_ref().is_some_and(|it| it.is::<SnapshotError>())
     };
-    if causes.clone().any(is_full) {
+    if error.kind() == ErrorKind::Interrupted {
+        "the node is stopping"
+    } else if causes.clone().any(is_full) {
         "free disk space"
     } else if trouble_in(error).is_some() {
         "the log is unreadable, so check the disk and the repair of the log"
