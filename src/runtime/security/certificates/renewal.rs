@@ -4,13 +4,15 @@
 //! forgets the others only when it has such a certificate. A step of a second operator therefore
 //! cannot remove an authority that a member needs. `rollout` orders the steps across the cluster.
 
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, SignatureAlgorithm};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use super::chain::Chain;
 use super::{BEGIN, Credentials, END, parse_certificates};
 
+/// The algorithm of the keys that nodes generate. A request carries only the point, so both sides must agree.
+pub(crate) static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P384_SHA384;
 /// The most authorities in a file to which another is added.
 const AUTHORITIES_MAX: usize = 16;
 

@@ -2,14 +2,14 @@
 
 use std::time::SystemTime;
 
-use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
+use rcgen::{PublicKeyData, SignatureAlgorithm};
 
 use super::Authority;
-use super::renewal::{Holdings, from_word};
+use super::renewal::{Holdings, KEY_ALGORITHM, from_word};
 use crate::types::NodeId;
 
-/// The size of an uncompressed P-256 point.
-const PUBLIC_KEY_BYTES: usize = 65;
+/// The size of an uncompressed P-384 point.
+const PUBLIC_KEY_BYTES: usize = 97;
 
 struct PublicKey([u8; PUBLIC_KEY_BYTES]);
 
@@ -19,7 +19,7 @@ impl PublicKeyData for PublicKey {
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &PKCS_ECDSA_P256_SHA256
+        KEY_ALGORITHM
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
         }
 
         fn issue(&mut self, authority: &Authority) {
-            let key = KeyPair::generate().unwrap();
+            let key = KeyPair::generate_for(KEY_ALGORITHM).unwrap();
             let signed = authority.sign(self.id, &hex::encode(key.public_key_raw()), 9).unwrap();
             let file = renewal::with_certificate(&self.file, &key, &signed).unwrap();
             if read(&file, self.id).is_ok_and(|holdings| holdings.is_from_newest) {

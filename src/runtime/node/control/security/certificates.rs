@@ -100,7 +100,8 @@ impl CertificateHandler {
 
     /// The admin command `certificate request`: the public key for the next certificate.
     pub(crate) fn request(&mut self) -> Answer {
-        let key = self.next_key.take().map_or_else(KeyPair::generate, Ok);
+        let generate = || KeyPair::generate_for(renewal::KEY_ALGORITHM);
+        let key = self.next_key.take().map_or_else(generate, Ok);
         let key = self.next_key.insert(key.map_err(Refusal::declined)?);
         Ok(Response::Exported(Exported { text: Some(hex::encode(key.public_key_raw())) }))
     }
