@@ -22,8 +22,10 @@ impl<D: Disk> LogFiles<'_, D> {
         match reply {
             MatchReply::Filed(position) => self.agreed(group, position),
             MatchReply::Older { next: Some(next), below, .. }
-                if let Ok(Some((found, _))) = self.latest_at_or_below(group, next, below)
-                    && found == next =>
+                if matches!(
+                    self.latest_at_or_below(group, next, below),
+                    Ok(Some((found, _))) if found == next
+                ) =>
             {
                 MatchReply::AskBelow(next)
             }
