@@ -54,7 +54,7 @@ fn help_lists_every_subcommand_under_a_task() {
             .map(|row| row.0)
             .collect()
     };
-    assert_eq!(listed("Secure:"), ["key", "cert", "identity", "operator"], "{help}");
+    assert_eq!(listed("Secure:"), ["rotate", "key", "cert", "identity", "operator"], "{help}");
     let ungrouped: &[&str] = if cfg!(feature = "sim") { &["simulate"] } else { &[] };
     assert_eq!(listed("Other:"), ungrouped, "{help}");
     assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");
