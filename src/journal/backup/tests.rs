@@ -125,6 +125,33 @@ fn restored_log_that_loses_its_newest_segment_is_refused() {
     }
 }
 
+#[test]
+fn entries_in_the_old_hot_tier_do_not_return_if_the_first_start_is_killed() {
+    let mut settings = RecoverySettings::new(GROUP, NODE, SEGMENT);
+    settings.known_names = vec!["snapshots/".to_owned()];
+    settings.hot_bytes = SEGMENT;
+    for changes in 0.. {
+        let mut rig = source(0, &[]);
+        let (backup, manifest) = take_all(&mut rig);
+        rig.append(b"after the backup");
+        rig.crash_process();
+        let (disk, _) = restored(&backup, GROUP);
+        let mut start = || {
+            let store = NodeStateStore::open(&disk, GROUP, NODE).ok()?;
+            let boot = Boot { boot_id: BootId([9; 16]), first_incarnation: Incarnation(5000) };
+            recover(&disk, &mut rig.tier, &settings, &store, boot).ok().map(|node| node.tail)
+        };
+        disk.stop_after(changes);
+        let is_done = start().is_some();
+        disk.crash_process();
+        disk.stop_after(u64::MAX);
+        assert_eq!(start(), Some(manifest.end), "killed after {changes} changes");
+        if is_done {
+            break;
+        }
+    }
+}
+
 /// A backup holds nothing above the committed limit, so no later truncation can invalidate it.
 #[test]
 fn backup_without_two_snapshots_has_the_whole_log_up_to_the_limit() {
