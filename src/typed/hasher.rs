@@ -18,17 +18,28 @@ pub(super) fn hash(value: &impl Serialize) -> u64 {
 /// Both happen in the same way on every node.
 #[inline]
 pub(super) fn inspect(value: &impl Serialize) -> (u64, bool) {
-    let mut hasher = Hasher { hash: Fingerprint::new(0x7E9D), has_omitted: false };
+    run::<false>(value)
+}
+
+/// Like [`inspect`], with a hash that also covers where each compound value ends. It tells values
+/// apart whose parts have only moved between fields. It is not stored, and may change.
+pub(super) fn inspect_structure(value: &impl Serialize) -> (u64, bool) {
+    run::<true>(value)
+}
+
+#[inline]
+fn run<const MARKS_ENDS: bool>(value: &impl Serialize) -> (u64, bool) {
+    let mut hasher = Hasher::<MARKS_ENDS> { hash: Fingerprint::new(0x7E9D), has_omitted: false };
     let has_failed = value.serialize(&mut hasher).is_err();
     (hasher.hash.finish(), has_failed || hasher.has_omitted)
 }
 
-pub(super) struct Hasher {
+pub(super) struct Hasher<const MARKS_ENDS: bool = false> {
     hash: Fingerprint,
     has_omitted: bool,
 }
 
-impl Hasher {
+impl<const MARKS_ENDS: bool> Hasher<MARKS_ENDS> {
     #[inline]
     #[allow(clippy::unnecessary_wraps)] // every caller returns a `Result`
     fn word(&mut self, word: u64) -> Result<&mut Self, Error> {
@@ -51,7 +62,7 @@ macro_rules! words {
     )*};
 }
 
-impl ser::Serializer for &mut Hasher {
+impl<const MARKS_ENDS: bool> ser::Serializer for &mut Hasher<MARKS_ENDS> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -165,7 +176,7 @@ impl ser::Serializer for &mut Hasher {
 /// Compound values hash their parts in order.
 macro_rules! compounds {
     ($($trait:ident { $($method:ident($($name:ty)?))+ $(; $skip:ident)? })*) => {$(
-        impl ser::$trait for &mut Hasher {
+        impl<const MARKS_ENDS: bool> ser::$trait for &mut Hasher<MARKS_ENDS> {
             type Ok = ();
             type Error = Error;
             $(
@@ -186,6 +197,9 @@ macro_rules! compounds {
             )?
             #[inline]
             fn end(self) -> Result<(), Error> {
+                if MARKS_ENDS {
+                    self.hash = self.hash.pair(u64::MAX, 1);
+                }
                 Ok(())
             }
         }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Machine;
-use super::hasher::{hash, inspect};
+use super::hasher::{inspect, inspect_structure};
 use super::schema::build::Build;
 use super::schema::unordered_collection;
 use crate::service::{Context, Rejection, Reply};
@@ -157,6 +157,6 @@ fn read_back<T: DeserializeOwned>(value: &impl Serialize) -> Option<T> {
 
 /// A `HashMap` would compare by chance, and nodes must agree. The start of a node warns of it.
 fn is_same(value: &impl Serialize, read: &impl Serialize) -> bool {
-    let (written, is_suspect) = inspect(value);
-    !is_suspect && (written == hash(read) || unordered_collection(value).is_some())
+    let (written, is_suspect) = inspect_structure(value);
+    !is_suspect && (written == inspect_structure(read).0 || unordered_collection(value).is_some())
 }
