@@ -206,7 +206,9 @@ fn a_torn_tail_is_named_with_file_offset_position_and_rule() {
     assert_eq!(code(&dump), 0, "nothing that was promised is gone");
     let verify = log(&["verify", &path]);
     assert_eq!(code(&verify), 1);
-    assert!(out(&verify).ends_with("stopped at undecodable data\n"), "{}", out(&verify));
+    let ending = "undecodable data; this is neither a backup nor a data directory, so segments may be \
+                  missing from either end\n";
+    assert!(out(&verify).ends_with(ending), "{}", out(&verify));
     assert_eq!(sequences(&["dump", &path]).len(), 12, "up to the commit position nothing is wrong");
 
     // Claimed, and not certain: a sync may have returned.
