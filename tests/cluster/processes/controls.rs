@@ -175,7 +175,11 @@ fn every_control_holds_where_it_is_given_and_nowhere_else() {
             let changes = told.lines().filter(|line| {
                 line.contains("Q-1015") && line.contains(&format!("\"{control} changed from "))
             });
-            assert_eq!(changes.count(), 1, "{control} on node {node}: {told}");
+            // A node that was killed may apply its last entries again, and report them again.
+            let mut entries: Vec<_> =
+                changes.map(|line| line.split("at entry ").nth(1)?.split(',').next()).collect();
+            entries.dedup();
+            assert!(matches!(entries[..], [Some(_)]), "{control} on node {node}: {told}");
         }
     }
 }
