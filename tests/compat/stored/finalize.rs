@@ -122,6 +122,18 @@ fn engine_finalizes_an_upgrade() {
 }
 
 #[test]
+fn limit_rises_only_after_the_upgrade_is_finalized() {
+    let mut fixture = restored();
+    let group = &mut fixture.group;
+    group.start_node_with(0, &["capacity.sessions_max=16384"]);
+    group.wait_until("the node leads", |all| all[0]["role"] == "leader");
+    let refused = err(&group.run(0, "set", &["sessions_max", "16384"]));
+    assert!(refused.contains("needs a finalized upgrade (feature level 5)"), "{refused}");
+    succeeded(&group.run(0, "upgrade finalize", &[]));
+    assert_eq!(succeeded(&group.run(0, "set", &["sessions_max", "16384"])), "sessions_max 16384\n");
+}
+
+#[test]
 fn new_cluster_has_nothing_to_finalize() {
     let mut group = Group::start(1, "echo", &[]);
     wait_for_state(&mut group, "finalized", 1);
