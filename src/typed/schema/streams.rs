@@ -2,7 +2,7 @@
 
 use core::any::TypeId;
 use core::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::build::Build;
 use super::cache::Cache;
@@ -79,6 +79,11 @@ fn is_equivalent<M: Machine, T: Message>(schema: &Schema, declared: &Shape) -> b
     M::declare(&mut types);
     let mut types = types.restart("");
     let published = Schema { command: types.message::<T>("message"), ..types.schema };
+    // `Vec<Cancel>` is not a `Vec<Fill>`, and `Sold(Size)` is not a `Bought(Size)`.
+    let (ours, theirs) = (all_names(&published, &published.command), all_names(schema, declared));
+    if !ours.is_subset(&theirs) && !theirs.is_subset(&ours) {
+        return false;
+    }
     let declared =
         Schema { command: declared.clone(), types: schema.types.clone(), ..Schema::default() };
     let (ours, theirs) = (names(&published), names(&declared));
@@ -98,4 +103,26 @@ fn names(schema: &Schema) -> Vec<&str> {
         shape = &schema.types[key];
     }
     names
+}
+
+/// The names of all the Rust types in `shape`. Of a `Changed`, only the old form counts.
+fn all_names<'a>(schema: &'a Schema, shape: &'a Shape) -> BTreeSet<&'a str> {
+    let (mut keys, mut pending) = (BTreeSet::new(), vec![shape]);
+    while let Some(shape) = pending.pop() {
+        match shape {
+            Shape::Type(key) if keys.insert(key.as_str()) => pending.extend(schema.types.get(key)),
+            Shape::Option(inner)
+            | Shape::List(inner)
+            | Shape::Array(_, inner)
+            | Shape::Since(_, inner) => pending.push(inner),
+            Shape::Map(key, value) => pending.extend([&**key, &**value]),
+            Shape::Tuple(items) => pending.extend(items),
+            Shape::Struct(members) | Shape::Enum(members) => {
+                pending.extend(members.iter().map(|member| &member.shape));
+            }
+            _ => {}
+        }
+    }
+    let named = keys.into_iter().filter(|key| !schema.changed.contains_key(*key));
+    named.map(super::compare::plain).collect()
 }

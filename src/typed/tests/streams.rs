@@ -71,3 +71,33 @@ fn stream_type_is_not_enforced_where_an_earlier_build_would_disagree() {
     node.record::<Venue>();
     assert_eq!(node.send(&0_u8), WRONG);
 }
+
+#[test]
+fn shared_wrapper_or_shared_contents_do_not_make_two_types_the_same() {
+    #[derive(Serialize, Deserialize)]
+    struct Bought(Fill);
+    #[derive(Serialize, Deserialize)]
+    struct Sold(Fill);
+    #[derive(Serialize, Deserialize)]
+    struct Envelope<T> {
+        body: T,
+    }
+    machine!(Desk { unused: Cell<u8> } u8, |_, cx, case| match case {
+            0 => cx.publish(StreamName::public("bought"), &Sold(Fill(77))),
+            1 => cx.publish(StreamName::public("lists"), &vec![Cancel(77)]),
+            2 => cx.publish(StreamName::public("envelopes"), &Envelope { body: Cancel(77) }),
+            3 => cx.publish(StreamName::public("lists"), &vec![Bought(Fill(77))]),
+            _ => cx.publish(StreamName::public("changed"), &Bought(Fill(77))),
+        },
+        fn declare(types: &mut Types) {
+            types.stream::<Bought>("bought");
+            types.stream::<Vec<Fill>>("lists");
+            types.stream::<Envelope<Fill>>("envelopes");
+            types.stream::<Changed<2, Fill, String>>("changed");
+        }
+    );
+    let mut node = Node::<Desk>::new();
+    for case in 0..5_u8 {
+        assert_eq!(node.send(&case), if case < 3 { WRONG } else { Some(Ok(())) }, "{case}");
+    }
+}
