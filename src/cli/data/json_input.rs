@@ -90,7 +90,7 @@ impl JsonInput {
             self.end_value();
         }
         let (mut in_string, mut is_escaped) = (false, false);
-        for &byte in text {
+        for (index, &byte) in text.iter().enumerate() {
             let (is_outermost, is_empty) = (!in_string && self.depth == 0, self.value.1.is_empty());
             match byte {
                 b' ' | b'\t' if is_empty => {}
@@ -117,7 +117,7 @@ impl JsonInput {
                         b'\\' if in_string => is_escaped = true,
                         b'"' => in_string = !in_string,
                         b'{' | b'[' if !in_string => self.depth += 1,
-                        b'}' | b']' if !in_string => self.close_bracket(),
+                        b'}' | b']' if !in_string => self.close_bracket(&text[index + 1..]),
                         _ => {}
                     }
                 }
@@ -129,8 +129,8 @@ impl JsonInput {
                 ));
             }
         }
-        let is_object = self.value.1.starts_with(b"{");
-        if self.array.is_none() && (in_string || !is_object) {
+        let is_open_object = self.value.1.starts_with(b"{") && self.depth > 0;
+        if self.array.is_none() && (in_string || !is_open_object) {
             self.end_value();
         } else if !self.value.1.is_empty() && self.value.1.len() <= MESSAGE_BYTES_MAX {
             self.value.1.push(b'\n');
@@ -150,9 +150,15 @@ impl JsonInput {
         }
     }
 
-    fn close_bracket(&mut self) {
+    /// `rest` follows the bracket on its line.
+    fn close_bracket(&mut self, rest: &[u8]) {
         self.depth = self.depth.saturating_sub(1);
-        if self.depth == 0 && self.array.is_none() && self.value.1.starts_with(b"{") {
+        if self.depth > 0 || self.array.is_some() || !self.value.1.starts_with(b"{") {
+            return;
+        }
+        // Anything but another object may be a field after a stray brace. It stays part of the
+        // message, which would otherwise be sent without that field.
+        if rest.iter().find(|byte| !b" \t\r,".contains(byte)).is_none_or(|byte| *byte == b'{') {
             self.end_value();
         }
     }
@@ -266,6 +272,14 @@ mod tests {
         assert_eq!(commands("[\n\"Ping\",\n\"Ping\""), "2\"Ping\" 1!");
         assert_eq!(commands("[\"Ping\"\n\"Ping\"]"), "1!");
         assert_eq!(commands("[,]\n]\n,\n{"), "1! 2! 3! 4!");
+    }
+
+    #[test]
+    fn stray_brace_does_not_cut_a_message_short() {
+        let orders = |text| messages::<Order>(text, Shape::Struct(Vec::new()));
+        assert_eq!(orders("{\"size\":1},\"limit\":5}\n{\"size\":2}"), r#"1! 2{"size":2}"#);
+        assert_eq!(orders("{\"size\":1} x\n[2]"), r#"1! 2{"size":2}"#);
+        assert_eq!(orders(r#"{"size":1}, {"size":2},"#), r#"1{"size":1} 1{"size":2}"#);
     }
 
     #[test]
