@@ -237,7 +237,9 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if self.unquoted().starts_with('[') {
+        // An empty list of messages must not become one message whose fields all have defaults.
+        let items = self.unquoted().strip_prefix('[');
+        if items.is_some_and(|items| fields.is_empty() || items.trim() != "]") {
             self.array(None, visitor)
         } else {
             self.object(Some(fields), visitor)
@@ -246,11 +248,15 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
         let json = Some(self.unquoted()).filter(|json| json.starts_with('{')).unwrap_or(self.json);
         let ((name, contents), outer) = (json::variant(json)?, self.deeper()?);
+        // The type would read a misspelt name as its `#[serde(other)]` variant.
+        if !variants.is_empty() && !variants.contains(&name.as_str()) {
+            return Err(json::unknown("variant", &name, variants).into());
+        }
         visitor.visit_enum(Variant { name, contents: contents.map(|json| outer.part(json)) })
     }
 }

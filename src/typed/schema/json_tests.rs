@@ -135,6 +135,27 @@ fn type_and_schema_refuse_the_same_mistakes_with_the_same_words() {
 }
 
 #[test]
+fn type_does_not_fill_in_for_an_empty_list_or_a_misspelt_variant() {
+    #[derive(Serialize, Deserialize, Default)]
+    #[serde(default)]
+    struct Limits {
+        size: u64,
+    }
+    #[derive(Serialize, Deserialize)]
+    enum Validity {
+        #[serde(alias = "DAY")]
+        Day,
+        #[serde(other)]
+        Other,
+    }
+    assert!(from_json::<Limits>("[ ]").is_err() && from_json::<Limits>("[1]").is_ok());
+    let schema = of_command::<Validity>();
+    assert!(from_json::<Validity>(r#""Dya""#).is_err_and(|it| it.starts_with("unknown variant")));
+    assert_eq!(both::<Validity>(&schema, r#""DAY""#), Ok(vec![0]));
+    assert_eq!(both::<Validity>(&schema, r#""Other""#), Ok(vec![1]));
+}
+
+#[test]
 fn whole_number_is_an_integer_unless_a_float_may_have_rounded_it() {
     let schema = of_command::<i64>();
     let read =
