@@ -13,6 +13,11 @@ pub(super) fn marker(version: u32) -> [u8; 16] {
     marker
 }
 
+/// The error for text that fits neither form. Its author may have meant either.
+pub(super) fn neither_form(new: String, version: u32, old: &str) -> String {
+    new + &format!("; in the form before version {version}, {old:.400}")
+}
+
 /// A command, reply, error, query, answer, event or published message whose type service version
 /// `VERSION` changes from `Old` to `New`.
 ///
@@ -79,7 +84,10 @@ impl<const VERSION: u32, Old: Message, New: Message> Message for Changed<VERSION
     }
     /// Prefers the old form, which every service version reads.
     fn from_text(text: &str) -> Result<Self, String> {
-        Old::from_text(text).map(Self::Old).or_else(|_| New::from_text(text).map(Self::New))
+        Old::from_text(text).map(Self::Old).or_else(|old| {
+            let both = |new| if new == old { new } else { neither_form(new, VERSION, &old) };
+            New::from_text(text).map(Self::New).map_err(both)
+        })
     }
     fn to_text(&self) -> Option<String> {
         match self {

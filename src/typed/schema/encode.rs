@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::decode::DEPTH_MAX;
 use super::json::{self, Entries, expected, parse, read};
 use super::{Member, Schema, Shape, printable};
-use crate::typed::changed::marker;
+use crate::typed::changed::{marker, neither_form};
 
 /// Omitted fields make a message longer than its JSON.
 const ENCODED_BYTES_MAX: usize = 64 << 20;
@@ -115,14 +115,20 @@ impl Encoder<'_> {
             return Err("the new form of a changed message cannot be a changed message".to_owned());
         }
         let (start, place) = (self.bytes.len(), self.path.len());
-        self.value(old, json, depth).or_else(|_| {
+        self.value(old, json, depth).or_else(|reason| {
             self.bytes.truncate(start);
-            self.path.truncate(place);
+            let path = self.path.split_off(place);
             self.bytes.extend(marker(version));
             self.is_in_new_form = true;
             let encoded = self.value(new, json, depth);
             self.is_in_new_form = false;
-            encoded
+            encoded.map_err(|new| {
+                if new == reason && self.path[place..] == path {
+                    return new;
+                }
+                let path = path.trim_start_matches('.').to_owned();
+                neither_form(new, version, &EncodeError { path, reason }.to_string())
+            })
         })
     }
 

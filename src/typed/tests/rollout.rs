@@ -229,6 +229,15 @@ fn json_of_a_changed_message_takes_the_old_form_if_that_has_all_its_fields() {
 }
 
 #[test]
+fn json_that_fits_neither_form_gets_the_error_of_each() {
+    let (schema, text) = (schema::<Second>(), r#"{"amount":1,"nte":""}"#);
+    let error = Request::from_text(text).unwrap_err();
+    assert!(error.contains("amount, note; in the form before version 2, nte: unknown"), "{error}");
+    assert_eq!(schema.encode(&schema.command, text).unwrap_err().to_string(), error);
+    assert_eq!(Request::from_text("{}").unwrap_err(), "amount: the field is missing");
+}
+
+#[test]
 fn message_can_change_again() {
     type Thrice = Changed<3, Changed<2, u8, u16>, String>;
     let mut types = Types::default();
