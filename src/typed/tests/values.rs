@@ -303,6 +303,25 @@ fn equal_keys_keep_the_hash_of_release_0_1_2_until_level_5() {
 }
 
 #[test]
+fn negative_zero_is_stored_if_the_type_removes_its_sign() {
+    #[derive(Serialize, Deserialize, Clone)]
+    struct Amount(
+        #[serde(
+            serialize_with = "write",
+            deserialize_with = "rust_decimal::serde::str::deserialize"
+        )]
+        Decimal,
+    );
+    fn write<S: serde::Serializer>(price: &Decimal, to: S) -> Result<S::Ok, S::Error> {
+        rust_decimal::serde::str::serialize(&if price.is_zero() { price.abs() } else { *price }, to)
+    }
+    machine!(Profits { all: Queue<Amount> } Price, |this, _, it| this.all.push_back(Amount(-it.0)));
+    let mut node = Node::<Profits>::new();
+    assert_eq!(["0", "0.00", "1.5"].map(|text| node.send(&price(text))), [APPLIED; 3]);
+    node.restart().unwrap();
+}
+
+#[test]
 fn error_for_a_plain_decimal_names_the_cure() {
     machine!(Plain { prices: Queue<Decimal> } (), |_, _, ()| {});
     let error = schema::<Plain>().unreadable.concat();
