@@ -246,8 +246,10 @@ impl Walk<'_> {
             note(&mut self.types.schema.unchecked, text);
         }
         if self.order_matters() && rust.starts_with("std::collections::hash::") {
-            let text = format!("{}: {} {UNORDERED}", self.types.place, short(rust));
-            note(&mut self.types.schema.incomplete, text);
+            // Without a value, there is no telling whether a `serialize_with` function sorts it.
+            let why = "which differs between nodes unless a serialize_with function sorts it";
+            let text = format!("{}: the order of {}, {why}", self.types.place, short(rust));
+            note(&mut self.types.schema.unchecked, text);
         }
     }
 

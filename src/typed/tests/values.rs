@@ -152,10 +152,15 @@ fn type_without_a_sample_is_listed_and_a_client_does_not_send_what_would_be_misr
     }
     machine!(Desk { all: Queue<Holdings> } Order, |_, _, _| {});
     let schema = schema::<Desk>();
-    let listed: Vec<_> = schema.unchecked.iter().filter_map(|it| it.split(',').next()).collect();
-    assert_eq!(listed, ["state.all: the encoding of Holdings", "command: the encoding of Order"]);
+    let listed: Vec<_> =
+        schema.unchecked.iter().filter_map(|it| it.split([',', '<']).next()).collect();
+    let order_of_map = "state.all: the order of HashMap";
+    assert_eq!(
+        listed,
+        ["state.all: the encoding of Holdings", order_of_map, "command: the encoding of Order"]
+    );
     assert!(schema.unreadable.is_empty(), "a cluster of release 0.1.2 may have these types");
-    assert!(schema.incomplete.concat().starts_with("state.all: HashMap"), "{schema:?}");
+    assert!(schema.incomplete.is_empty(), "the map might be written in order: {schema:?}");
     assert_eq!(schema.encode_request(&order(0)), Ok(encode(&order(0))));
     assert!(schema.encode_request(&order(1)).unwrap_err().contains("would misread"));
 }
