@@ -24,10 +24,26 @@ pub(super) fn parse(json: &str) -> Result<&str, String> {
         return Err(format!("the JSON has {} bytes; the limit is {JSON_BYTES_MAX}", json.len()));
     }
     let json = json.strip_prefix('\u{FEFF}').unwrap_or(json);
-    serde_json::from_str(json).map(RawValue::get).map_err(|error| match error.line() {
-        0 | 1 => format!("expected JSON: {error}").replace(" at line 1 column ", " at column "),
-        _ => format!("expected JSON: {error} of the message"),
+    serde_json::from_str(json).map(RawValue::get).map_err(|error| {
+        let (line, column) = (error.line().saturating_sub(1), error.column().saturating_sub(1));
+        let rest = json.lines().nth(line).and_then(|text| text.get(column..));
+        let (text, hint) = (format!("expected JSON: {error}"), hint(rest.unwrap_or_default()));
+        match line {
+            0 => text.replace(" at line 1 column ", " at column ") + hint,
+            _ => format!("{text} of the message{hint}"),
+        }
     })
+}
+
+/// Names what people often write and JSON lacks, by the text at which the syntax fails.
+fn hint(rest: &str) -> &'static str {
+    match rest.as_bytes() {
+        [b'#', ..] | [b'/', b'/' | b'*', ..] => "; JSON has no comments",
+        [b'`', ..] => "; remove the Markdown code fence",
+        [b'}' | b']', ..] => "; look for a comma or a missing value before this bracket",
+        [b'\'' | b'A'..=b'Z', ..] => "; strings, also NaN and Infinity, need double quotes",
+        _ => "",
+    }
 }
 
 pub(super) fn read<'a, T: Deserialize<'a>>(json: &'a str, wanted: &str) -> Result<T, String> {

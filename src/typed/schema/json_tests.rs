@@ -123,6 +123,7 @@ fn type_and_schema_refuse_the_same_mistakes_with_the_same_words() {
         (r#"{"Cancel":1}"#, "Cancel: expected null"),
         (r#""Buy""#, "Buy: the variant's value is missing"),
         (r#""Sell""#, "unknown variant"),
+        ("// orders", "expected JSON: expected value at column 1; JSON has no comments"),
         ("{\n\"Buy\" 1}", "expected JSON: expected `:` at line 2 column 7 of the message"),
     ] {
         let error = both::<Trade>(&schema, json).unwrap_err();
