@@ -127,6 +127,17 @@ fn restored_log_that_loses_its_newest_segment_is_refused() {
 
 #[test]
 fn entries_in_the_old_hot_tier_do_not_return_if_the_first_start_is_killed() {
+    kill_the_first_start(|backup, manifest| (restored(backup, GROUP).0, manifest.end));
+}
+
+/// The nodes that are not restored start in empty directories.
+#[test]
+fn old_hot_tier_does_not_fill_an_empty_directory_if_the_first_start_is_killed() {
+    kill_the_first_start(|_, _| (MemoryDisk::new(), Predecessor::genesis(GROUP)));
+}
+
+/// `directory` returns the new data directory, and the end of its log.
+fn kill_the_first_start(directory: fn(&MemoryDisk, &Manifest) -> (MemoryDisk, Predecessor)) {
     let mut settings = RecoverySettings::new(GROUP, NODE, SEGMENT);
     settings.known_names = vec!["snapshots/".to_owned()];
     settings.hot_bytes = SEGMENT;
@@ -135,7 +146,7 @@ fn entries_in_the_old_hot_tier_do_not_return_if_the_first_start_is_killed() {
         let (backup, manifest) = take_all(&mut rig);
         rig.append(b"after the backup");
         rig.crash_process();
-        let (disk, _) = restored(&backup, GROUP);
+        let (disk, end) = directory(&backup, &manifest);
         let mut start = || {
             let store = NodeStateStore::open(&disk, GROUP, NODE).ok()?;
             let boot = Boot { boot_id: BootId([9; 16]), first_incarnation: Incarnation(5000) };
@@ -145,7 +156,7 @@ fn entries_in_the_old_hot_tier_do_not_return_if_the_first_start_is_killed() {
         let is_done = start().is_some();
         disk.crash_process();
         disk.stop_after(u64::MAX);
-        assert_eq!(start(), Some(manifest.end), "killed after {changes} changes");
+        assert_eq!(start(), Some(end), "killed after {changes} changes");
         if is_done {
             break;
         }

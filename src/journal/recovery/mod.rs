@@ -360,9 +360,9 @@ fn recover_log<D: Disk, H: HotTier>(
     let previous = node_state.state();
     let (scan, start, rollback) = judge(disk, hot, settings, previous.as_ref(), boot)?;
     check(&scan)?;
-    if previous.is_none() && Description::restored_end(disk).is_some() {
-        // The hot tier may still hold the entries that the restore has dropped. Once the node state
-        // names that tier, a start after a crash would take them for the end of this log.
+    if previous.is_none() {
+        // The hot tier may still hold the log of a data directory that was moved away. Once the node
+        // state names that tier, a start after a crash would take its entries for the end of this log.
         for base in hot.list().map_err(io_error("listing", "the hot tier"))? {
             hot.remove(base).map_err(io_error("removing hot segment", base))?;
         }
