@@ -6,7 +6,9 @@ use serde::Deserialize;
 
 use super::operators::{Operator, SECRET_DIGITS, is_hex};
 use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::{KeyFileError, read_secret, toml_problem, write_secret};
+use crate::runtime::security::key_file::{
+    KeyFileError, behind_links, read_secret, toml_problem, write_secret,
+};
 use crate::text::escape;
 
 /// All that another host needs to administer a group, except a node's address.
@@ -49,7 +51,7 @@ impl OperatorFile {
         let text = comments.collect::<String>() + &Self::fields(&secret, trust);
         Self::parse(&text)?;
         if text != before {
-            write_secret(path, &text).map_err(describe)?;
+            write_secret(&behind_links(path), &text).map_err(describe)?;
         }
         Ok(text != before)
     }

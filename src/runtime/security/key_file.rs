@@ -126,9 +126,17 @@ pub(crate) fn read_client_keys(path: &Path) -> Result<Keyring, KeyFileError> {
     Ok(keys)
 }
 
+/// The file that a rotation replaces. If it replaced a symbolic link instead, the new secret would
+/// leave the place that was chosen for it, and the old one would return with the link.
+pub(crate) fn behind_links(path: &Path) -> PathBuf {
+    let target = path.is_symlink().then(|| fs::canonicalize(path).ok()).flatten();
+    target.unwrap_or_else(|| path.to_owned())
+}
+
 /// Checks that `node` may replace a secret file. A file without write permission counts as read-only
 /// even for root.
 pub(crate) fn check_writable(path: &Path, node: NodeId) -> Result<(), String> {
+    let path = &behind_links(path);
     // A node ignores dot files in its data directory.
     let probe = path.with_file_name(format!(".write-test-{node}"));
     let test = || -> io::Result<()> {

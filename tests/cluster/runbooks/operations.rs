@@ -16,7 +16,7 @@ fn everything_rotates_from_one_host_through_crashes() {
     let start = format!(
         "chmod 400 group.key; refuses 'group.key is read-only' {START}; chmod 600 group.key
         # Node 2 is down, and has its own key file, as on another host.
-        crash 2; cp group.key own.key; sed -i s/group.key/own.key/ node-2.toml
+        crash 2; cp group.key linked; ln -s linked/group.key own.key; sed -i s/group.key/own.key/ node-2.toml
         eventually refuses 'node 2 does not answer' {START} --wait 1
         progress; cmp own.key old.key; crash 0; start 0 2
         # No command runs, and the nodes go on.
@@ -34,10 +34,12 @@ fn everything_rotates_from_one_host_through_crashes() {
     Runbook::start(3, &[])
         .shell("export QUORATE_CONFIG=node-0.toml; quorate identity issue alice risk")
         .shell("cp group.key old.key; cat node-?.pem authority.pem > old.pem")
+        .shell("mkdir linked; cp node-1.pem linked; ln -s linked/node-1.pem link; mv link node-1.pem")
         .follow(KEYS, "Rotate everything")
         .replace(FINISH, &finish)
         .replace(START, &start)
         .shell("progress; cmp group.key own.key; [ $(wc -l < group.key) = 3 ]")
+        .shell("[ -L own.key ]; [ -L node-1.pem ]")
         .shell("absent old.key group.key; absent old.pem node-?.pem")
         .shell("absent group.key node-?/events.jsonl <(quorate status --json) <(quorate rotate status --json)")
         .shell("refuses . quorate send --set keys.file=old.key --timeout 1 <<< x")

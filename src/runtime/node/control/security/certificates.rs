@@ -21,7 +21,7 @@ use crate::runtime::security::certificates::renewal::{self, Holdings};
 use crate::runtime::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
-use crate::runtime::security::key_file::{check_writable, read_secret, write_secret};
+use crate::runtime::security::key_file::{behind_links, check_writable, read_secret, write_secret};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{GroupId, Nanos, NodeId};
 
@@ -148,7 +148,7 @@ impl CertificateHandler {
         if let Some(why) = problem(&fresh, SystemTime::now()).filter(|_| must_be_newest) {
             return Err(Refusal::Declined(why));
         }
-        write_secret(path, &text).map_err(Refusal::declined)?;
+        write_secret(&behind_links(path), &text).map_err(Refusal::declined)?;
         self.use_now(Some(fresh));
         Ok(Response::Started)
     }

@@ -21,7 +21,7 @@ use crate::runtime::admin::status::{self, Counts};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::key_file::{
-    check_writable, first_number, first_probe_number, read_keys, write_keys,
+    behind_links, check_writable, first_number, first_probe_number, read_keys, write_keys,
 };
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
@@ -259,7 +259,7 @@ impl KeyHandler {
         if step(self.guard.keys().ok_or_else(no_file)?).map_err(Refusal::declined)?.is_none() {
             return Ok(Response::Started);
         }
-        let path = self.file.clone().ok_or_else(no_file)?;
+        let path = behind_links(self.file.as_deref().ok_or_else(no_file)?);
         let _lock = lock_directory(&path)?;
         let mut keys = read_keys(&path, &KeyKind::ALL).map_err(Refusal::declined)?;
         if let Some(changed) = step(&keys).map_err(Refusal::declined)? {
