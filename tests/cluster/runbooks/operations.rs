@@ -22,6 +22,7 @@ fn everything_rotates_from_one_host_through_crashes() {
         # No command runs, and the nodes go on.
         eventually grep 'rotate: waiting' own.key; settle 0 1 2; progress
         {START}
+        quorate rotate status | grep 'several authorities'
         eventually refuses 'session [0-9].*credential of alice' {FINISH} --wait 1"
     );
     let finish = format!(

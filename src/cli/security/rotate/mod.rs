@@ -155,7 +155,10 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
         update_operator_file(driver)?;
     }
     write_client_files(driver, &args.to)?;
-    print_line("give these files to the clients, and then run `quorate rotate finish`");
+    let flag = if authority.is_some() { " --authority FILE" } else { "" };
+    print_line(format_args!(
+        "give these files to the clients, and then run `quorate rotate finish{flag}`"
+    ));
     Ok(())
 }
 
@@ -175,8 +178,9 @@ fn spread_trust(survey: &Survey, authority: &Authority) -> Result<(), Pending> {
 fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
     let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
     args.to.as_deref().map(create_directory).transpose()?;
-    let mut was_rotating = false;
+    let (mut was_rotating, mut reminder) = (false, None);
     driver.repeat(|survey| {
+        reminder = survey.authority_reminder();
         // The old keys stay if the certificates cannot follow.
         if let Some(authority) = &authority {
             plan(survey, authority, &BTreeMap::new())?;
@@ -199,6 +203,8 @@ fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
     });
     if let Some(authority) = &authority {
         renew(driver, authority, args.validity.days)?;
+    } else if let Some(reminder) = reminder {
+        print_line(reminder);
     }
     args.to.as_deref().map_or(Ok(()), |to| write_client_files(driver, to))
 }

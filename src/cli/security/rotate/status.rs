@@ -40,6 +40,9 @@ fn write_text(out: &mut dyn Write, survey: &Survey) -> io::Result<()> {
             }
         }
     }
+    if let Some(reminder) = survey.authority_reminder() {
+        writeln!(out, "\n{reminder}")?;
+    }
     let phases = || survey.answers().map(|(_, keys)| keys.phase);
     if phases().all(|phase| phase.is_none()) {
         return writeln!(out, "\nNo key rotation is in progress.");

@@ -127,6 +127,15 @@ impl Survey {
         found.map_or(Ok(()), |(node, why)| Err(refused(&format!("node {node}: {why}"))))
     }
 
+    /// A reminder if a member may still trust an authority that is being replaced.
+    pub(super) fn authority_reminder(&self) -> Option<&'static str> {
+        let mut holdings = self.answers().filter_map(|(_, keys)| keys.certificates.as_ref());
+        holdings.any(|own| own.authorities.len() > 1).then_some(
+            "Members trust several authorities. To retire the old ones, run `quorate rotate finish \
+             --authority FILE` with the newest.",
+        )
+    }
+
     /// One line for each user of a key that `rotate finish` retires. `None` if no leader has said.
     pub(super) fn old_key_users(&self) -> Option<Vec<String>> {
         let mut lines = Vec::new();
