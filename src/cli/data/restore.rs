@@ -85,7 +85,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
 
     // The data directory is opened only after the confirmation, so a plan can be made beside a running node.
     let sources = args.point.sources()?;
-    let plan = Plan::make(&from, &sources, target, restoring).map_err(|error| match error {
+    let mut plan = Plan::make(&from, &sources, target, restoring).map_err(|error| match error {
         PlanError::Backup(error) => failure(args, &error),
         PlanError::TooEarly { earliest } => restore_point::too_early(&args.from, earliest),
         PlanError::TooLate { last, uncommitted, gap, flaws } => {
@@ -94,6 +94,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         }
     })?;
     check_fit(Some(plan.contents.service_version))?;
+    if let Some(archive) = &settings.retention.archive {
+        plan.check_own_archive(&restore_point::source(archive));
+    }
     restore_point::warn(&plan.log.flaws);
     let is_confirmed =
         ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {

@@ -42,15 +42,18 @@ impl PointFlags {
     }
 
     pub(super) fn sources(&self) -> Result<Vec<Source<BesideDisk>>, Failure> {
-        let source = |path: &PathBuf| {
-            let name = escape::path(path).into_owned();
-            match path.read_dir() {
-                Ok(_) => Ok(Source { name, disk: BesideDisk::new(path) }),
-                Err(error) => Err(Failure::usage(format_args!("--archive {name}: {error}"))),
+        let open = |path: &PathBuf| match path.read_dir() {
+            Ok(_) => Ok(source(path)),
+            Err(error) => {
+                Err(Failure::usage(format_args!("--archive {}: {error}", escape::path(path))))
             }
         };
-        self.archive.iter().map(source).collect()
+        self.archive.iter().map(open).collect()
     }
+}
+
+pub(super) fn source(path: &Path) -> Source<BesideDisk> {
+    Source { name: escape::path(path).into_owned(), disk: BesideDisk::new(path) }
 }
 
 /// A time without an offset is refused, because a wrong guess would move the point by hours.

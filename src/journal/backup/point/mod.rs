@@ -27,7 +27,7 @@ use crate::frame::{Kind, Predecessor};
 use crate::journal::segment::files::LogFiles;
 use crate::journal::segment::reader::{Found, FrameWalker};
 use crate::journal::snapshot::{SnapshotReader, Stamp, snapshot_name};
-use crate::journal::storage::{Disk, segment_name};
+use crate::journal::storage::{Disk, parse_segment_name, segment_name};
 use crate::types::{Generation, Position, Sequence, Timestamp};
 
 pub(crate) use sources::{Gap, JoinedLog, Source};
@@ -144,6 +144,27 @@ impl<'a, D: Disk> Plan<'a, D> {
             return Err(PlanError::TooEarly { earliest });
         }
         Ok(Self { backup, log, contents, snapshots, restoring })
+    }
+
+    /// Adds a warning if the restored node would replace segments in its own archive with others.
+    pub(crate) fn check_own_archive(&mut self, archive: &Source<D>) {
+        let from = if self.restoring.as_new_group {
+            self.backup.first
+        } else {
+            self.contents.unchanged_to.segment_base(self.backup.segment_bytes)
+        };
+        // The node creates a missing archive, and reports one that it cannot use.
+        let names = archive.disk.list().unwrap_or_default();
+        let bases = names.iter().filter_map(|name| parse_segment_name(name));
+        if let Some(base) = bases.filter(|base| *base >= from).min() {
+            let what = format!(
+                "this is retention.archive_dir, and the restored node will overwrite its segments \
+                 from {} on; move it away before you start the node",
+                segment_name(base)
+            );
+            // Only the first warnings are printed.
+            self.log.flaws.insert(0, Flaw::new(&archive.name, what));
+        }
     }
 }
 

@@ -434,6 +434,23 @@ fn gap_is_named_and_only_the_entries_before_it_are_restored() {
 }
 
 #[test]
+fn plan_warns_if_the_restored_node_would_overwrite_its_archive() {
+    let (history, backup) = three_segments();
+    let sources = [history.source("old", [0, 1, 2])];
+    for (group, archived, overwritten) in
+        [(GROUP, 0..1, None), (GROUP, 0..3, Some(1)), (NEW_GROUP, 0..1, Some(0))]
+    {
+        let mut plan = plan(&backup, &sources, entry(history.boundaries[0] + 1), group).unwrap();
+        plan.check_own_archive(&history.source("own", archived));
+        let warning = plan.log.flaws.iter().find(|flaw| flaw.file == "own");
+        assert_eq!(warning.is_some(), overwritten.is_some(), "{warning:?}");
+        if let Some((warning, number)) = warning.zip(overwritten) {
+            assert!(warning.what.contains(&segment(number)), "{warning}");
+        }
+    }
+}
+
+#[test]
 fn half_copied_segment_is_used_as_far_as_it_goes_or_replaced_by_another_copy() {
     let (history, backup) = three_segments();
     let whole = history.disk.bytes(&segment(1)).unwrap();
