@@ -96,6 +96,8 @@ struct Listing {
     bases: BTreeSet<Position>,
     /// The commit position that an orderly stop has left in a data directory.
     committed: Position,
+    /// A node allocates segments ahead. Elsewhere, a blank segment is an unfinished copy.
+    is_data_directory: bool,
 }
 
 impl<'a, D: Disk> JoinedLog<'a, D> {
@@ -175,7 +177,9 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
         }
         let state = source.disk.open(NODE_STATE_NAME).ok().and_then(|file| newest_state(&file));
         let mark = state.filter(|state| state.group == manifest.group).and_then(|it| it.clean_mark);
-        Ok(Listing { bases, committed: mark.map_or(Position(0), |mark| mark.commit.position()) })
+        let committed = mark.map_or(Position(0), |mark| mark.commit.position());
+        let is_data_directory = names.iter().any(|name| name == NODE_STATE_NAME);
+        Ok(Listing { bases, committed, is_data_directory })
     }
 
     /// A source's copy of the segment that follows `before`, if it has one that continues the log.
@@ -191,9 +195,13 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
             return None;
         }
         let name = format!("{}/{}", source.name, segment_name(base));
-        let Opened { file, header, seal } = open(&source.disk, manifest, base)
+        let opened = open(&source.disk, manifest, base)
             .inspect_err(|error| self.flaws.push(Flaw::new(&name, error)))
-            .ok()??;
+            .ok()?;
+        if opened.is_none() && !listing.is_data_directory {
+            self.flaws.push(Flaw::new(&name, "it is incomplete: its header page is blank"));
+        }
+        let Opened { file, header, seal } = opened?;
         if header.before != before {
             self.flaws.push(Flaw::new(&name, "it continues another history, and is not used"));
             return None;

@@ -455,7 +455,8 @@ fn half_copied_segment_is_used_as_far_as_it_goes_or_replaced_by_another_copy() {
     let (history, backup) = three_segments();
     let whole = history.disk.bytes(&segment(1)).unwrap();
     // A copy tool either appends to the file, or allocates it first.
-    for (copied, length) in [(0, 0), (100, 100), (30_000, 30_000), (30_000, whole.len())] {
+    let all = whole.len();
+    for (copied, length) in [(0, 0), (100, 100), (30_000, 30_000), (0, all), (30_000, all)] {
         let mut bytes = whole[..copied].to_vec();
         bytes.resize(length, 0);
         let sources = [history.source("archive", 0..3), history.source("other", [1])];
