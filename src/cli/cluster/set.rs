@@ -53,7 +53,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     // A service chooses the names of its limits, so only the node knows them all.
     if let Some((name, value)) = wanted
         && GroupControl::of_name(name).is_err()
-        && (units::size(value).is_ok() || name.contains("_max") || name.contains("_bytes"))
+        && (units::size(value).is_ok() || looks_like_a_limit(name))
     {
         return raise_limit(args, name, value);
     }
@@ -91,12 +91,23 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
     }))
 }
 
-fn raise_limit(args: &Args, name: &str, value: &str) -> Outcome {
-    let value = units::size(value).map_err(|_| {
-        let (name, value) = (escape::excerpt(name), escape::excerpt(value));
+/// For such a name, the node explains why it cannot be raised.
+fn looks_like_a_limit(name: &str) -> bool {
+    ["group.", "_max", "_bytes", "_interval"].iter().any(|part| name.contains(part))
+}
+
+fn raise_limit(args: &Args, name: &str, text: &str) -> Outcome {
+    let value = units::size(text).map_err(|_| {
+        let (name, value) = (escape::excerpt(name), escape::excerpt(text));
         Failure::usage(format!("{name} {value}: expected a whole number, or a size such as 64MiB"))
     })?;
     let (target, _) = args.node.target_within(args.wait)?;
+    if !looks_like_a_limit(name) {
+        let limits = target.admin().status()?.capacities;
+        if !limits.iter().any(|limit| limit.name == name) {
+            parse(name, text)?; // fails with the usage error for an unknown setting
+        }
+    }
     let raised = target.admin().raise_limit(name, value, Duration::from_secs(args.wait))?;
     Ok(with_stdout(|out| {
         if args.json {

@@ -39,6 +39,7 @@ fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
         ("start-wait", "601s", "at most 600s"),
         ("durability", "tape", "memory or disk"),
         ("speed", "high", "the settings are durability, takeover, start-wait"),
+        ("speed", "5", "the settings are durability, takeover, start-wait"),
     ] {
         let refused = group.run(0, "set", &[control, value]);
         assert_eq!(refused.status.code(), Some(2));
