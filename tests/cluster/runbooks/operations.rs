@@ -66,8 +66,8 @@ fn keys_and_the_authority_rotate_and_all_nodes_restart() {
 
 #[test]
 fn limit_on_sessions_rises_under_load() {
-    // The load has the only session.
-    Runbook::start(3, &["group.sessions_max=1"])
+    // The load has the only session. A busy host must not cause elections between the restarts.
+    Runbook::start(3, &["group.sessions_max=1", "timing.leader_timeout_ms=3000"])
         .shell("quorate snapshot --config node-1.toml")
         .follow(LIMITS, "Add room")
         .shell("settle 0 1 2; if echo x | quorate send --timeout 1; then false; fi")
