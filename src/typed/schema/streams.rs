@@ -84,8 +84,17 @@ fn is_equivalent<M: Machine, T: Message>(schema: &Schema, declared: &Shape) -> b
     if !ours.is_subset(&theirs) && !theirs.is_subset(&ours) {
         return false;
     }
-    let declared =
-        Schema { command: declared.clone(), types: schema.types.clone(), ..Schema::default() };
+    // A bare `u64` is not a `Fill(u64)`.
+    let is_exempt = matches!(published.command, Shape::Tuple(_) | Shape::Raw(_) | Shape::Unknown);
+    if ours.is_empty() && !theirs.is_empty() && !is_exempt {
+        return false;
+    }
+    // A wrapper that the service also uses elsewhere would look like a swap of two types.
+    let mut types = schema.types.clone();
+    types.retain(|key, _| {
+        theirs.contains(super::compare::plain(key)) || schema.changed.contains_key(key)
+    });
+    let declared = Schema { command: declared.clone(), types, ..Schema::default() };
     let (ours, theirs) = (names(&published), names(&declared));
     let is_namesake =
         ours.is_empty() || theirs.is_empty() || ours.iter().any(|name| theirs.contains(name));

@@ -101,3 +101,19 @@ fn shared_wrapper_or_shared_contents_do_not_make_two_types_the_same() {
         assert_eq!(node.send(&case), if case < 3 { WRONG } else { Some(Ok(())) }, "{case}");
     }
 }
+
+#[test]
+fn bare_value_is_not_the_declared_type_that_wraps_it() {
+    machine!(Desk { unused: Cell<u8> } String, |_, cx, name| {
+            cx.publish(StreamName::public(&name), &77_u64);
+        },
+        fn declare(types: &mut Types) {
+            types.stream::<Fill>("fills");
+            types.stream::<Changed<2, u64, Fill>>("changed");
+        }
+    );
+    let mut node = Node::<Desk>::new();
+    assert_eq!(node.send(&"fills".to_owned()), WRONG);
+    assert_eq!(node.send(&"changed".to_owned()), Some(Ok(())));
+    assert_eq!(Node::<Desk>::at_level(LEVEL_4).send(&"fills".to_owned()), Some(Ok(())));
+}
