@@ -21,7 +21,7 @@ pub(super) fn has_custom_writer(value: &impl Serialize) -> bool {
 }
 
 /// Whether a field or variant of the type `owner` is written as `name`. The fields of a variant
-/// have an empty owner.
+/// have an empty owner. An empty `name` asks whether the name of the type itself is written.
 pub(super) fn writes_name(value: &impl Serialize, owner: Name, name: Name) -> bool {
     value.serialize(Search("", "", Goal::Member(owner, name))).is_err_and(|end| end.0.is_some())
 }
@@ -40,7 +40,8 @@ struct Search(&'static str, &'static str, Goal);
 
 impl Search {
     fn check_name(self, owner: Name, name: Name) -> Result<Self, End> {
-        if self.2 == Goal::Member(owner, name) { Err(End(Some(name.to_owned()))) } else { Ok(self) }
+        let is_found = self.2 == Goal::Member(owner, name) || self.2 == Goal::Member(owner, "");
+        if is_found { Err(End(Some(name.to_owned()))) } else { Ok(self) }
     }
 
     fn check_writer<T: ?Sized>(self) -> Result<Self, End> {
@@ -77,14 +78,6 @@ macro_rules! leaves {
     )*};
 }
 
-macro_rules! wrappers {
-    ($($method:ident($($argument:ty),*))*) => {$(
-        fn $method<T: Serialize + ?Sized>(self, $(_: $argument,)* value: &T) -> Result<(), End> {
-            value.serialize(self.check_writer::<T>()?)
-        }
-    )*};
-}
-
 macro_rules! sequences {
     ($($method:ident($($argument:ty),*))*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<Self, End> {
@@ -109,18 +102,29 @@ impl ser::Serializer for Search {
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
         serialize_u128(u128) serialize_i128(i128) serialize_f32(f32) serialize_f64(f64)
         serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
-        serialize_none() serialize_unit() serialize_unit_struct(Name)
-    }
-    wrappers! {
-        serialize_some() serialize_newtype_struct(Name)
+        serialize_none() serialize_unit()
     }
     sequences! {
         serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize)
-        serialize_tuple_struct(Name, usize)
     }
 
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), End> {
+        value.serialize(self.check_writer::<T>()?)
+    }
+    fn serialize_unit_struct(self, name: Name) -> Result<(), End> {
+        self.check_name(name, "").map(drop)
+    }
+    fn serialize_newtype_struct<T>(self, name: Name, value: &T) -> Result<(), End>
+    where
+        T: Serialize + ?Sized,
+    {
+        value.serialize(self.check_name(name, "")?.check_writer::<T>()?)
+    }
+    fn serialize_tuple_struct(self, name: Name, _: usize) -> Result<Self, End> {
+        self.check_name(name, "")
+    }
     fn serialize_struct(self, name: Name, _: usize) -> Result<Self, End> {
-        Ok(Self(name, "", self.2))
+        Self(name, "", self.2).check_name(name, "")
     }
     fn serialize_struct_variant(self, of: Name, _: u32, name: Name, _: usize) -> Result<Self, End> {
         Self(of, name, self.2).check_name(of, name)

@@ -298,6 +298,12 @@ impl Walk<'_> {
         self.types.keys.insert(identity, key.clone());
         self.types.schema.types.insert(key.clone(), Shape::Unknown);
         let doubts = self.types.doubts;
+        // A derived `Serialize` gives the type's name to the serializer, so this one is not derived.
+        if found.visitor[0].contains("::__Visitor")
+            && !(self.writes)(&mut self.types.prober, &self.path, [found.name, ""])
+        {
+            self.types.doubts += 1;
+        }
         let shape = self.contents(found, found.name, rust, 0);
         if self.types.doubts == doubts {
             self.types.trusted_keys.insert(key.clone());

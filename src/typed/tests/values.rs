@@ -327,6 +327,23 @@ fn negative_zero_is_stored_if_the_type_removes_its_sign() {
 }
 
 #[test]
+fn value_is_checked_if_a_hand_written_serialize_writes_another_type() {
+    #[derive(Deserialize, Clone)]
+    struct Size {
+        lots: u64,
+    }
+    impl Serialize for Size {
+        fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            to.serialize_u64(if self.lots > 1000 { self.lots / 10 } else { self.lots })
+        }
+    }
+    machine!(Sizes { all: Queue<Size> } u64, |this, _, lots| this.all.push_back(Size { lots }));
+    let mut node = Node::<Sizes>::new();
+    assert_eq!([node.send(&50_000_u64), node.send(&7_u64)], [UNSTORABLE, APPLIED]);
+    node.restart().unwrap();
+}
+
+#[test]
 fn error_for_a_plain_decimal_names_the_cure() {
     machine!(Plain { prices: Queue<Decimal> } (), |_, _, ()| {});
     let error = schema::<Plain>().unreadable.concat();
