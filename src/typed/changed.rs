@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use super::Message;
 use super::schema::{Shape, Types};
 
-/// What precedes the new form. Its start is not a valid number, length, variant or option, so a
-/// reader of the old form fails to decode it.
+/// What precedes the new form. Its start is not a valid length, variant, option, or integer of 16
+/// to 64 bits, so a reader of an old form that starts with one of these fails to decode it.
 pub(super) fn marker(version: u32) -> [u8; 16] {
     let mut marker = *b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFQV\0\0\0\0";
     marker[12..].copy_from_slice(&version.to_le_bytes());

@@ -18,7 +18,9 @@ use super::state::{Replicated, Value, read_value, write_value};
 
 const DRIFT: &str = "a snapshot of a map that was changed through equal keys with different \
                      encodings, such as 1.5 and 1.50, needs a finalized upgrade (feature level 5); \
-                     run `quorate upgrade finalize`, and then send any command";
+                     run `quorate upgrade finalize`, and then send any command. That does not \
+                     help a map inside a hand-written `Replicated` or a raw `Service`, which must \
+                     give equal keys one form before it uses them";
 
 trait Release {
     /// Removes all entries, and frees the memory for more than `capacity` of them.

@@ -157,6 +157,9 @@ impl<'a> Comparison<'a> {
                 (Some(old), Some(new)) => self.records(pair, &old, &new)?,
                 (Some(old), None) if old.len() == 1 => self.records(pair, &old, &[(None, new)])?,
                 (None, Some(new)) if new.len() == 1 => self.records(pair, &[(None, old)], &new)?,
+                (None, Some(fields)) if fields.len() > 1 && !is_stored => {
+                    return changed().map_err(|why| format!("{why}; {}", use_changed(before)));
+                }
                 _ if old == new => {}
                 _ => return changed(),
             },
@@ -201,11 +204,9 @@ impl<'a> Comparison<'a> {
                 name(common, field),
                 self.old.version.saturating_add(1)
             )),
-            (_, Some(field)) => Err(format!(
-                "field {} was added; keep the old type, and use Changed<{}, Old, New> for the message",
-                name(common, field),
-                self.old.version.saturating_add(1)
-            )),
+            (_, Some(field)) => {
+                Err(format!("field {} was added; {}", name(common, field), use_changed(self.old)))
+            }
             (None, None) => Ok(()),
         }
     }
@@ -253,6 +254,12 @@ impl<'a> Comparison<'a> {
             self.noted = Some(Difference { severity, text });
         }
     }
+}
+
+/// The advice for a message that has more fields than it had in the schema `old`.
+fn use_changed(old: &Schema) -> String {
+    let version = old.version.saturating_add(1);
+    format!("keep the old type, and use Changed<{version}, Old, New> for the message")
 }
 
 fn same_name(what: &str, index: usize, old: &Member, new: &Member) -> Result<(), String> {

@@ -46,6 +46,13 @@ fn assert_refused(old: &Schema, new: &Schema, start: &str) {
 }
 
 #[test]
+fn number_that_becomes_a_struct_is_refused_with_the_cure() {
+    let new = command!({ struct Balance { total: u64, held: u64 } } Balance);
+    let text = "command: was u64, and is now a struct; keep the old type, and use Changed<";
+    assert_refused(&of_command::<u64>(), &new, text);
+}
+
+#[test]
 fn changed_message_is_refused_with_the_type_and_the_change() {
     macro_rules! order {
         ($sides:tt $fields:tt) => {

@@ -344,7 +344,8 @@ impl Walk<'_> {
             Request::SelfDescribing => {
                 let why = if found.visitor[0].starts_with("rust_decimal::") {
                     "needs a self-describing format; enable the feature `serde-with-str` of \
-                     rust_decimal, and mark the field #[serde(with = \"rust_decimal::serde::str\")]"
+                     rust_decimal, and store it as text, as `Price` does under \"Decimals, UUIDs \
+                     and times\" in docs/reference/schema.md"
                 } else {
                     "needs a self-describing format, as #[serde(tag)], #[serde(untagged)], \
                      #[serde(flatten)] and serde_json::Value do"

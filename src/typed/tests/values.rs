@@ -301,7 +301,8 @@ fn equal_keys_keep_the_hash_of_release_0_1_2_until_level_5() {
         };
         assert_eq!(levels.state_hash(), released);
     }
-    assert!(node.restart().unwrap_err().to_string().contains("quorate upgrade finalize"));
+    let error = node.restart().unwrap_err().to_string();
+    assert!(error.contains("quorate upgrade finalize") && error.contains("raw `Service`"));
     node.start_term(LEVEL_5);
     assert_eq!(node.send(&Change::Remove(price("7"))), APPLIED);
     node.restart().unwrap();
@@ -348,7 +349,7 @@ fn error_for_a_plain_decimal_names_the_cure() {
     machine!(Plain { prices: Queue<Decimal> } (), |_, _, ()| {});
     let error = schema::<Plain>().unreadable.concat();
     assert!(error.starts_with("state.prices: Decimal needs"), "{error}");
-    assert!(error.contains(r#"#[serde(with = "rust_decimal::serde::str")]"#), "{error}");
+    assert!(error.contains(r#""Decimals, UUIDs and times" in docs/"#), "{error}");
 }
 
 /// Checks a type as a key, as a value and as JSON. `same` is equal to `json`, in another form.
