@@ -103,7 +103,7 @@ fn raise_limit(args: &Args, name: &str, text: &str) -> Outcome {
     })?;
     let (target, _) = args.node.target_within(args.wait)?;
     if !looks_like_a_limit(name) {
-        let limits = target.admin().status()?.capacities;
+        let limits = target.admin().status().map(|status| status.capacities).unwrap_or_default();
         if !limits.iter().any(|limit| limit.name == name) {
             parse(name, text)?; // fails with the usage error for an unknown setting
         }

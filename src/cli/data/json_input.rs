@@ -228,12 +228,12 @@ mod tests {
     /// Each message as its line and its compact JSON, or as its line and `!`.
     fn messages<T: Serialize + DeserializeOwned + Send + 'static>(
         text: &str,
-        top: Shape,
+        top: &Shape,
     ) -> String {
         let parse = |text: &[u8]| -> Result<Vec<u8>, String> {
             Ok(T::from_text(str::from_utf8(text).unwrap())?.to_text().unwrap().into_bytes())
         };
-        let mut input = JsonInput::new(&Schema::default(), &top).unwrap();
+        let mut input = JsonInput::new(&Schema::default(), top).unwrap();
         for (line, text) in (1..).zip(text.lines()) {
             input.read_line(line, text.as_bytes(), &parse).unwrap();
         }
@@ -245,7 +245,7 @@ mod tests {
     }
 
     fn commands(text: &str) -> String {
-        messages::<Command>(text, Shape::Enum(Vec::new()))
+        messages::<Command>(text, &Shape::Enum(Vec::new()))
     }
 
     #[test]
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn stray_brace_does_not_cut_a_message_short() {
-        let orders = |text| messages::<Order>(text, Shape::Struct(Vec::new()));
+        let orders = |text| messages::<Order>(text, &Shape::Struct(Vec::new()));
         assert_eq!(orders("{\"size\":1},\"limit\":5}\n{\"size\":2}"), r#"1! 2{"size":2}"#);
         assert_eq!(orders("{\"size\":1} x\n[2]"), r#"1! 2{"size":2}"#);
         assert_eq!(orders(r#"{"size":1}, {"size":2},"#), r#"1{"size":1} 1{"size":2}"#);
@@ -284,9 +284,9 @@ mod tests {
 
     #[test]
     fn array_is_one_message_if_it_is_a_valid_one() {
-        let lists = |text| messages::<Vec<u8>>(text, Types::default().of::<Vec<u8>>());
+        let lists = |text| messages::<Vec<u8>>(text, &Types::default().of::<Vec<u8>>());
         assert_eq!(lists("[1,\n2]\n[]\n[[3],\n[4]]\n[5,\"x\"]"), "1[1,2] 3[] 4[3] 5[4] 6!");
-        let orders = |text| messages::<Order>(text, Shape::Struct(Vec::new()));
+        let orders = |text| messages::<Order>(text, &Shape::Struct(Vec::new()));
         assert_eq!(orders("[7]\n[{\"size\":8.0},\n{}]"), r#"1{"size":7} 2{"size":8} 3!"#);
     }
 

@@ -352,7 +352,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
             Ok(())
         });
         let old_end = match followed {
-            Ok(place) => place.before,
+            Ok(reached) => reached.before,
             Err(FollowError::Each(error)) => return Err(failed("writing", &name)(error)),
             Err(FollowError::Log(failure)) => {
                 return Err(BackupError::Damaged(vec![Flaw::new(&name, failure)]));

@@ -99,7 +99,7 @@ fn remove_fields(shape: &mut Shape, layout: u32) {
     match shape {
         // Unlike `Unit`, this does not turn a variant into one without a value.
         Shape::Since(version, _) if *version > layout => {
-            *shape = Shape::Since(0, Shape::Unit.into())
+            *shape = Shape::Since(0, Shape::Unit.into());
         }
         Shape::Since(_, inner)
         | Shape::Option(inner)
@@ -113,7 +113,9 @@ fn remove_fields(shape: &mut Shape, layout: u32) {
         }
         Shape::Tuple(items) => items.iter_mut().for_each(|item| remove_fields(item, layout)),
         Shape::Struct(members) | Shape::Enum(members) => {
-            members.iter_mut().for_each(|member| remove_fields(&mut member.shape, layout));
+            for member in members {
+                remove_fields(&mut member.shape, layout);
+            }
         }
         _ => {}
     }

@@ -266,7 +266,7 @@ fn renew(driver: &Driver<'_>, authority: &Authority, days: u32) -> Result<(), Fa
         }
         let (node, request) = match plan(survey, authority, &first)? {
             Step::Issue(node) => {
-                let key: Exported = survey.ask(Some(node), &Request::RequestCertificate(node))?;
+                let key: Exported = survey.ask(Some(node), &Request::CertificateKey(node))?;
                 let signed = authority.sign(node, &key.text.unwrap_or_default(), days);
                 (node, Request::InstallCertificate(node, signed.map_err(Failure::failed)?))
             }

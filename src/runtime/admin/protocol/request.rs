@@ -162,7 +162,7 @@ requests! {
     /// Whoever has a trusted authority can act as a member, and so has every role.
     TrustAuthority(node: NodeId, authority: String)
         = "certificate trust NODE AUTHORITY", Unsafe, Any, audited;
-    RequestCertificate(node: NodeId) = "certificate request NODE", Operate, Any, audited;
+    CertificateKey(node: NodeId) = "certificate request NODE", Operate, Any, audited;
     InstallCertificate(node: NodeId, certificate: String)
         = "certificate install NODE CERTIFICATE", Operate, Any, audited;
     PruneAuthorities(node: NodeId, kept: Hex)

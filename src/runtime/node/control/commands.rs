@@ -267,7 +267,7 @@ impl ControlThread {
             Request::ShowRotation(node)
             | Request::FinishRotation(node, _)
             | Request::TrustAuthority(node, _)
-            | Request::RequestCertificate(node)
+            | Request::CertificateKey(node)
             | Request::InstallCertificate(node, _)
             | Request::PruneAuthorities(node, _)
                 if node != controller.members().own() =>
@@ -279,7 +279,7 @@ impl ControlThread {
             Request::StartRotationWithIdentity => self.start_rotation(true),
             Request::FinishRotation(_, key) => self.finish_rotation(key),
             Request::TrustAuthority(_, it) => self.security.keys.certificates.trust(&it),
-            Request::RequestCertificate(_) => self.security.keys.certificates.request(),
+            Request::CertificateKey(_) => self.security.keys.certificates.request(),
             Request::InstallCertificate(_, it) => self.security.keys.certificates.install(&it),
             Request::PruneAuthorities(_, kept) => self.security.keys.certificates.prune(kept.0),
 

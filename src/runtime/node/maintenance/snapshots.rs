@@ -110,7 +110,7 @@ fn remedy(error: &io::Error) -> &'static str {
     let is_of_file = |it: &io::Error| {
         use ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof};
         !matches!(it.kind(), InvalidData | InvalidInput | Other | UnexpectedEof)
-            || it.get_ref().is_some_and(|it| it.is::<SnapshotError>())
+            || it.get_ref().and_then(|it| it.downcast_ref::<SnapshotError>()).is_some()
     };
     if error.kind() == ErrorKind::Interrupted {
         "the node is stopping"
