@@ -91,7 +91,7 @@ impl<U> Subscription<U> {
     }
 
     /// The number of messages that are not sent yet; unknown for the log.
-    #[cfg(feature = "http")]
+    #[cfg(feature = "io")]
     pub(crate) fn unsent(&self, output: &OutputReader) -> Option<u64> {
         let Source::Stream(cursor) = &self.source else { return None };
         Some(output.next(self.stream).saturating_sub(cursor.next_number()))

@@ -8,7 +8,6 @@ mod feed;
 mod log_source;
 mod mold;
 mod peer;
-#[cfg(feature = "http")]
 pub(crate) mod roster;
 pub(crate) mod server;
 pub(crate) mod state;

@@ -1,4 +1,4 @@
-//! The list of a node's subscribers, for the console.
+//! The list of a node's subscribers, for the console and for a rotation of keys.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use crate::stream::auth::keys::KeyKind;
 use crate::types::Nanos;
 
 #[derive(Clone)]
+#[cfg_attr(not(feature = "http"), allow(dead_code))] // only the console reads every field
 pub(crate) struct Listed {
     pub(crate) address: SocketAddr,
     pub(crate) identity: Option<IdentityName>,

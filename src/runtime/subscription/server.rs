@@ -227,7 +227,6 @@ impl Server {
 
     /// Exchanges state with the control thread, and checks every connection's deadlines.
     fn tick(&mut self, now: Nanos) {
-        #[cfg(feature = "http")]
         super::roster::publish(&self.state, self.peers.values(), &self.output, now);
         self.counters.subscribers = self.subscribers.len() as u64;
         self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;

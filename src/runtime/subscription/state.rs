@@ -36,7 +36,6 @@ pub(crate) struct ServerState {
     /// The members' output addresses, as words of the form `ID=HOST:PORT`.
     pub(crate) outputs: String,
     pub(crate) counters: Counters,
-    #[cfg(feature = "http")]
     pub(crate) roster: super::roster::Roster,
     /// A lack of open files that has not been reported yet.
     pub(crate) shortage: Option<String>,
@@ -54,7 +53,6 @@ impl SharedState {
             verdict: Verdict::default(),
             outputs: String::new(),
             counters: Counters::default(),
-            #[cfg(feature = "http")]
             roster: super::roster::Roster::default(),
             shortage: None,
         };

@@ -85,14 +85,14 @@ fn shared_wrapper_or_shared_contents_do_not_make_two_types_the_same() {
     machine!(Desk { unused: Cell<u8> } u8, |_, cx, case| match case {
             0 => cx.publish(StreamName::public("bought"), &Sold(Fill(77))),
             1 => cx.publish(StreamName::public("lists"), &vec![Cancel(77)]),
-            2 => cx.publish(StreamName::public("envelopes"), &Envelope { body: Cancel(77) }),
+            2 => cx.publish(StreamName::public("wrapped"), &Envelope { body: Cancel(77) }),
             3 => cx.publish(StreamName::public("lists"), &vec![Bought(Fill(77))]),
             _ => cx.publish(StreamName::public("changed"), &Bought(Fill(77))),
         },
         fn declare(types: &mut Types) {
             types.stream::<Bought>("bought");
             types.stream::<Vec<Fill>>("lists");
-            types.stream::<Envelope<Fill>>("envelopes");
+            types.stream::<Envelope<Fill>>("wrapped");
             types.stream::<Changed<2, Fill, String>>("changed");
         }
     );
