@@ -30,7 +30,7 @@ pub(crate) struct RecordedSchema {
     is_current: bool,
     /// The hash of `json` and `parts`, unless both are empty.
     digest: Option<u64>,
-    /// Every build decodes by `json`, whoever has recorded it. This holds from feature level 5.
+    /// Every build decodes by `json`, whichever build recorded it. This holds from feature level 5.
     is_binding: bool,
     /// This and the next fields are local to the node.
     build: Option<&'static dyn BuildSchema>,

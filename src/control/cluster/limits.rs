@@ -128,7 +128,7 @@ impl Limits {
         self.peers.get_mut(usize::from(node.0)).filter(|_| is_other)
     }
 
-    /// Records which process of `node` runs, if the message says so.
+    /// Records which process of `node` runs, if the message names it.
     pub(in crate::control) fn record_instance(&mut self, node: NodeId, message: &Message) {
         if let Message::Announce(Announce { instance, .. }) = *message
             && let Some(peer) = self.other(node)

@@ -39,7 +39,7 @@ fn wait_no_quorum(caller: &mut Caller) {
     }
 }
 
-/// A new client of `node` gets no session, and is told that there is no quorum.
+/// A new client of `node` gets no session, but a refusal for lack of a quorum.
 fn assert_refused(group: &Group, node: usize) {
     let mut options = ConnectOptions::of(&group.nodes[node].settings, "new");
     options.members.retain(|(member, _)| usize::from(member.0) == node);

@@ -94,7 +94,7 @@ impl<F> Candidate<F> {
 /// What a source holds besides the frames.
 struct Listing {
     bases: BTreeSet<Position>,
-    /// The commit position that an orderly stop has left in a data directory.
+    /// The commit position that an orderly stop recorded in a data directory.
     committed: Position,
     /// A node allocates segments ahead. Elsewhere, a blank segment is an unfinished copy.
     is_data_directory: bool,

@@ -159,7 +159,7 @@ requests! {
     StartRotationWithIdentity = "rotate start identity", Operate, Local, audited;
     StartRotation = "rotate start", Operate, Local, audited;
     FinishRotation(node: NodeId, client_key: u32) = "rotate finish NODE KEY", Operate, Any, audited;
-    /// Whoever has a trusted authority can act as a member, and so has every role.
+    /// The holder of a trusted authority can act as a member, and so has every role.
     TrustAuthority(node: NodeId, authority: String)
         = "certificate trust NODE AUTHORITY", Unsafe, Any, audited;
     CertificateKey(node: NodeId) = "certificate request NODE", Operate, Any, audited;
