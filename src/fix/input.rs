@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dictionary::Dictionary;
 use super::message::{Fields, Message};
 use super::tag;
+use super::terms::Terms;
 use crate::types::{Nanos, Timestamp};
 
 /// How far `SendingTime` may be from the gateway's clock.
@@ -57,6 +58,8 @@ pub(crate) enum Request {
     CheckSchedule,
     Logout(String),
     Disconnect,
+    /// The first message of a connection, under the rules of feature level 5.
+    Open(Received, Terms),
 }
 
 /// The settings of a counterparty that the session layer needs.

@@ -17,6 +17,7 @@ pub(crate) mod record;
 pub(crate) mod resend;
 pub(crate) mod session;
 pub mod tag;
+pub(crate) mod terms;
 mod validate;
 pub(crate) mod value;
 pub(crate) mod wire;

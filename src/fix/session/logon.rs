@@ -5,6 +5,7 @@ use super::{Application, Connection, Gap, Party};
 use crate::fix::input::{Policy, Received};
 use crate::fix::liveness::INTERVAL_S_MAX;
 use crate::fix::record::Instruction;
+use crate::fix::terms::Terms;
 use crate::fix::value::{Buffer, to_buffer};
 use crate::fix::{Message, Outgoing, tag};
 
@@ -15,7 +16,7 @@ const DISCARDED: &str =
 
 impl<A: Application> Turn<'_, '_, A> {
     /// Handles the first message of a connection.
-    pub(super) fn log_on(&mut self, received: &Received, policy: &Policy) {
+    pub(super) fn log_on(&mut self, received: &Received, policy: &Policy, terms: Option<&Terms>) {
         let (logon, mut party, now) = (received.message(), self.party(), self.cx.time);
         if policy.reset_on_logon {
             // Such a counterparty expects no inbound message to be recovered after its connection.
@@ -51,6 +52,13 @@ impl<A: Application> Turn<'_, '_, A> {
         party.reset_at = policy.resets.into_iter().flatten().find(|&due| due > now);
         self.service.sessions().parties.insert(self.name, party);
         self.service.sessions().owners.insert(session, self.name);
+        if is_accepted {
+            let known = &mut self.service.sessions().terms;
+            match terms {
+                Some(terms) => drop(known.insert(self.name, terms.clone())),
+                None => drop(known.remove(&self.name)),
+            }
+        }
         self.instruct(Instruction::Open { reset_at: party.reset_at });
         match refusal {
             _ if needs_reset => self.log_out_after_recovery(),

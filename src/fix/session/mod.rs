@@ -14,6 +14,7 @@ use self::delivery::Delivery;
 use self::turn::Turn;
 use super::input::{Input, Received, Request, is_session_message};
 use super::record::Stored;
+use super::terms::Terms;
 use super::{Message, Outgoing, tag};
 use crate::service::{Context, IdentityName, StreamName};
 use crate::typed::{Cx, Machine, Map, OrderedMap};
@@ -90,6 +91,8 @@ crate::state! {
         owners: Map<SessionId, IdentityName>,
         /// Messages that arrived after a gap. `None` has been handled, and only uses its number.
         early: OrderedMap<(IdentityName, u64), Option<Received>>,
+        /// The terms of the last accepted `Open`. The rules of feature level 5 apply to these parties.
+        terms: Map<IdentityName, Terms>,
     }
 }
 
@@ -220,11 +223,16 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
         turn.update(|stored| stored.delivery = party.delivery);
     }
     match &input.request {
-        Request::Logon(received, policy) if !is_current => turn.log_on(received, policy),
+        Request::Logon(received, policy) if !is_current => turn.log_on(received, policy, None),
+        Request::Open(received, terms) if !is_current => {
+            turn.log_on(received, &terms.policy, Some(terms));
+        }
         _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
         _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),
         _ if party.is_reset_due(turn.cx.time) => turn.log_out("Daily reset of sequence numbers"),
-        Request::Logon(received, _) | Request::Message(received) => turn.receive(received, &party),
+        Request::Logon(received, _) | Request::Open(received, _) | Request::Message(received) => {
+            turn.receive(received, &party);
+        }
         Request::Failed(received) => turn.reject_failed(received.message()),
         Request::Heartbeat => turn.send(&Outgoing::new("0")),
         Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),

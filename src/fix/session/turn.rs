@@ -5,6 +5,7 @@ use core::ops::RangeInclusive;
 use super::{Application, BusinessReject, Party, publish};
 use crate::fix::input::Fault;
 use crate::fix::record::Instruction;
+use crate::fix::terms::Terms;
 use crate::fix::value::to_buffer;
 use crate::fix::{FieldValue, Message, Outgoing, tag};
 use crate::service::{IdentityName, StreamName};
@@ -34,6 +35,11 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn party(&mut self) -> Party {
         let known = self.service.sessions().parties.get(&self.name).copied();
         known.unwrap_or_else(|| Party::new(self.cx, self.name))
+    }
+
+    /// Returns the terms of the last accepted `Open`. With them, the rules of feature level 5 apply.
+    pub(super) fn terms(&mut self) -> Option<&Terms> {
+        self.service.sessions().terms.get(&self.name)
     }
 
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Party)) {

@@ -14,6 +14,7 @@ use serde::Deserialize;
 
 use crate::fix::Dictionary;
 use crate::fix::input::Policy;
+use crate::fix::terms::Terms;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::config::paths;
 use crate::runtime::security::credential::Credential;
@@ -168,6 +169,10 @@ impl Counterparty {
     #[must_use]
     pub fn new(comp_id: &str, credential: impl Into<PathBuf>) -> Self {
         Self { comp_id: comp_id.to_owned(), credential: credential.into(), ..Self::default() }
+    }
+
+    pub(super) fn terms(&self) -> Result<Terms, String> {
+        Ok(Terms { policy: self.policy()? })
     }
 
     pub(super) fn policy(&self) -> Result<Policy, String> {

@@ -39,6 +39,8 @@ pub(super) struct Inbound<'a> {
     /// When the cluster last answered, or was connected with no answer due.
     served_at: Instant,
     reject_events: u32,
+    /// The cluster takes `Open` and the other requests of feature level 5.
+    has_terms: bool,
 }
 
 impl<'a> Inbound<'a> {
@@ -49,8 +51,10 @@ impl<'a> Inbound<'a> {
         }
         let session = host.client.session().ok_or("the cluster opened no session")?;
         let (encoded, in_flight, failed) = Default::default();
-        let served_at = Instant::now();
-        Ok((Self { link, host, encoded, in_flight, failed, served_at, reject_events: 0 }, session))
+        let (served_at, reject_events, has_terms) = (Instant::now(), 0, true);
+        let inbound =
+            Self { link, host, encoded, in_flight, failed, served_at, reject_events, has_terms };
+        Ok((inbound, session))
     }
 
     pub(super) fn run(
@@ -60,7 +64,12 @@ impl<'a> Inbound<'a> {
         stop: &AtomicBool,
     ) -> Result {
         let state = &self.link.state;
-        let request = Request::Logon(logon.clone(), self.link.party.policy()?);
+        let terms = self.link.party.terms()?;
+        let request = if self.has_terms {
+            Request::Open(logon.clone(), terms)
+        } else {
+            Request::Logon(logon.clone(), terms.policy)
+        };
         self.link.counters.received.increment();
         while state.accepted.get().is_none() {
             self.send(request.clone())?;

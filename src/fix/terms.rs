@@ -1,0 +1,12 @@
+//! What the session layer knows about a counterparty from feature level 5.
+
+use serde::{Deserialize, Serialize};
+
+use super::input::Policy;
+
+/// The settings that come with a Logon. They are the only way in which the gateway's file reaches
+/// the replicated state, because nodes have no dictionary and no time zones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Terms {
+    pub(crate) policy: Policy,
+}
