@@ -20,6 +20,7 @@ pub mod tag;
 pub(crate) mod terms;
 mod validate;
 pub(crate) mod value;
+mod version;
 pub(crate) mod wire;
 
 pub use dictionary::{Dictionary, DictionaryError};
@@ -31,6 +32,7 @@ pub use record::message_text;
 pub use session::PlantedBug;
 pub use session::{Application, BusinessReject, Sessions, apply, session_closed};
 pub use value::{Decimal, FieldValue};
+pub use version::Version;
 pub use wire::{BODY_BYTES_MAX, Frame};
 
 #[cfg(feature = "main")]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Version;
 use super::input::Policy;
 
 /// The settings that come with a Logon. They are the only way in which the gateway's file reaches
@@ -9,4 +10,5 @@ use super::input::Policy;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Terms {
     pub(crate) policy: Policy,
+    pub(crate) version: Version,
 }

@@ -15,7 +15,7 @@ use self::turn::Turn;
 use super::input::{Input, Received, Request, is_session_message};
 use super::record::Stored;
 use super::terms::Terms;
-use super::{Message, Outgoing, tag};
+use super::{Message, Outgoing, Version, tag};
 use crate::service::{Context, IdentityName, StreamName};
 use crate::typed::{Cx, Machine, Map, OrderedMap};
 use crate::types::{SessionId, Timestamp};
@@ -186,6 +186,13 @@ impl Sessions {
     #[must_use]
     pub fn is_logged_on(&self, party: IdentityName) -> bool {
         self.parties.get(&party).is_some_and(|party| party.connection.is_some())
+    }
+
+    /// Returns the FIX version of the counterparty's last accepted Logon, also after that connection
+    /// has ended. It is FIX 4.4 for a counterparty that has never logged on.
+    #[must_use]
+    pub fn version(&self, party: IdentityName) -> Version {
+        self.terms.get(&party).map_or(Version::Fix44, |terms| terms.version)
     }
 
     /// Returns the `MsgSeqNum` that is expected next from the counterparty.

@@ -172,7 +172,7 @@ impl Counterparty {
     }
 
     pub(super) fn terms(&self) -> Result<Terms, String> {
-        Ok(Terms { policy: self.policy()? })
+        Ok(Terms { policy: self.policy()?, ..Terms::default() })
     }
 
     pub(super) fn policy(&self) -> Result<Policy, String> {
