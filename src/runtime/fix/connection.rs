@@ -4,7 +4,7 @@ use core::fmt::{self, Display};
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use super::outbound::Outbound;
 use super::reach::Reach;
 use super::reader::Reader;
 use super::report::{Counters, Report};
+use super::roster::{Member, Roster};
 use super::socket::Socket;
 use super::{Result, TICK, wall_time};
 use crate::fix::input::Received;
@@ -36,11 +37,18 @@ const CONNECTIONS_PER_COUNTERPARTY_MAX: u64 = 16;
 
 /// What all connections share.
 pub(super) struct Shared {
-    pub(super) config: GatewayConfig,
+    pub(super) roster: RwLock<Arc<Roster>>,
     pub(super) report: Report,
     pub(super) reach: Reach,
     pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
     pub(super) describe_error: fn(&[u8]) -> Option<String>,
+}
+
+impl Shared {
+    /// Returns the current settings.
+    pub(super) fn roster(&self) -> Arc<Roster> {
+        Arc::clone(&self.roster.read().unwrap_or_else(PoisonError::into_inner))
+    }
 }
 
 /// A connection that has not authenticated. The listener may close it while this value exists.
@@ -53,6 +61,8 @@ pub(super) struct Stranger {
 /// What the two threads of an authenticated connection share.
 pub(super) struct Link<'a> {
     pub(super) shared: &'a Shared,
+    /// The settings at the Logon. `Shared::roster` has the current ones.
+    pub(super) config: &'a GatewayConfig,
     pub(super) party: &'a Counterparty,
     pub(super) counters: &'a Counters,
     pub(super) client: ClientConfig,
@@ -107,7 +117,8 @@ pub(super) fn serve(
         if stranger.is_evicted.load(Relaxed) {
             return Err("too many connections have not logged on".into());
         }
-        let (link, logon) = authenticate(shared, peer, &first?)?;
+        let roster = shared.roster();
+        let (link, logon) = authenticate(shared, &roster, peer, &first?)?;
         drop(stranger);
         if link.counters.connections.increment() > CONNECTIONS_PER_COUNTERPARTY_MAX {
             link.counters.connections.decrement();
@@ -152,17 +163,17 @@ pub(super) fn oversize(length: u64) -> String {
 
 fn authenticate<'a>(
     shared: &'a Shared,
+    roster: &'a Roster,
     peer: SocketAddr,
     body: &[u8],
 ) -> Result<(Link<'a>, Received)> {
-    let config = &shared.config;
+    let config = &roster.config;
     let first = config.dictionary.validate(body).filter(|(first, _)| first.message().kind() == "A");
     let (mut logon, password) = first.ok_or("the first message is not a Logon")?;
     let [sender, target] = [tag::SENDER_COMP_ID, tag::TARGET_COMP_ID]
         .map(|tag| logon.message().get(tag).unwrap_or_default());
-    let mut parties = config.counterparties.iter().zip(&shared.report.parties);
-    let (party, counters) = parties
-        .find(|(party, _)| party.comp_id.as_bytes() == sender)
+    let Member { party, account, .. } = roster
+        .find(sender)
         .filter(|_| config.comp_id.as_bytes() == target)
         .ok_or_else(|| format!("no session from {} to {}", quoted(sender), quoted(target)))?;
     let credential = Credential::load(&party.credential)?;
@@ -176,7 +187,8 @@ fn authenticate<'a>(
     let mut client = config.client.clone();
     client.credential_file = Some(party.credential.clone());
     let (stream, state) = (StreamName::private(credential.name()), State::default());
-    Ok((Link { shared, party, counters, client, stream, state, peer }, logon))
+    let counters = &account.counters;
+    Ok((Link { shared, config, party, counters, client, stream, state, peer }, logon))
 }
 
 impl Link<'_> {

@@ -109,13 +109,13 @@ impl<'a> Inbound<'a> {
         logon: &Received,
         stop: &AtomicBool,
     ) -> Result<Request> {
-        let Link { state, shared, counters, .. } = self.link;
+        let Link { state, config, counters, .. } = self.link;
         let mut liveness = self.liveness(logon);
         let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), Instant::now());
         let logout = loop {
             let (valid, bytes) = match reader.frame() {
                 Frame::Message { version: VERSION, body, bytes } => {
-                    (shared.config.dictionary.validate(body), bytes)
+                    (config.dictionary.validate(body), bytes)
                 }
                 Frame::Message { version, .. } => break wrong_version(version),
                 Frame::Oversize(length) => break oversize(length),
@@ -166,9 +166,9 @@ impl<'a> Inbound<'a> {
     }
 
     fn submit(&mut self, mut received: Received) -> Result {
-        let Link { shared, party, counters, .. } = self.link;
+        let Link { config, party, counters, .. } = self.link;
         counters.received.increment();
-        received.check_header(&party.comp_id, &shared.config.comp_id, wall_time());
+        received.check_header(&party.comp_id, &config.comp_id, wall_time());
         let message = received.message();
         if matches!(message.kind(), "3" | "j") {
             counters.rejects_received.increment();

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, RwLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use super::config::{GatewayConfig, GatewayError};
 use super::connection::{self, Shared, Stranger};
 use super::reach::{self, Reach};
 use super::report::Report;
+use super::roster::Roster;
 use super::{TICK, metrics};
 use crate::fix::Application;
 use crate::io::process::open_files;
@@ -45,14 +46,15 @@ impl Gateway {
         address: SocketAddr,
         config: GatewayConfig,
     ) -> Result<Self, GatewayError> {
-        config.check()?;
+        let roster = Roster::new(config, None)?;
+        let config = &roster.config;
         open_files::raise_limit();
-        let tls = read_certificate(&config).map_err(|why| GatewayError::new("TLS", why))?;
+        let tls = read_certificate(config).map_err(|why| GatewayError::new("TLS", why))?;
         let ((listener, address), metrics) =
             (listen(address)?, config.metrics.map(listen).transpose()?);
-        let report = Report::new(config.counterparties.len()).map_err(cannot_start)?;
+        let report = Report::new().map_err(cannot_start)?;
         let shared = Shared {
-            config,
+            roster: RwLock::new(Arc::new(roster)),
             report,
             reach: Reach::default(),
             encode: |input, bytes| A::command(input).encode(bytes),
@@ -93,7 +95,8 @@ impl Gateway {
             while !stop.load(Relaxed) {
                 if read_at.elapsed() >= CERTIFICATE_INTERVAL {
                     read_at = Instant::now();
-                    let found = read_certificate(&shared.config).map(|new| tls = new).err();
+                    let found =
+                        read_certificate(&shared.roster().config).map(|new| tls = new).err();
                     if let Some(why) = found.as_ref().filter(|_| found != problem) {
                         let subject = "the previous certificate stays in use";
                         shared.report.event(EventCode::CERTIFICATE_PROBLEM, subject, why);

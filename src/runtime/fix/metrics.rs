@@ -75,15 +75,16 @@ fn answer(shared: &Shared, path: &str) -> Response<String> {
     response
 }
 
-fn page(Shared { config, report, .. }: &Shared) -> String {
+fn page(shared: &Shared) -> String {
+    let (report, roster) = (&shared.report, shared.roster());
     let mut page = Page::default();
     page.metric("fix_refused_total", "Connections that ended without logging on.")
         .value(report.refused.get());
     page.metric("fix_events_dropped_total", "Events that stderr did not accept.")
         .value(report.stderr.dropped());
     let mut each = |name, help, counter: fn(&Counters) -> &Counter| {
-        let ids = config.counterparties.iter().map(|party| party.comp_id.as_str());
-        let values = report.parties.iter().map(|party| counter(party).get());
+        let ids = roster.members().map(|member| member.party.comp_id.as_str());
+        let values = roster.members().map(|member| counter(&member.account.counters).get());
         page.metric(name, help).by("counterparty", ids.zip(values));
     };
     each("fix_logged_on", "Connections that are logged on.", |it| &it.logged_on);

@@ -14,6 +14,7 @@ pub(crate) mod program;
 mod reach;
 mod reader;
 mod report;
+mod roster;
 mod socket;
 
 use std::time::{Duration, SystemTime};

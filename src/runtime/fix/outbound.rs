@@ -34,7 +34,7 @@ pub(super) struct Outbound<'a> {
 
 impl<'a> Outbound<'a> {
     pub(super) fn new(link: &'a Link<'a>, socket: &'a Socket, session: SessionId) -> Self {
-        let route = Route { sender: &link.shared.config.comp_id, target: &link.party.comp_id };
+        let route = Route { sender: &link.config.comp_id, target: &link.party.comp_id };
         Self { link, socket, session, route, taken: 0.into() }
     }
 
@@ -50,7 +50,7 @@ impl<'a> Outbound<'a> {
 
     fn subscriber(&self, start: Start) -> Result<Subscriber> {
         let subscriber = Subscriber::begin(&self.link.client, self.link.stream, start)?;
-        Ok(self.link.shared.config.node.into_iter().fold(subscriber, Subscriber::prefer))
+        Ok(self.link.config.node.into_iter().fold(subscriber, Subscriber::prefer))
     }
 
     pub(super) fn run(&self, mut subscriber: Subscriber) -> Result {

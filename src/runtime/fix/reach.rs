@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
-use super::config::Counterparty;
+use super::config::{Counterparty, GatewayConfig};
 use super::connection::Shared;
 use super::{Result, TICK};
 use crate::runtime::security::credential::Credential;
@@ -36,15 +36,18 @@ impl Reach {
 
 /// While there is a doubt, probes the cluster with each counterparty's credential in turn.
 pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
-    let Shared { config, report, reach, .. } = shared;
+    let Shared { report, reach, .. } = shared;
     let (mut next, mut failures) = (0, 0);
     while !stop.load(Relaxed) {
         thread::sleep(4 * TICK);
-        let party = config.counterparties.get(next).filter(|_| reach.is_doubted.load(Relaxed));
-        let Some(party) = party else { continue };
-        if let Err(why) = probe(shared, party) {
-            (next, failures) = ((next + 1) % config.counterparties.len(), failures + 1);
-            let is_unused = report.parties.iter().all(|party| party.logged_on.get() == 0);
+        if !reach.is_doubted.load(Relaxed) {
+            continue;
+        }
+        let roster = shared.roster();
+        let parties = &roster.config.counterparties;
+        if let Err(why) = probe(&roster.config, &parties[next % parties.len()]) {
+            (next, failures) = (next + 1, failures + 1);
+            let is_unused = roster.members().all(|it| it.account.counters.logged_on.get() == 0);
             if failures >= FAILED_PROBES_MIN && is_unused && !reach.is_cut_off.swap(true, Relaxed) {
                 let subject = "the port is closed until the cluster answers";
                 report.event(EventCode::FIX_PORT_CLOSED, subject, why);
@@ -64,8 +67,8 @@ pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
 }
 
 /// Opens a session and subscribes, as a connection does. Both fail after the cluster timeout.
-fn probe(shared: &Shared, party: &Counterparty) -> Result {
-    let mut client = shared.config.client.clone();
+fn probe(config: &GatewayConfig, party: &Counterparty) -> Result {
+    let mut client = config.client.clone();
     client.credential_file = Some(party.credential.clone());
     let mut host = client.polled_client()?;
     host.connect(client.timeout.as_nanos() as u64)?;

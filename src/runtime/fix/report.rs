@@ -50,8 +50,6 @@ pub(super) struct Counters {
 }
 
 pub(super) struct Report {
-    /// In the order of the configured counterparties.
-    pub(super) parties: Vec<Counters>,
     pub(super) refused: Counter,
     pub(super) stderr: LineWriter,
     /// The second of the last refusal, and the refusals in it.
@@ -59,9 +57,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(parties: usize) -> io::Result<Self> {
+    pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
-            parties: (0..parties).map(|_| Counters::default()).collect(),
             refused: Counter::default(),
             stderr: stderr_writer()?,
             recent: Default::default(),

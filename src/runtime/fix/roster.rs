@@ -1,0 +1,60 @@
+//! The settings that a gateway uses now. A reload replaces them as a whole.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::config::{Counterparty, GatewayConfig, GatewayError};
+use super::report::Counters;
+use crate::runtime::security::credential::Credential;
+use crate::service::IdentityName;
+
+/// Settings that have passed their checks. A connection keeps the roster of its Logon.
+pub(super) struct Roster {
+    pub(super) config: GatewayConfig,
+    /// In the order of the configured counterparties.
+    accounts: Vec<(IdentityName, Arc<Account>)>,
+}
+
+/// What a gateway remembers of a counterparty across connections and reloads.
+#[derive(Default)]
+pub(super) struct Account {
+    pub(super) counters: Counters,
+}
+
+/// One counterparty of a roster.
+#[derive(Clone, Copy)]
+pub(super) struct Member<'a> {
+    pub(super) party: &'a Counterparty,
+    /// The name in its credential when the roster was made.
+    pub(super) identity: IdentityName,
+    pub(super) account: &'a Arc<Account>,
+}
+
+impl Roster {
+    /// Checks the settings. A counterparty of `previous` keeps its account.
+    pub(super) fn new(
+        config: GatewayConfig,
+        previous: Option<&Self>,
+    ) -> Result<Self, GatewayError> {
+        config.check()?;
+        let known = previous.into_iter().flat_map(Self::members);
+        let known: BTreeMap<_, _> = known.map(|it| (&it.party.comp_id, it.account)).collect();
+        let mut accounts = Vec::new();
+        for party in &config.counterparties {
+            let wrong = |error| GatewayError::new(format!("counterparty {}", party.comp_id), error);
+            let identity = Credential::load(&party.credential).map_err(wrong)?.name();
+            let account = known.get(&party.comp_id).map(|&account| Arc::clone(account));
+            accounts.push((identity, account.unwrap_or_default()));
+        }
+        Ok(Self { config, accounts })
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = Member<'_>> {
+        let pairs = self.config.counterparties.iter().zip(&self.accounts);
+        pairs.map(|(party, (identity, account))| Member { party, identity: *identity, account })
+    }
+
+    pub(super) fn find(&self, comp_id: &[u8]) -> Option<Member<'_>> {
+        self.members().find(|member| member.party.comp_id.as_bytes() == comp_id)
+    }
+}
