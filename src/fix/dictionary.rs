@@ -4,17 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node};
 
-use super::tag;
+use super::{Version, tag};
 use crate::text::escape::{self, quoted};
 
 /// Of components and groups together.
 const DEPTH_MAX: usize = 32;
 /// After components are expanded.
 const ELEMENTS_MAX: usize = 1_000_000;
+const SESSION_MESSAGES: &[u8] = b"012345A";
 
 /// The messages and fields that a gateway accepts.
 #[derive(Clone, Debug)]
 pub struct Dictionary {
+    /// `None` for a transport dictionary.
+    version: Option<Version>,
+    /// The file says FIX 5.0 without a service pack, as those of QuickFIX/J all do.
+    lacks_service_pack: bool,
     pub(super) fields: BTreeMap<i64, Definition>,
     pub(super) header: Layout,
     pub(super) trailer: Layout,
@@ -34,6 +39,10 @@ pub(super) struct Definition {
     pub(super) format: Format,
     /// Empty if any value is allowed.
     pub(super) values: BTreeSet<Vec<u8>>,
+    /// The field comes from a FIX 5.0 dictionary, so session messages do not know it.
+    pub(super) is_application_only: bool,
+    /// Its name ends in `Password`.
+    pub(super) is_password: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,7 +77,8 @@ pub(super) struct Member {
 type Result<T> = core::result::Result<T, DictionaryError>;
 
 impl Dictionary {
-    /// Parses the XML of a FIX 4.4 dictionary, such as QuickFIX's `FIX44.xml`.
+    /// Parses the XML of a dictionary for a [`Version`], such as QuickFIX's `FIX44.xml`, or of a
+    /// FIXT 1.1 transport dictionary.
     ///
     /// # Errors
     /// The XML is malformed, a name is undefined or defined twice, a session message is missing, or
@@ -79,10 +89,7 @@ impl Dictionary {
             reason: escape::text(&error.to_string()).chars().take(200).collect(),
         })?;
         let root = document.root_element();
-        let version = ["major", "minor"].map(|name| root.attribute(name));
-        if !root.has_tag_name("fix") || version != [Some("4"); 2] {
-            return Err(at(root, r#"expected <fix major="4" minor="4">"#));
-        }
+        let version = stated_version(root)?;
         let mut names = Names { room: ELEMENTS_MAX, ..Names::default() };
         let mut fields = BTreeMap::new();
         for node in elements(section(root, "fields")?) {
@@ -101,11 +108,108 @@ impl Dictionary {
             let kind = attribute(node, "msgtype")?;
             define(&mut messages, kind.as_bytes().to_vec(), names.layout(node, 0)?, node, kind)?;
         }
-        if let Some(kind) = b"012345A".chunks(1).find(|&kind| !messages.contains_key(kind)) {
+        let is_application = version >= Some(Version::Fix50);
+        let missing = SESSION_MESSAGES.chunks(1).find(|&kind| !messages.contains_key(kind));
+        if let Some(kind) = missing.filter(|_| !is_application) {
             return Err(at(list, format!("the session message {} is missing", quoted(kind))));
         }
-        let header = names.layout(section(root, "header")?, 0)?;
-        Ok(Self { fields, header, trailer: names.layout(section(root, "trailer")?, 0)?, messages })
+        let mut layout = |name| match section(root, name) {
+            Err(_) if is_application => Ok(Layout::default()),
+            node => names.layout(node?, 0),
+        };
+        let (header, trailer) = (layout("header")?, layout("trailer")?);
+        let lacks_service_pack = is_application && !root.has_attribute("servicepack");
+        let mut parsed = Self { version, lacks_service_pack, fields, header, trailer, messages };
+        if lacks_service_pack {
+            parsed.version = Some(parsed.service_pack_of_messages());
+        } else if version == Some(Version::Fix42) {
+            parsed.allow_credentials();
+        }
+        Ok(parsed)
+    }
+
+    /// Returns the version that the root element states, or `None` for a FIXT 1.1 transport
+    /// dictionary. If a FIX 5.0 dictionary states no service pack, its message types decide.
+    #[must_use]
+    pub fn version(&self) -> Option<Version> {
+        self.version
+    }
+
+    /// Completes a FIX 5.0 dictionary with the header, the trailer and the session messages of a
+    /// FIXT 1.1 dictionary, whose definitions win. A gateway does this itself; a test needs it for
+    /// [`Input::from_body`](super::Input::from_body).
+    #[must_use]
+    pub fn with_transport(mut self, transport: &Self) -> Self {
+        for field in self.fields.values_mut() {
+            field.is_application_only = true;
+        }
+        self.fields.extend(transport.fields.clone());
+        self.messages.extend(transport.messages.clone());
+        Self { header: transport.header.clone(), trailer: transport.trailer.clone(), ..self }
+    }
+
+    /// Whether a session of this version may use the dictionary.
+    pub(crate) fn serves(&self, version: Version) -> bool {
+        self.version == Some(version) || self.lacks_service_pack && version >= Version::Fix50
+    }
+
+    pub(crate) fn has_session_messages(&self) -> bool {
+        !self.header.members.is_empty()
+            && SESSION_MESSAGES.chunks(1).all(|kind| self.messages.contains_key(kind))
+    }
+
+    /// Service Pack 1 added the message types BQ to CB, and Service Pack 2 added CC to CE.
+    fn service_pack_of_messages(&self) -> Version {
+        let version = |kind: &Vec<u8>| match kind[..] {
+            [b'C', b'C'..=b'E'] => Version::Fix50Sp2,
+            [b'B', b'Q'..=b'Z'] | [b'C', b'A' | b'B'] => Version::Fix50Sp1,
+            _ => Version::Fix50,
+        };
+        self.messages.keys().map(version).max().unwrap_or(Version::Fix50)
+    }
+
+    /// FIX 4.2 has no `Username` and `Password`. Its engines borrow them, or use `RawData`.
+    fn allow_credentials(&mut self) {
+        let Some(logon) = self.messages.get_mut(&b"A"[..]) else { return };
+        for (tag, format) in
+            [(95, Format::Unsigned), (96, Format::Data), (553, Format::Text), (554, Format::Text)]
+        {
+            self.fields.entry(tag).or_insert_with(|| Definition::new(format));
+            let place = logon.members.len();
+            logon.members.entry(tag).or_insert(Member { place, group: None });
+        }
+    }
+}
+
+impl Definition {
+    fn new(format: Format) -> Self {
+        Self { format, values: BTreeSet::new(), is_application_only: false, is_password: false }
+    }
+}
+
+/// Returns `None` for FIXT 1.1.
+fn stated_version(root: Node<'_, '_>) -> Result<Option<Version>> {
+    let stated = |name| root.attribute(name).map(str::trim);
+    let numbers = (stated("major"), stated("minor"), stated("servicepack").unwrap_or("0"));
+    match numbers {
+        _ if !root.has_tag_name("fix") => Err(at(root, "expected <fix> as the root element")),
+        (Some("1"), Some("1"), "0") => Ok(None),
+        (Some("4"), Some("2"), _) => Ok(Some(Version::Fix42)),
+        (Some("4"), Some("4"), _) => Ok(Some(Version::Fix44)),
+        (Some("5"), Some("0"), "0") => Ok(Some(Version::Fix50)),
+        (Some("5"), Some("0"), "1") => Ok(Some(Version::Fix50Sp1)),
+        (Some("5"), Some("0"), "2") => Ok(Some(Version::Fix50Sp2)),
+        (major, minor, pack) => {
+            let [major, minor] = [major, minor].map(Option::unwrap_or_default);
+            let reason = format!(
+                "expected <fix> of FIX 4.2, 4.4, 5.0 to 5.0 SP2 or FIXT 1.1, but major is {}, minor \
+                 is {} and servicepack is {}",
+                quoted(major),
+                quoted(minor),
+                quoted(pack)
+            );
+            Err(at(root, reason))
+        }
     }
 }
 
@@ -165,7 +269,8 @@ pub(super) fn is_framing(tag: i64) -> bool {
 }
 
 fn definition(node: Node<'_, '_>, tag: u32) -> Result<Definition> {
-    let format = match attribute(node, "type")?.to_ascii_uppercase().as_str() {
+    // Some files spell types as `MONTH-YEAR` and `DAY-OF-MONTH`.
+    let format = match attribute(node, "type")?.to_ascii_uppercase().replace('-', "").as_str() {
         "STRING" | "CURRENCY" | "EXCHANGE" | "COUNTRY" | "LANGUAGE" | "MONTHYEAR"
         | "LOCALMKTTIME" | "TZTIMEONLY" | "TZTIMESTAMP" | "XID" | "XIDREF" => Format::Text,
         "MULTIPLEVALUESTRING" | "MULTIPLESTRINGVALUE" | "MULTIPLECHARVALUE" => Format::Words,
@@ -173,7 +278,9 @@ fn definition(node: Node<'_, '_>, tag: u32) -> Result<Definition> {
         "BOOLEAN" => Format::Boolean,
         "INT" | "LONG" => Format::Integer,
         "LENGTH" | "NUMINGROUP" | "SEQNUM" | "TAGNUM" | "DAYOFMONTH" => Format::Unsigned,
-        "FLOAT" | "QTY" | "PRICE" | "PRICEOFFSET" | "AMT" | "PERCENTAGE" => Format::Float,
+        "FLOAT" | "QTY" | "QUANTITY" | "PRICE" | "PRICEOFFSET" | "AMT" | "PERCENTAGE" => {
+            Format::Float
+        }
         "UTCTIMESTAMP" | "TIME" => Format::Timestamp,
         "UTCDATEONLY" | "UTCDATE" | "LOCALMKTDATE" | "DATE" => Format::Date,
         "UTCTIMEONLY" => Format::Time,
@@ -184,7 +291,13 @@ fn definition(node: Node<'_, '_>, tag: u32) -> Result<Definition> {
     let is_open = flag(node, "allowOtherValues")? || tag == tag::MSG_TYPE;
     let values = elements(node).filter(|value| value.has_tag_name("value") && !is_open);
     let values = values.map(|value| Ok(attribute(value, "enum")?.into()));
-    Ok(Definition { format, values: values.collect::<Result<_>>()? })
+    let is_password = matches!(format, Format::Text | Format::Data)
+        && attribute(node, "name")?.to_ascii_lowercase().ends_with("password");
+    Ok(Definition {
+        values: values.collect::<Result<_>>()?,
+        is_password,
+        ..Definition::new(format)
+    })
 }
 
 fn define<K: Ord, V>(

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::dictionary::Dictionary;
 use super::message::{Fields, Message};
-use super::tag;
 use super::terms::Terms;
+use super::{Version, tag};
 use crate::types::{Nanos, Timestamp};
 
 /// How far `SendingTime` may be from the gateway's clock.
@@ -29,7 +29,11 @@ impl Input {
     pub fn from_body(dictionary: &Dictionary, body: &[u8]) -> Option<Self> {
         let received = dictionary.validate(body)?.0;
         let policy = Policy { cancel_on_disconnect: true, ..Policy::default() };
+        let version = dictionary.version().unwrap_or_default();
         let request = match received.message().kind() {
+            "A" if version != Version::Fix44 => {
+                Request::Open(received, Terms { policy, version, ..Terms::default() })
+            }
             "A" => Request::Logon(received, policy),
             _ => Request::Message(received),
         };

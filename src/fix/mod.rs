@@ -1,4 +1,4 @@
-//! FIX 4.4 acceptor sessions that are part of a service's replicated state.
+//! FIX acceptor sessions that are part of a service's replicated state.
 //!
 //! A typed service stores [`Sessions`], implements [`Application`], and calls [`apply`] and
 //! [`session_closed`]. Counterparties connect to any [`Gateway`]. The manual's page
@@ -8,6 +8,7 @@
 //! therefore need no dictionary or time zone. The session layer answers on the counterparty's
 //! private stream, which holds FIX messages and instructions for the gateway.
 
+pub(crate) mod dialect;
 pub(crate) mod dictionary;
 pub(crate) mod input;
 pub(crate) mod liveness;
@@ -15,6 +16,7 @@ pub(crate) mod message;
 pub(crate) mod outgoing;
 pub(crate) mod record;
 pub(crate) mod resend;
+mod secret;
 pub(crate) mod session;
 pub mod tag;
 pub(crate) mod terms;

@@ -3,16 +3,11 @@
 //! A message is stored as `35=…|34=…|52=…|` and the service's fields. An instruction for the gateway
 //! is a line such as `#resend SESSION BASE FIRST LAST`, which names the gateway's client session.
 
-use core::time::Duration;
-
 use super::outgoing::Outgoing;
-use super::tag;
 use super::value::{Buffer, FieldValue, number, split_once, to_buffer};
 use super::wire::{Frame, SOH};
+use super::{Version, tag};
 use crate::types::{SessionId, Timestamp};
-
-/// How far a transmitted time may be ahead of the gateway's clock.
-const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(2);
 
 /// Returns a record of a counterparty's stream as printable text, for
 /// [`Machine::message_text`](crate::typed::Machine::message_text).
@@ -82,9 +77,10 @@ pub(crate) struct Stored<'a> {
     pub(super) fields: &'a [u8],
 }
 
-/// The `CompID` fields of outbound messages.
+/// The version and the `CompID` fields of outbound messages.
 #[derive(Clone, Copy)]
 pub(crate) struct Route<'a> {
+    pub(crate) version: Version,
     pub(crate) sender: &'a str,
     pub(crate) target: &'a str,
 }
@@ -102,7 +98,8 @@ impl<'a> Stored<'a> {
         Some(Self { kind, number: number(digits)?, time, fields })
     }
 
-    /// Appends the whole message. `now` is the gateway's time.
+    /// Appends the whole message, with the gateway's time `now` as its `SendingTime`. The stored time
+    /// is that of its creation, and becomes the `OrigSendingTime` of a resend.
     pub(crate) fn write(
         self,
         route: Route<'_>,
@@ -110,46 +107,67 @@ impl<'a> Stored<'a> {
         is_resent: bool,
         out: &mut Vec<u8>,
     ) {
-        // Cluster time stands still in the future after clocks were set back, and engines refuse such times.
-        let latest = to_buffer(now + CLOCK_AHEAD_MAX);
-        let original = self.time.min(&latest);
-        let resent_at = is_resent.then(|| to_buffer(now));
-        // The gateway's clock may be behind the cluster's, and a resend must not precede its original.
-        let time = resent_at.as_deref().map_or(original, |now| now.max(original));
+        let time = to_buffer(now);
+        // Cluster time may be ahead of the gateway's, and a resend must not precede its original.
+        let original = self.time.min(&time);
         let mut header = Outgoing { bytes: Buffer::new() };
         header
             .field(tag::MSG_TYPE, self.kind)
             .field(tag::MSG_SEQ_NUM, self.number)
             .field(tag::POSS_DUP_FLAG, is_resent.then_some("Y"))
             .field(tag::SENDER_COMP_ID, route.sender)
-            .field(tag::SENDING_TIME, time)
+            .field(tag::SENDING_TIME, &time[..])
             .field(tag::TARGET_COMP_ID, route.target)
             .field(tag::ORIG_SENDING_TIME, is_resent.then_some(original));
-        Frame::write(&[header.as_bytes(), self.fields], out);
+        Frame::write_as(route.version, &[header.as_bytes(), self.fields], out);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fix::wire::restamp;
     use crate::types::Nanos;
 
+    const ROUTE: Route<'_> = Route { version: Version::Fix42, sender: "A", target: "B" };
+
+    fn second(number: u64) -> Timestamp {
+        Timestamp(number * Nanos::SECOND)
+    }
+
+    /// Returns a message that was created and written at these seconds.
+    fn written(created: u64, now: u64, is_resent: bool) -> Vec<u8> {
+        let mut news = Outgoing::new("B");
+        news.data(354, 355, b"\x0152=19700101-00:00:00.000\x01");
+        let (record, mut out) = (Stored::encode(&news, 1, second(created)), Vec::new());
+        Stored::read(&record).unwrap().write(ROUTE, second(now), is_resent, &mut out);
+        out
+    }
+
     #[test]
-    fn times_follow_the_gateway_while_cluster_time_is_far_ahead() {
-        let second = |number: u64| Timestamp(number * Nanos::SECOND);
-        for (stored, shown) in [(9, "00:00:09"), (11, "00:00:11"), (600, "00:00:12")] {
-            let record = Stored::encode(&Outgoing::new("0"), 1, second(stored));
-            for (is_resent, tag) in [(false, 52), (true, 122)] {
-                let (route, mut out) = (Route { sender: "A", target: "B" }, Vec::new());
-                Stored::read(&record).expect("a message").write(
-                    route,
-                    second(10),
-                    is_resent,
-                    &mut out,
-                );
-                let text = String::from_utf8_lossy(&out);
-                assert!(text.contains(&format!("\x01{tag}=19700101-{shown}")), "{text}");
-            }
+    fn sending_time_is_the_gateways_and_the_original_time_is_never_later() {
+        for (created, original) in [(1, "01"), (10, "10"), (600, "10")] {
+            let [first, again] =
+                [false, true].map(|it| String::from_utf8(written(created, 10, it)).unwrap());
+            let sent = "\x0149=A\x0152=19700101-00:00:10.000\x01";
+            assert!(first.starts_with("8=FIX.4.2\x01") && first.contains(sent), "{first}");
+            let original = format!("\x01122=19700101-00:00:{original}.000\x01");
+            assert!(again.contains(sent) && again.contains(&original), "{again}");
+        }
+    }
+
+    #[test]
+    fn messages_that_wait_for_the_socket_get_a_later_sending_time() {
+        let batch = |times: [u64; 3]| {
+            [written(1, times[0], false), written(1, times[1], true), written(1, times[2], false)]
+        };
+        let size = batch([5; 3])[0].len();
+        for (sent, now, expected) in
+            [(0, 9, [9, 9, 9]), (1, 9, [5, 9, 9]), (size + 1, 9, [5, 5, 9]), (0, 4, [5, 5, 5])]
+        {
+            let mut bytes = batch([5; 3]).concat();
+            restamp(&mut bytes, sent, second(now));
+            assert_eq!(bytes, batch(expected).concat());
         }
     }
 }

@@ -57,3 +57,5 @@ pub const CXL_REJ_RESPONSE_TO: u32 = 434;
 pub const PASSWORD: u32 = 554;
 pub const NEXT_EXPECTED_MSG_SEQ_NUM: u32 = 789;
 pub const NEW_PASSWORD: u32 = 925;
+pub const APPL_VER_ID: u32 = 1128;
+pub const DEFAULT_APPL_VER_ID: u32 = 1137;

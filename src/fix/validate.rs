@@ -3,14 +3,11 @@
 use smallvec::SmallVec;
 
 use super::dictionary::{Definition, Dictionary, Format, Layout, is_framing};
-use super::input::{Fault, Reason, Received};
+use super::input::{Fault, Reason, Received, is_session_message};
 use super::message::{DATA, Fields, GROUP, IN_BODY, Message};
-use super::tag;
 use super::value::{self, split_once};
 use super::wire::{BODY_BYTES_MAX, SOH};
-
-/// The fields of a Logon that must not reach the log.
-const SECRETS: [u32; 3] = [tag::PASSWORD, tag::NEW_PASSWORD, tag::RAW_DATA];
+use super::{Version, secret, tag};
 
 #[derive(Clone, Copy)]
 struct Token<'a> {
@@ -19,46 +16,72 @@ struct Token<'a> {
     definition: Option<&'a Definition>,
     flags: u8,
     depth: u8,
+    is_secret: bool,
 }
 
 impl Dictionary {
-    /// Returns the message with its first fault, and a Logon's password. Returns `None` if the
-    /// header is garbled.
+    /// Returns the message with its first fault and without its secrets, and a Logon's password.
+    /// Returns `None` if the header is garbled.
     pub(crate) fn validate<'a>(&'a self, body: &'a [u8]) -> Option<(Received, &'a [u8])> {
+        self.validate_as(body, false)
+    }
+
+    /// Lenient validation allows extra fields, any order of fields, and any value of the right
+    /// format. It ignores fields without a value.
+    pub(super) fn validate_as<'a>(
+        &'a self,
+        body: &'a [u8],
+        is_lenient: bool,
+    ) -> Option<(Received, &'a [u8])> {
         if body.len() > BODY_BYTES_MAX || !body.starts_with(b"35=") {
             return None;
         }
-        let mut walk = Walk { tokens: Vec::with_capacity(32), next: 0 };
+        let tokens = Vec::with_capacity(32);
+        let mut walk = Walk { tokens, next: 0, is_lenient, enclosing: SmallVec::new() };
         let split = self.split(body, &mut walk.tokens);
         let in_header = |token: &Token<'_>| self.header.members.contains_key(&token.tag);
         if split.is_err_and(|fault| fault.tag.is_none()) && walk.tokens.iter().all(in_header) {
             return None;
         }
         let kind = walk.tokens.first()?.value;
+        if is_lenient && !kind.is_empty() {
+            walk.tokens.retain(|token| !token.value.is_empty());
+        }
         let checked = split.and_then(|()| walk.message(self, kind));
-        let (mut fields, mut password) = (Fields::default(), &[][..]);
-        for Token { tag, value, flags, depth, .. } in walk.tokens {
-            match u32::try_from(tag) {
-                Ok(tag::PASSWORD) if kind == b"A" => password = value,
-                Ok(tag) if kind != b"A" || !SECRETS.contains(&tag) => {
-                    fields.push(tag, value, flags, depth);
-                }
-                _ => {}
+        let password = if kind == b"A" { self.password(&walk.tokens) } else { &[] };
+        let mut fields = Fields::default();
+        for &Token { tag, value, flags, depth, is_secret, .. } in &walk.tokens {
+            let (Ok(tag), false) = (u32::try_from(tag), is_secret) else { continue };
+            fields.push(tag, value, flags, depth);
+            if tag == tag::TEXT || flags & DATA != 0 {
+                let start = fields.0.len() - value.len();
+                secret::mask(&mut fields.0[start..]);
             }
         }
         let fault = checked.and_then(|()| check_duplicate(fields.message())).err();
         Some((Received { fields, fault }, password))
     }
 
+    fn password<'a>(&self, logon: &[Token<'a>]) -> &'a [u8] {
+        let find = |tag: u32| logon.iter().find(|token| token.tag == i64::from(tag));
+        let raw_data = find(tag::RAW_DATA).filter(|_| self.version() == Some(Version::Fix42));
+        find(tag::PASSWORD).or(raw_data).map(|token| token.value).unwrap_or_default()
+    }
+
     fn split<'a>(&'a self, mut body: &'a [u8], tokens: &mut Vec<Token<'a>>) -> Result<(), Fault> {
         let garbled = Fault { reason: Reason::UnknownTag, tag: None };
+        let is_session = body.get(4) == Some(&SOH) && is_session_message(&body[3..4]);
         while !body.is_empty() {
             let (tag, rest) = split_once(body, b'=').ok_or(garbled)?;
             // Engines read `RefTagID` as a 32-bit number.
             let tag = value::integer(tag).filter(|&tag| i32::try_from(tag).is_ok());
             let tag = tag.ok_or(garbled)?;
             let definition = self.fields.get(&tag);
-            let is_data = definition.is_some_and(|field| field.format == Format::Data);
+            let is_data = definition.is_some_and(|field| field.format == Format::Data)
+                || tokens.last().is_some_and(|before| secret::is_secret_data(before.tag, tag));
+            let is_secret =
+                secret::is_secret(tag) || definition.is_some_and(|field| field.is_password);
+            let definition = definition.filter(|field| !(is_session && field.is_application_only));
             let value;
             (value, body) = if is_data {
                 let length = tokens.last().and_then(|before| value::number(before.value));
@@ -70,7 +93,7 @@ impl Dictionary {
                 split_once(rest, SOH).ok_or(garbled)?
             };
             let flags = if is_data { DATA } else { 0 };
-            tokens.push(Token { tag, value, definition, flags, depth: 0 });
+            tokens.push(Token { tag, value, definition, flags, depth: 0, is_secret });
         }
         Ok(())
     }
@@ -96,22 +119,35 @@ type Seen = SmallVec<[i64; 32]>;
 struct Walk<'a> {
     tokens: Vec<Token<'a>>,
     next: usize,
+    is_lenient: bool,
+    /// The sections of the message and the groups that are open. Only lenient validation keeps them.
+    enclosing: SmallVec<[&'a Layout; 8]>,
 }
 
-impl Walk<'_> {
-    fn message(&mut self, dictionary: &Dictionary, kind: &[u8]) -> Result<(), Fault> {
+impl<'a> Walk<'a> {
+    fn message(&mut self, dictionary: &'a Dictionary, kind: &[u8]) -> Result<(), Fault> {
         let body = dictionary.messages.get(kind).ok_or(Reason::MessageType.at(tag::MSG_TYPE))?;
         let sections = [(&dictionary.header, 0), (body, IN_BODY), (&dictionary.trailer, 0)];
         let mut seen = Seen::new();
-        for (layout, flags) in sections {
-            while let Some(tag) = self.peek()?
-                && let Some(member) = layout.members.get(&tag)
-            {
-                if seen.contains(&tag) {
-                    return Err(Reason::Repeated.at(tag));
+        if self.is_lenient {
+            self.enclosing.extend(sections.map(|(layout, _)| layout));
+        }
+        loop {
+            let start = self.next;
+            for (layout, flags) in sections {
+                while let Some(tag) = self.peek()?
+                    && let Some(member) = layout.members.get(&tag)
+                {
+                    if seen.contains(&tag) {
+                        return Err(Reason::Repeated.at(tag));
+                    }
+                    seen.push(tag);
+                    self.field(member.group.as_ref(), flags, 0)?;
                 }
-                seen.push(tag);
-                self.field(member.group.as_ref(), flags, 0)?;
+            }
+            self.take_extra(self.extra_fields(), IN_BODY, 0);
+            if !self.is_lenient || self.next == start {
+                break;
             }
         }
         match self.peek()? {
@@ -126,29 +162,55 @@ impl Walk<'_> {
 
     fn peek(&self) -> Result<Option<i64>, Fault> {
         match self.tokens.get(self.next) {
-            Some(Token { tag, definition: None, .. }) => Err(Reason::UnknownTag.at(*tag)),
+            Some(&Token { tag, definition: None, .. }) if !self.is_lenient || tag <= 0 => {
+                Err(Reason::UnknownTag.at(tag))
+            }
             token => Ok(token.map(|token| token.tag)),
         }
     }
 
+    /// Counts the next fields that lenient validation allows, although they have no place here.
+    fn extra_fields(&self) -> usize {
+        let is_extra = |&&Token { tag, .. }: &&Token<'_>| {
+            self.is_lenient
+                && tag > 0
+                && !is_framing(tag)
+                && !self.enclosing.iter().any(|layout| layout.members.contains_key(&tag))
+        };
+        self.tokens[self.next..].iter().take_while(is_extra).count()
+    }
+
+    fn take_extra(&mut self, count: usize, flags: u8, depth: u8) {
+        for token in &mut self.tokens[self.next..self.next + count] {
+            token.flags |= flags;
+            token.depth = depth;
+        }
+        self.next += count;
+    }
+
     /// Takes the next field, and the entries of its group.
-    fn field(&mut self, group: Option<&Layout>, flags: u8, depth: u8) -> Result<(), Fault> {
+    fn field(&mut self, group: Option<&'a Layout>, flags: u8, depth: u8) -> Result<(), Fault> {
         let token = &mut self.tokens[self.next];
         self.next += 1;
         token.flags |= flags | group.map_or(0, |_| GROUP);
         token.depth = depth;
         let Token { tag, value, definition, .. } = *token;
-        definition.map_or(Ok(()), |field| field.check(value)).map_err(|reason| reason.at(tag))?;
+        match definition.map_or(Ok(()), |field| field.check(value)) {
+            Err(Reason::Value) if self.is_lenient => {}
+            checked => checked.map_err(|reason| reason.at(tag))?,
+        }
         let Some(layout) = group else { return Ok(()) };
+        self.enclosing.extend(self.is_lenient.then_some(layout));
         let mut entries = 0;
         while self.entry(layout, flags, depth + 1)? {
             entries += 1;
         }
+        self.enclosing.pop();
         if value::number(value) == Some(entries) { Ok(()) } else { Err(Reason::GroupCount.at(tag)) }
     }
 
     /// Takes one entry of a group. Returns false at the end of the group.
-    fn entry(&mut self, layout: &Layout, flags: u8, depth: u8) -> Result<bool, Fault> {
+    fn entry(&mut self, layout: &'a Layout, flags: u8, depth: u8) -> Result<bool, Fault> {
         let (mut seen, mut previous) = (Seen::new(), None);
         while let Some(tag) = self.peek()?
             && let Some(member) = layout.members.get(&tag)
@@ -156,11 +218,19 @@ impl Walk<'_> {
             match (previous.replace(member.place), member.place) {
                 (Some(_), 0) => break,
                 (None, 0) => {}
-                (Some(before), place) if before < place => {}
+                (Some(before), place) if before < place && !self.is_lenient => {}
+                (Some(_), _) if self.is_lenient && !seen.contains(&tag) => {}
                 _ => return Err(Reason::GroupOrder.at(tag)),
             }
             seen.push(tag);
             self.field(member.group.as_ref(), flags, depth)?;
+            // Extra fields belong to the entry only if the group continues after them.
+            if let extra @ 1.. = self.extra_fields()
+                && let Some(after) = self.tokens.get(self.next + extra)
+                && layout.members.contains_key(&after.tag)
+            {
+                self.take_extra(extra, flags, depth);
+            }
         }
         if seen.is_empty() { Ok(false) } else { require(layout, &seen).map(|()| true) }
     }

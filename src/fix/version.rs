@@ -34,6 +34,9 @@ pub enum Version {
 }
 
 impl Version {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Fix42, Self::Fix44, Self::Fix50, Self::Fix50Sp1, Self::Fix50Sp2];
+
     /// Returns the value of `BeginString` (8).
     #[must_use]
     pub const fn begin_string(self) -> &'static str {
@@ -53,6 +56,16 @@ impl Version {
             Self::Fix50Sp1 => Some("8"),
             Self::Fix50Sp2 => Some("9"),
         }
+    }
+
+    /// Returns this `SessionRejectReason` if the version has it. The field is optional.
+    pub(super) fn session_reject_reason(self, reason: u32) -> Option<u32> {
+        (self != Self::Fix42 || reason <= 11).then_some(reason)
+    }
+
+    /// Replaces a `BusinessRejectReason` that FIX 4.2 lacks with "Other". The field is required.
+    pub(super) fn business_reject_reason(self, reason: u32) -> u32 {
+        if self == Self::Fix42 && (6..100).contains(&reason) { 0 } else { reason }
     }
 }
 

@@ -1,9 +1,10 @@
 //! Finds messages in a byte stream, and frames outgoing ones.
 
+use super::Version;
 use super::value::{number, split_once, to_buffer};
+use crate::types::Timestamp;
 
 pub(super) const SOH: u8 = 1;
-pub(crate) const VERSION: &[u8] = b"FIX.4.4";
 /// The largest `BodyLength` of an inbound message.
 pub const BODY_BYTES_MAX: usize = 30_000;
 const START: &[u8] = b"8=FIX";
@@ -67,13 +68,54 @@ impl<'a> Frame<'a> {
 
     /// Appends a FIX 4.4 message whose body consists of `parts`.
     pub fn write(parts: &[&[u8]], out: &mut Vec<u8>) {
+        Self::write_as(Version::Fix44, parts, out);
+    }
+
+    /// Appends a message of any version whose body consists of `parts`.
+    pub fn write_as(version: Version, parts: &[&[u8]], out: &mut Vec<u8>) {
+        let begin = ("8=", version.begin_string());
         let (start, length) = (out.len(), parts.iter().map(|part| part.len()).sum::<usize>());
-        out.extend_from_slice(&to_buffer((("8=", VERSION), ("\x019=", (length, "\x01")))));
+        out.extend_from_slice(&to_buffer((begin, ("\x019=", (length, "\x01")))));
         for part in parts {
             out.extend_from_slice(part);
         }
         out.extend(trailer(&out[start..]));
     }
+}
+
+/// Finds a field without a dictionary, which only the Logon's own fields can select.
+pub(crate) fn find_field(body: &[u8], tag: u32) -> Option<&[u8]> {
+    let mut fields = body.split(|&byte| byte == SOH).filter_map(|field| split_once(field, b'='));
+    fields.find(|&(found, _)| number(found) == Some(tag.into())).map(|(_, value)| value)
+}
+
+/// Advances `SendingTime` to `now` in those of a batch's messages that start at or after the offset
+/// `sent`. The batch holds whole messages from `Stored::write`.
+pub(crate) fn restamp(batch: &mut [u8], sent: usize, now: Timestamp) {
+    let (time, mut start) = (to_buffer(now), 0);
+    while let Some((offset, bytes)) = locate_time(&batch[start..]) {
+        if start >= sent {
+            let (text, checksum) = batch[start..start + bytes].split_at_mut(bytes - TRAILER_BYTES);
+            let field = &mut text[offset..offset + time.len()];
+            // The time never goes back, so `OrigSendingTime` stays valid. Later messages are newer.
+            if *field >= *time {
+                return;
+            }
+            field.copy_from_slice(&time);
+            checksum.copy_from_slice(&trailer(text));
+        }
+        start += bytes;
+    }
+}
+
+/// Returns where the first message has the value of `SendingTime`, and that message's size.
+fn locate_time(batch: &[u8]) -> Option<(usize, usize)> {
+    const FIELD: &[u8] = b"\x0152=";
+    let (_, rest) = split_once(batch, SOH)?;
+    let (length, body) = split_once(rest.strip_prefix(b"9=")?, SOH)?;
+    let start = batch.len() - body.len();
+    let field = body.windows(FIELD.len()).position(|found| found == FIELD)?;
+    Some((start + field + FIELD.len(), start + number(length)? as usize + TRAILER_BYTES))
 }
 
 fn trailer(message: &[u8]) -> [u8; TRAILER_BYTES] {

@@ -1,7 +1,8 @@
 //! The smallest FIX acceptor: one node and a gateway in one process, with temporary data.
 //!
 //! `ISLD` accepts the counterparty `TW` without a password, and starts both sequences at 1 for each
-//! connection. It echoes NewOrderSingle and SecurityDefinition.
+//! connection. It echoes NewOrderSingle and SecurityDefinition. `TW` may use the version of any of
+//! the given dictionaries.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -88,15 +89,15 @@ impl fix::Application for Echo {
     }
 }
 
-/// Echo the FIX 4.4 orders that TW sends to ISLD, and print the listening address
+/// Echo the FIX orders that TW sends to ISLD, and print the listening address
 #[derive(Parser)]
 struct Args {
     /// IP address and TCP port for the counterparty
     #[arg(long, value_name = "ADDRESS")]
     listen: SocketAddr,
-    /// FIX 4.4 dictionary in the QuickFIX XML format
-    #[arg(long, value_name = "FILE")]
-    dictionary: PathBuf,
+    /// Dictionary in the QuickFIX XML format; repeat it for each FIX version, and for FIXT 1.1
+    #[arg(long, value_name = "FILE", required = true)]
+    dictionary: Vec<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -111,7 +112,7 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), Failure> {
-    let (dictionary, stop) = (Dictionary::load(&args.dictionary)?, Arc::default());
+    let (dictionary, stop) = (first_application_dictionary(&args.dictionary)?, Arc::default());
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
@@ -126,11 +127,23 @@ fn run(args: &Args) -> Result<(), Failure> {
     )?;
     let mut counterparty = Counterparty::new("TW", directory.path().join("tw.credential"));
     (counterparty.no_password, counterparty.reset_on_logon) = (true, true);
+    counterparty.dictionary.clone_from(&args.dictionary);
     let mut config = GatewayConfig::new(ClientConfig::of(engine.settings()), "ISLD", dictionary);
     config.counterparties.push(counterparty);
     let gateway = Gateway::bind::<Echo>(args.listen, config)?;
     println!("{}", gateway.address());
     Ok(gateway.run(&stop)?)
+}
+
+/// A gateway needs a default dictionary, although `TW` has its own.
+fn first_application_dictionary(files: &[PathBuf]) -> Result<Dictionary, Failure> {
+    for file in files {
+        let dictionary = Dictionary::load(file)?;
+        if dictionary.version().is_some() {
+            return Ok(dictionary);
+        }
+    }
+    Err("FIXT 1.1 also needs a --dictionary for FIX 5.0".into())
 }
 
 fn start_node(directory: &Path) -> Result<Engine, Failure> {

@@ -115,12 +115,14 @@ impl<A: Application> Turn<'_, '_, A> {
         let is_lost = core::mem::take(&mut party.delivery.is_lost);
         let generation = self.cx.stream_generation();
         self.update(|stored| *stored = Party { generation, ..party });
+        let application_id = self.version().application_id();
         self.send(
             Outgoing::new("A")
                 .field(tag::ENCRYPT_METHOD, 0)
                 .field(tag::HEART_BT_INT, logon.number(tag::HEART_BT_INT))
                 .field(tag::RESET_SEQ_NUM_FLAG, resets.then_some("Y"))
-                .field(tag::NEXT_EXPECTED_MSG_SEQ_NUM, wanted.map(|_| party.received + 1)),
+                .field(tag::NEXT_EXPECTED_MSG_SEQ_NUM, wanted.map(|_| party.received + 1))
+                .field(tag::DEFAULT_APPL_VER_ID, application_id),
         );
         if let Some(first) = wanted.filter(|&first| first <= party.sent) {
             self.instruct_resend(first, party.sent + 1);

@@ -7,7 +7,7 @@ use crate::fix::input::Fault;
 use crate::fix::record::Instruction;
 use crate::fix::terms::Terms;
 use crate::fix::value::to_buffer;
-use crate::fix::{FieldValue, Message, Outgoing, tag};
+use crate::fix::{FieldValue, Message, Outgoing, Version, tag};
 use crate::service::{IdentityName, StreamName};
 use crate::typed::Cx;
 
@@ -42,6 +42,10 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().terms.get(&self.name)
     }
 
+    pub(super) fn version(&mut self) -> Version {
+        self.service.sessions().version(self.name)
+    }
+
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Party)) {
         self.service.sessions().parties.update(&self.name, change);
     }
@@ -63,24 +67,26 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     pub(super) fn reject(&mut self, message: Message<'_>, fault: Fault) {
+        let reason = self.version().session_reject_reason(fault.reason as u32);
         self.send(
             rejection("3", message)
                 .field(tag::TEXT, fault.text())
                 .field(tag::REF_TAG_ID, fault.tag)
                 .field(tag::REF_MSG_TYPE, message.kind())
-                .field(tag::SESSION_REJECT_REASON, fault.reason as u32),
+                .field(tag::SESSION_REJECT_REASON, reason),
         );
     }
 
     pub(super) fn reject_business(&mut self, message: Message<'_>, reject: BusinessReject) {
         // Two sides that do not support rejects would exchange them for ever.
         if message.kind() != "j" {
+            let reason = self.version().business_reject_reason(reject.reason);
             self.send(
                 rejection("j", message)
                     .field(tag::TEXT, reject.text)
                     .field(tag::REF_MSG_TYPE, message.kind())
                     .field(tag::BUSINESS_REJECT_REF_ID, message.get(tag::CL_ORD_ID))
-                    .field(tag::BUSINESS_REJECT_REASON, reject.reason),
+                    .field(tag::BUSINESS_REJECT_REASON, reason),
             );
         }
     }

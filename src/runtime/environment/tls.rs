@@ -174,6 +174,12 @@ impl TlsStream {
         self.tls.alpn_protocol()
     }
 
+    /// The chain that the peer has presented, starting with its own certificate.
+    #[cfg(feature = "fix")]
+    pub(crate) fn peer_certificates(&self) -> &[rustls::pki_types::CertificateDer<'static>] {
+        self.tls.peer_certificates().unwrap_or_default()
+    }
+
     /// Writes the pending TLS records until the socket would block.
     fn send(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {

@@ -12,9 +12,9 @@ use jiff::civil::Time;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 
-use crate::fix::Dictionary;
 use crate::fix::input::Policy;
 use crate::fix::terms::Terms;
+use crate::fix::{Dictionary, Version};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::config::paths;
 use crate::runtime::security::credential::Credential;
@@ -45,12 +45,20 @@ pub struct GatewayConfig {
     pub client: ClientConfig,
     /// The `SenderCompID` of outbound messages.
     pub comp_id: String,
-    /// Validates inbound messages.
+    /// Validates the inbound messages of counterparties that have no dictionary of their own.
     pub dictionary: Dictionary,
+    /// The default of [`Counterparty::transport_dictionary`].
+    pub transport_dictionary: Option<Dictionary>,
+    /// The default of [`Counterparty::version`].
+    pub version: Option<Version>,
+    /// The default of [`Counterparty::lenient`].
+    pub lenient: bool,
     /// Who may log on; at most 1,024.
     pub counterparties: Vec<Counterparty>,
-    /// A PEM file with a certificate chain and its key. With it, the gateway requires TLS 1.3.
+    /// A PEM file with a certificate chain and its key. With it, the gateway requires TLS.
     pub certificate: Option<PathBuf>,
+    /// Accepts TLS 1.2 as well as TLS 1.3.
+    pub allow_tls12: bool,
     /// Where to serve `/metrics` over HTTP.
     pub metrics: Option<SocketAddr>,
     /// The node from which to read outbound messages while it is up.
@@ -71,6 +79,21 @@ pub struct Counterparty {
     /// Accepts its Logon from anybody who can connect.
     #[serde(default)]
     pub no_password: bool,
+    /// A PEM file with the client certificates that it may present, which is read at each Logon.
+    pub client_certificate: Option<PathBuf>,
+    /// A PEM file with the authorities that may issue its client certificate, for `client_name`.
+    pub client_authority: Option<PathBuf>,
+    /// The DNS name that a certificate from `client_authority` must have.
+    pub client_name: Option<String>,
+    /// The only version that it may use. Without one, it may use any that it has a dictionary for.
+    pub version: Option<Version>,
+    /// Dictionary files that replace the gateway's: one for each version, and one for FIXT 1.1.
+    #[serde(default, deserialize_with = "super::dialects::paths")]
+    pub dictionary: Vec<PathBuf>,
+    /// The FIXT 1.1 dictionary, which FIX 5.0 and later need.
+    pub transport_dictionary: Option<PathBuf>,
+    /// Accepts extra fields, empty fields, unlisted values and any order of fields.
+    pub lenient: Option<bool>,
     /// Enables [`Application::cancel_orders`](crate::fix::Application::cancel_orders).
     #[serde(default)]
     pub cancel_on_disconnect: bool,
@@ -87,7 +110,13 @@ struct Fields {
     client: PathBuf,
     comp_id: String,
     dictionary: PathBuf,
+    transport_dictionary: Option<PathBuf>,
+    version: Option<Version>,
+    #[serde(default)]
+    lenient: bool,
     certificate: Option<PathBuf>,
+    #[serde(default)]
+    allow_tls12: bool,
     cluster_timeout_s: Option<u64>,
     counterparty: Vec<Counterparty>,
 }
@@ -96,9 +125,19 @@ impl GatewayConfig {
     /// Creates settings without counterparties, TLS or metrics.
     #[must_use]
     pub fn new(client: ClientConfig, comp_id: &str, dictionary: Dictionary) -> Self {
-        let (comp_id, counterparties) = (comp_id.to_owned(), Vec::new());
-        let (certificate, metrics, node) = (None, None, None);
-        Self { client, comp_id, dictionary, counterparties, certificate, metrics, node }
+        Self {
+            client,
+            comp_id: comp_id.to_owned(),
+            dictionary,
+            transport_dictionary: None,
+            version: None,
+            lenient: false,
+            counterparties: Vec::new(),
+            certificate: None,
+            allow_tls12: false,
+            metrics: None,
+            node: None,
+        }
     }
 
     /// Reads a gateway's TOML file, and the client file and dictionary that it names. Paths are
@@ -117,8 +156,8 @@ impl GatewayConfig {
         })?;
         let absolute = std::path::absolute(path).map_err(|error| wrong(error.to_string()))?;
         let files = [&mut fields.client, &mut fields.dictionary].into_iter();
-        let credentials = fields.counterparty.iter_mut().map(|party| &mut party.credential);
-        for file in files.chain(&mut fields.certificate).chain(credentials) {
+        let files = files.chain(&mut fields.transport_dictionary).chain(&mut fields.certificate);
+        for file in files.chain(fields.counterparty.iter_mut().flat_map(Counterparty::files)) {
             let (folder, name) = (absolute.parent().unwrap_or(path), file.to_string_lossy());
             let resolved = paths::resolve(folder, &name, |name| std::env::var_os(name));
             *file = resolved.map_err(|why| wrong(format!("{}: {why}", escape::path(file))))?;
@@ -130,7 +169,15 @@ impl GatewayConfig {
             other => return Err(wrong(format!("cluster_timeout_s is {other}; expected 1 to 600"))),
         };
         let config = Self::new(client, &fields.comp_id, Dictionary::load(fields.dictionary)?);
-        Ok(Self { counterparties: fields.counterparty, certificate: fields.certificate, ..config })
+        Ok(Self {
+            transport_dictionary: fields.transport_dictionary.map(Dictionary::load).transpose()?,
+            version: fields.version,
+            lenient: fields.lenient,
+            counterparties: fields.counterparty,
+            certificate: fields.certificate,
+            allow_tls12: fields.allow_tls12,
+            ..config
+        })
     }
 
     /// Finds at the start what would otherwise fail at a Logon.
@@ -169,6 +216,16 @@ impl Counterparty {
     #[must_use]
     pub fn new(comp_id: &str, credential: impl Into<PathBuf>) -> Self {
         Self { comp_id: comp_id.to_owned(), credential: credential.into(), ..Self::default() }
+    }
+
+    fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let optional = [
+            &mut self.client_certificate,
+            &mut self.client_authority,
+            &mut self.transport_dictionary,
+        ];
+        let listed = core::iter::once(&mut self.credential).chain(&mut self.dictionary);
+        listed.chain(optional.into_iter().flatten())
     }
 
     pub(super) fn terms(&self) -> Result<Terms, String> {

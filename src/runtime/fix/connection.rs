@@ -12,6 +12,7 @@ use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
 
 use super::config::{Counterparty, GatewayConfig};
+use super::detour::Detour;
 use super::inbound::Inbound;
 use super::outbound::Outbound;
 use super::reach::Reach;
@@ -19,10 +20,11 @@ use super::reader::Reader;
 use super::report::{Counters, Report};
 use super::roster::{Member, Roster};
 use super::socket::Socket;
-use super::{Result, TICK, wall_time};
+use super::{Result, TICK, tls, wall_time};
+use crate::fix::dialect::Dialect;
 use crate::fix::input::Received;
-use crate::fix::wire::VERSION;
-use crate::fix::{BODY_BYTES_MAX, Frame, Input, tag};
+use crate::fix::wire::find_field;
+use crate::fix::{BODY_BYTES_MAX, Frame, Input, Version, tag};
 use crate::io::wake::parking;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::security::credential::Credential;
@@ -40,6 +42,7 @@ pub(super) struct Shared {
     pub(super) roster: RwLock<Arc<Roster>>,
     pub(super) report: Report,
     pub(super) reach: Reach,
+    pub(super) detour: Detour,
     pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
     pub(super) describe_error: fn(&[u8]) -> Option<String>,
 }
@@ -64,6 +67,7 @@ pub(super) struct Link<'a> {
     /// The settings at the Logon. `Shared::roster` has the current ones.
     pub(super) config: &'a GatewayConfig,
     pub(super) party: &'a Counterparty,
+    pub(super) dialect: &'a Dialect,
     pub(super) counters: &'a Counters,
     pub(super) client: ClientConfig,
     pub(super) stream: StreamName,
@@ -118,7 +122,7 @@ pub(super) fn serve(
             return Err("too many connections have not logged on".into());
         }
         let roster = shared.roster();
-        let (link, logon) = authenticate(shared, &roster, peer, &first?)?;
+        let (link, logon) = authenticate(shared, &roster, &socket, peer, &first?)?;
         drop(stranger);
         if link.counters.connections.increment() > CONNECTIONS_PER_COUNTERPARTY_MAX {
             link.counters.connections.decrement();
@@ -135,12 +139,12 @@ pub(super) fn serve(
     }
 }
 
-fn first_message(reader: &mut Reader<'_>, stop: &AtomicBool) -> Result<Vec<u8>> {
+/// Returns the `BeginString` and the body.
+fn first_message(reader: &mut Reader<'_>, stop: &AtomicBool) -> Result<[Vec<u8>; 2]> {
     let began = Instant::now();
     let reason = loop {
         match reader.frame() {
-            Frame::Message { version: VERSION, body, .. } => return Ok(body.to_vec()),
-            Frame::Message { version, .. } => break wrong_version(version),
+            Frame::Message { version, body, .. } => return Ok([version.to_vec(), body.to_vec()]),
             Frame::Garbled(_) => break "the first bytes are not a valid FIX message".to_owned(),
             Frame::Oversize(length) => break oversize(length),
             Frame::Incomplete if stop.load(Relaxed) => break "the gateway is stopping".to_owned(),
@@ -153,8 +157,8 @@ fn first_message(reader: &mut Reader<'_>, stop: &AtomicBool) -> Result<Vec<u8>> 
     Err(reason.into())
 }
 
-pub(super) fn wrong_version(version: &[u8]) -> String {
-    format!("Incorrect BeginString {}; expected FIX.4.4", version.escape_ascii())
+pub(super) fn wrong_version(found: &[u8], expected: Version) -> String {
+    format!("Incorrect BeginString {}; expected {}", found.escape_ascii(), expected.begin_string())
 }
 
 pub(super) fn oversize(length: u64) -> String {
@@ -164,18 +168,24 @@ pub(super) fn oversize(length: u64) -> String {
 fn authenticate<'a>(
     shared: &'a Shared,
     roster: &'a Roster,
+    socket: &Socket,
     peer: SocketAddr,
-    body: &[u8],
+    [begin_string, body]: &[Vec<u8>; 2],
 ) -> Result<(Link<'a>, Received)> {
     let config = &roster.config;
-    let first = config.dictionary.validate(body).filter(|(first, _)| first.message().kind() == "A");
-    let (mut logon, password) = first.ok_or("the first message is not a Logon")?;
+    if find_field(body, tag::MSG_TYPE) != Some(b"A") {
+        return Err("the first message is not a Logon".into());
+    }
     let [sender, target] = [tag::SENDER_COMP_ID, tag::TARGET_COMP_ID]
-        .map(|tag| logon.message().get(tag).unwrap_or_default());
+        .map(|tag| find_field(body, tag).unwrap_or_default());
     let Member { party, account, .. } = roster
         .find(sender)
         .filter(|_| config.comp_id.as_bytes() == target)
         .ok_or_else(|| format!("no session from {} to {}", quoted(sender), quoted(target)))?;
+    tls::authenticate(party, socket)?;
+    let application_id = find_field(body, tag::DEFAULT_APPL_VER_ID);
+    let dialect = roster.dialects.select(party, begin_string, application_id)?;
+    let (mut logon, password) = dialect.validate(body).ok_or("the Logon's header is garbled")?;
     let credential = Credential::load(&party.credential)?;
     let expected = party.password.as_deref().unwrap_or(credential.soup_password());
     // The time to compare digests does not show where the passwords differ.
@@ -184,11 +194,15 @@ fn authenticate<'a>(
         return Err(format!("wrong or missing Password for {}", party.comp_id).into());
     }
     logon.check_header(&party.comp_id, &config.comp_id, wall_time());
+    if dialect.is_stale(&logon) {
+        let reason = "differs from the gateway's clock by more than 120 s";
+        return Err(format!("the SendingTime of {} {reason}", party.comp_id).into());
+    }
     let mut client = config.client.clone();
     client.credential_file = Some(party.credential.clone());
     let (stream, state) = (StreamName::private(credential.name()), State::default());
     let counters = &account.counters;
-    Ok((Link { shared, config, party, counters, client, stream, state, peer }, logon))
+    Ok((Link { shared, config, party, dialect, counters, client, stream, state, peer }, logon))
 }
 
 impl Link<'_> {

@@ -10,8 +10,8 @@ use super::{Result, TICK, wall_time};
 use crate::client::{Answer, ClientState, Outcome, Refusal};
 use crate::fix::input::{Input, Received, Request, is_session_message};
 use crate::fix::liveness::{Due, Liveness};
-use crate::fix::wire::VERSION;
-use crate::fix::{Frame, tag};
+use crate::fix::terms::Terms;
+use crate::fix::{Frame, Version, tag};
 use crate::runtime::client::session::UdpClient;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::service::Rejection;
@@ -64,9 +64,13 @@ impl<'a> Inbound<'a> {
         stop: &AtomicBool,
     ) -> Result {
         let state = &self.link.state;
-        let terms = self.link.party.terms()?;
+        let terms = Terms { version: self.link.dialect.version, ..self.link.party.terms()? };
         let request = if self.has_terms {
             Request::Open(logon.clone(), terms)
+        } else if terms.version != Version::Fix44 {
+            let advice =
+                "needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`";
+            return Err(format!("{} {advice}", terms.version).into());
         } else {
             Request::Logon(logon.clone(), terms.policy)
         };
@@ -109,15 +113,15 @@ impl<'a> Inbound<'a> {
         logon: &Received,
         stop: &AtomicBool,
     ) -> Result<Request> {
-        let Link { state, config, counters, .. } = self.link;
+        let Link { state, dialect, counters, .. } = self.link;
         let mut liveness = self.liveness(logon);
         let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), Instant::now());
         let logout = loop {
             let (valid, bytes) = match reader.frame() {
-                Frame::Message { version: VERSION, body, bytes } => {
-                    (config.dictionary.validate(body), bytes)
+                Frame::Message { version, body, bytes } if dialect.begins(version) => {
+                    (dialect.validate(body), bytes)
                 }
-                Frame::Message { version, .. } => break wrong_version(version),
+                Frame::Message { version, .. } => break wrong_version(version, dialect.version),
                 Frame::Oversize(length) => break oversize(length),
                 Frame::Garbled(bytes) => (None, bytes),
                 Frame::Incomplete => {

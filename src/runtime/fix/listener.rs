@@ -13,14 +13,15 @@ use rustls::ServerConfig;
 
 use super::config::{GatewayConfig, GatewayError};
 use super::connection::{self, Shared, Stranger};
+use super::detour::Detour;
 use super::reach::{self, Reach};
 use super::report::Report;
 use super::roster::Roster;
+use super::tls::read_certificate;
 use super::{TICK, metrics};
 use crate::fix::Application;
 use crate::io::process::open_files;
 use crate::io::wake::parking;
-use crate::runtime::security::certificates::WebCertificate;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::typed::Message;
 
@@ -57,6 +58,7 @@ impl Gateway {
             roster: RwLock::new(Arc::new(roster)),
             report,
             reach: Reach::default(),
+            detour: Detour::default(),
             encode: |input, bytes| A::command(input).encode(bytes),
             describe_error: |bytes| A::Error::decode(bytes)?.to_text(),
         };
@@ -167,11 +169,6 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), GatewayError
         listener.local_addr().map(|address| (listener, address))
     });
     bound.map_err(|error| GatewayError::new(format!("cannot listen on {address}"), error))
-}
-
-fn read_certificate(config: &GatewayConfig) -> Result<Option<Arc<ServerConfig>>, String> {
-    let read = config.certificate.as_deref().map(WebCertificate::read_valid).transpose()?;
-    Ok(read.map(|certificate| certificate.config))
 }
 
 pub(super) fn cannot_start(error: io::Error) -> GatewayError {

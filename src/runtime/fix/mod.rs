@@ -5,6 +5,8 @@
 
 mod config;
 mod connection;
+mod detour;
+mod dialects;
 mod inbound;
 mod listener;
 mod metrics;
@@ -16,6 +18,7 @@ mod reader;
 mod report;
 mod roster;
 mod socket;
+mod tls;
 
 use std::time::{Duration, SystemTime};
 

@@ -4,7 +4,7 @@ use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::connection::Link;
 use super::socket::Socket;
@@ -16,7 +16,7 @@ use crate::runtime::subscription::subscriber::Subscriber;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::subscription::client::SubscribeError;
 use crate::subscription::history::Start;
-use crate::types::{Generation, SessionId, Timestamp};
+use crate::types::{Generation, NodeId, SessionId, Timestamp};
 
 const BATCH_BYTES: usize = 32 * 1024;
 /// The end of the previous connection may still be on its way to the cluster, so a Logon that it
@@ -34,23 +34,28 @@ pub(super) struct Outbound<'a> {
 
 impl<'a> Outbound<'a> {
     pub(super) fn new(link: &'a Link<'a>, socket: &'a Socket, session: SessionId) -> Self {
-        let route = Route { sender: &link.config.comp_id, target: &link.party.comp_id };
+        let (sender, target) = (&link.config.comp_id, &link.party.comp_id);
+        let route = Route { version: link.dialect.version, sender, target };
         Self { link, socket, session, route, taken: 0.into() }
     }
 
     /// Returns once the subscription's start is fixed, so that it cannot miss the Logon's answer.
     pub(super) fn subscribe(&self, mut keep_alive: impl FnMut() -> Result) -> Result<Subscriber> {
-        let mut subscriber = self.subscriber(Start::New)?;
+        let began = Instant::now();
+        let mut subscriber = self.subscriber(Start::New, None)?;
         while subscriber.position().is_none() {
             subscriber.recv(Duration::from_millis(1))?;
             keep_alive()?;
         }
+        self.link.shared.detour.found(subscriber.node(), began, Instant::now());
         Ok(subscriber)
     }
 
-    fn subscriber(&self, start: Start) -> Result<Subscriber> {
-        let subscriber = Subscriber::begin(&self.link.client, self.link.stream, start)?;
-        Ok(self.link.config.node.into_iter().fold(subscriber, Subscriber::prefer))
+    /// `node` is known to answer. Trying a silent node first would take seconds.
+    fn subscriber(&self, start: Start, node: Option<NodeId>) -> Result<Subscriber> {
+        let Link { client, stream, shared, config, .. } = self.link;
+        let node = node.or_else(|| shared.detour.node(Instant::now())).or(config.node);
+        Ok(node.into_iter().fold(Subscriber::begin(client, *stream, start)?, Subscriber::prefer))
     }
 
     pub(super) fn run(&self, mut subscriber: Subscriber) -> Result {
@@ -62,6 +67,7 @@ impl<'a> Outbound<'a> {
                 self.flush(&mut out)?;
                 continue;
             };
+            let number = record.number;
             if let Some((generation, reset_at)) = opened {
                 if generation != record.generation {
                     // The next Logon is told of the loss.
@@ -94,8 +100,9 @@ impl<'a> Outbound<'a> {
                     counters.resends.increment();
                     self.flush(&mut out)?;
                     let resend = Resend::new(self.route, first, last);
-                    let records = base + first..record.number;
-                    if let Some(lost) = self.resend(resend, records, record.generation, &mut out)? {
+                    let (records, generation) = (base + first..number, record.generation);
+                    let node = subscriber.node();
+                    if let Some(lost) = self.resend(resend, records, generation, node, &mut out)? {
                         self.log_out_for(lost);
                     }
                 }
@@ -106,7 +113,7 @@ impl<'a> Outbound<'a> {
                 }
             }
             if state.accepted.get().is_some() {
-                self.taken.store(record.number, Relaxed);
+                self.taken.store(number, Relaxed);
             }
         }
         Ok(())
@@ -131,10 +138,11 @@ impl<'a> Outbound<'a> {
         mut resend: Resend<'_>,
         records: Range<u64>,
         generation: Generation,
+        node: Option<NodeId>,
         out: &mut Vec<u8>,
     ) -> Result<Option<RangeInclusive<u64>>> {
         let from = |number: u64| -> Result<_> {
-            Ok(self.subscriber(Start::At(number.min(records.end)))?.in_generation(generation))
+            Ok(self.subscriber(Start::At(number.min(records.end)), node)?.in_generation(generation))
         };
         let mut history = from(records.start)?;
         while !resend.remaining().is_empty() && !self.link.state.has_ended.load(Relaxed) {

@@ -14,7 +14,7 @@ use super::{Gateway, GatewayConfig, GatewayError};
 use crate::fix::Application;
 use crate::types::NodeId;
 
-/// Accept FIX 4.4 sessions, and print the listening addresses
+/// Accept FIX sessions, and print the listening addresses
 #[derive(Parser, Debug)]
 pub struct GatewayArgs {
     /// Gateway file, which names the cluster, the dictionary and the counterparties

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::config::{Counterparty, GatewayConfig, GatewayError};
+use super::dialects::Dialects;
 use super::report::Counters;
+use super::tls;
 use crate::runtime::security::credential::Credential;
 use crate::service::IdentityName;
 
 /// Settings that have passed their checks. A connection keeps the roster of its Logon.
 pub(super) struct Roster {
     pub(super) config: GatewayConfig,
+    pub(super) dialects: Dialects,
     /// In the order of the configured counterparties.
     accounts: Vec<(IdentityName, Arc<Account>)>,
 }
@@ -37,6 +40,8 @@ impl Roster {
         previous: Option<&Self>,
     ) -> Result<Self, GatewayError> {
         config.check()?;
+        tls::check(&config)?;
+        let dialects = Dialects::new(&config)?;
         let known = previous.into_iter().flat_map(Self::members);
         let known: BTreeMap<_, _> = known.map(|it| (&it.party.comp_id, it.account)).collect();
         let mut accounts = Vec::new();
@@ -46,7 +51,7 @@ impl Roster {
             let account = known.get(&party.comp_id).map(|&account| Arc::clone(account));
             accounts.push((identity, account.unwrap_or_default()));
         }
-        Ok(Self { config, accounts })
+        Ok(Self { config, dialects, accounts })
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = Member<'_>> {

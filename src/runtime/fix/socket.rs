@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use rustls::pki_types::CertificateDer;
 use rustls::{ServerConfig, ServerConnection};
 
-use super::{Result, TICK};
+use super::{Result, TICK, wall_time};
+use crate::fix::wire::restamp;
 use crate::runtime::environment::tls::TlsStream;
 
 /// How long a counterparty may take to accept one batch of messages.
@@ -43,6 +45,9 @@ impl Socket {
         };
         result.map(Some).or_else(|error| match error.kind() {
             ErrorKind::WouldBlock | ErrorKind::Interrupted => Ok(None),
+            ErrorKind::InvalidData if is_old_tls(&error) => {
+                Err("the counterparty offers only an old TLS; allow_tls12 allows 1.2".into())
+            }
             // The advice after the semicolon is for nodes.
             ErrorKind::InvalidData => {
                 let text = error.to_string();
@@ -60,16 +65,26 @@ impl Socket {
         }
     }
 
-    pub(super) fn write(&self, mut bytes: &[u8]) -> Result {
-        let began = Instant::now();
+    /// Returns the chain that the client has presented, which is empty without TLS.
+    pub(super) fn client_certificates(&self) -> Vec<CertificateDer<'static>> {
+        let tls = self.tls.as_ref().map(|tls| tls.lock().unwrap_or_else(PoisonError::into_inner));
+        tls.map(|tls| tls.peer_certificates().to_vec()).unwrap_or_default()
+    }
+
+    /// Writes whole messages, each with the time at which the socket takes it as its `SendingTime`.
+    pub(super) fn write(&self, batch: &mut [u8]) -> Result {
+        let (began, mut sent) = (Instant::now(), 0);
         loop {
-            if bytes.is_empty() {
+            if sent == batch.len() {
                 if self.attempt(|stream| stream.flush())?.is_some() {
                     return Ok(());
                 }
-            } else if let Some(count) = self.attempt(|stream| stream.write(bytes))? {
-                bytes = &bytes[count..];
-                continue;
+            } else {
+                restamp(batch, sent, wall_time());
+                if let Some(count) = self.attempt(|stream| stream.write(&batch[sent..]))? {
+                    sent += count;
+                    continue;
+                }
             }
             if began.elapsed() > WRITE_TIMEOUT {
                 return Err(format!("the counterparty has not read for {WRITE_TIMEOUT:?}").into());
@@ -95,4 +110,10 @@ impl Socket {
             && self.wait(Interest::READABLE).is_ok()
         {}
     }
+}
+
+/// Whether rustls has refused a client because of its TLS versions.
+fn is_old_tls(error: &io::Error) -> bool {
+    let text = error.to_string();
+    ["SupportedVersionsExtensionRequired", "Tls12NotOffered"].iter().any(|it| text.contains(it))
 }

@@ -7,6 +7,8 @@ mod algorithms;
 mod chain;
 #[cfg(test)]
 mod company_tests;
+#[cfg(feature = "fix")]
+pub(crate) mod counterparty;
 mod issuers;
 mod names;
 pub(crate) mod renewal;

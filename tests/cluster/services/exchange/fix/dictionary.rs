@@ -66,11 +66,11 @@ fn password_is_not_part_of_the_command() {
 #[test]
 fn dictionary_errors_name_the_line() {
     for (old, new, reason) in [
-        (r#"minor="4""#, r#"minor="2""#, "expected <fix"),
+        (r#"minor="4""#, r#"minor="3""#, "expected <fix"),
         (r#"<field name="Price""#, r#"<field name="Prize""#, "is not defined"),
         (r#"number="44""#, r#"number="43""#, "is defined twice"),
         (r#"number="44""#, r#"number="-1""#, "is not a tag"),
-        (r#"type="QTY""#, r#"type="QUANTITY""#, "is not a FIX type"),
+        (r#"type="QTY""#, r#"type="SHARES""#, "is not a FIX type"),
         (r#""Terms">"#, r#""Terms"><component name="Terms"/>"#, "or in itself"),
         ("</trailer>", "</header>", "expected 'trailer'"),
     ] {

@@ -1,0 +1,186 @@
+//! Which versions and dictionaries each counterparty may use.
+
+use core::fmt;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::config::{Counterparty, GatewayConfig, GatewayError};
+use crate::fix::dialect::Dialect;
+use crate::fix::{Dictionary, Version};
+use crate::text::escape::{self, quoted};
+
+/// The dialects of all counterparties, by `CompID`.
+pub(super) struct Dialects(BTreeMap<String, Vec<Dialect>>);
+
+impl Dialects {
+    /// Reads the counterparties' dictionaries. Those that several use are read and stored once.
+    pub(super) fn new(config: &GatewayConfig) -> Result<Self, GatewayError> {
+        if config.dictionary.version().is_none() {
+            let reason = "this is a FIXT 1.1 dictionary; name it as transport_dictionary";
+            return Err(GatewayError::new("dictionary", reason));
+        }
+        if config.transport_dictionary.as_ref().is_some_and(|it| it.version().is_some()) {
+            return Err(GatewayError::new("transport_dictionary", NO_TRANSPORT));
+        }
+        let mut library = Library {
+            config,
+            dictionary: Arc::new(config.dictionary.clone()),
+            transport: config.transport_dictionary.clone().map(Arc::new),
+            files: BTreeMap::new(),
+            joined: Vec::new(),
+        };
+        let mut all = BTreeMap::new();
+        for party in &config.counterparties {
+            let wrong = |why| GatewayError::new(format!("counterparty {}", party.comp_id), why);
+            all.insert(party.comp_id.clone(), library.dialects(party).map_err(wrong)?);
+        }
+        Ok(Self(all))
+    }
+
+    /// Finds the dialect for a Logon with this `BeginString` and `DefaultApplVerID`.
+    pub(super) fn select(
+        &self,
+        party: &Counterparty,
+        begin_string: &[u8],
+        application_id: Option<&[u8]>,
+    ) -> Result<&Dialect, String> {
+        let all = self.0.get(&party.comp_id).map_or(&[][..], Vec::as_slice);
+        let fits = |dialect: &&Dialect| {
+            let id = dialect.version.application_id().map(str::as_bytes);
+            dialect.begins(begin_string) && (id.is_none() || id == application_id)
+        };
+        all.iter().find(fits).ok_or_else(|| {
+            let found = match application_id {
+                _ if !all.iter().any(|dialect| dialect.begins(begin_string)) => {
+                    format!("the BeginString {}", quoted(begin_string))
+                }
+                Some(id) => format!("the DefaultApplVerID {}", quoted(id)),
+                None => "no DefaultApplVerID".to_owned(),
+            };
+            let expected = names(all.iter().map(|dialect| dialect.version));
+            format!("the Logon of {} has {found}; expected {expected}", party.comp_id)
+        })
+    }
+}
+
+const NO_TRANSPORT: &str = r#"expected a file that starts with <fix type="FIXT">"#;
+
+struct Library<'a> {
+    config: &'a GatewayConfig,
+    dictionary: Arc<Dictionary>,
+    transport: Option<Arc<Dictionary>>,
+    files: BTreeMap<&'a Path, Arc<Dictionary>>,
+    /// An application dictionary, a transport dictionary, and the two together.
+    joined: Vec<[Arc<Dictionary>; 3]>,
+}
+
+impl<'a> Library<'a> {
+    fn dialects(&mut self, party: &'a Counterparty) -> Result<Vec<Dialect>, String> {
+        let (mut own, own_transport) = self.own_dictionaries(party)?;
+        // The gateway's version is no default for a dictionary of another version.
+        let applies = |&it: &Version| own.is_empty() || own.iter().any(|own| own.serves(it));
+        let wanted = party.version.or(self.config.version.filter(applies));
+        if own.is_empty() {
+            own.push(Arc::clone(&self.dictionary));
+        }
+        let transport = own_transport.clone().or_else(|| self.transport.clone());
+        let is_lenient = party.lenient.unwrap_or(self.config.lenient);
+        let mut dialects = Vec::new();
+        for version in Version::ALL.into_iter().filter(|&it| wanted.is_none_or(|only| only == it)) {
+            // A later service pack has the fields of an earlier one.
+            let distance = |it: &&Arc<Dictionary>| (it.version() < Some(version), it.version());
+            let Some(best) = own.iter().filter(|it| it.serves(version)).min_by_key(distance) else {
+                continue;
+            };
+            let dictionary = match transport.as_ref().filter(|_| version >= Version::Fix50) {
+                Some(transport) => self.join(best, transport),
+                None if best.has_session_messages() => Arc::clone(best),
+                None => {
+                    return Err(format!("{version} also needs a FIXT 1.1 transport_dictionary"));
+                }
+            };
+            dialects.push(Dialect { version, dictionary, is_lenient });
+        }
+        if let (Some(version), true) = (wanted, dialects.is_empty()) {
+            let found = names(own.iter().filter_map(|it| it.version()));
+            return Err(format!("version is {version}, but the dictionary is for {found}"));
+        }
+        if own_transport.is_some() && dialects.iter().all(|it| it.version < Version::Fix50) {
+            return Err("a transport dictionary needs a dictionary for FIX 5.0".to_owned());
+        }
+        Ok(dialects)
+    }
+
+    /// Returns the counterparty's application dictionaries, and its transport dictionary.
+    fn own_dictionaries(
+        &mut self,
+        party: &'a Counterparty,
+    ) -> Result<(Vec<Arc<Dictionary>>, Option<Arc<Dictionary>>), String> {
+        let mut by_version = BTreeMap::new();
+        for path in party.dictionary.iter().chain(&party.transport_dictionary) {
+            let dictionary = self.load(path)?;
+            let version = dictionary.version();
+            if version.is_some() && party.transport_dictionary.as_ref() == Some(path) {
+                return Err(format!("transport_dictionary {}: {NO_TRANSPORT}", escape::path(path)));
+            }
+            if by_version.insert(version, dictionary).is_some() {
+                let name = version.map_or_else(|| "FIXT.1.1".to_owned(), |it| it.to_string());
+                return Err(format!("{} is a second dictionary for {name}", escape::path(path)));
+            }
+        }
+        let transport = by_version.remove(&None);
+        Ok((by_version.into_values().collect(), transport))
+    }
+
+    fn load(&mut self, path: &'a Path) -> Result<Arc<Dictionary>, String> {
+        if let Some(known) = self.files.get(path) {
+            return Ok(Arc::clone(known));
+        }
+        let dictionary = Arc::new(Dictionary::load(path).map_err(|error| error.to_string())?);
+        self.files.insert(path, Arc::clone(&dictionary));
+        Ok(dictionary)
+    }
+
+    fn join(&mut self, first: &Arc<Dictionary>, transport: &Arc<Dictionary>) -> Arc<Dictionary> {
+        let mut known = self.joined.iter();
+        if let Some([.., both]) =
+            known.find(|[one, other, _]| Arc::ptr_eq(one, first) && Arc::ptr_eq(other, transport))
+        {
+            return Arc::clone(both);
+        }
+        let both = Arc::new(Dictionary::clone(first).with_transport(transport));
+        self.joined.push([first, transport, &both].map(Arc::clone));
+        both
+    }
+}
+
+fn names(versions: impl Iterator<Item = Version>) -> String {
+    versions.map(|version| version.to_string()).collect::<Vec<_>>().join(" or ")
+}
+
+/// Reads a key whose value is one path or a list of paths.
+pub(super) fn paths<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<PathBuf>, D::Error> {
+    struct Paths;
+
+    impl<'de> Visitor<'de> for Paths {
+        type Value = Vec<PathBuf>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a path or a list of paths")
+        }
+
+        fn visit_str<E>(self, path: &str) -> Result<Self::Value, E> {
+            Ok(vec![path.into()])
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self::Value, A::Error> {
+            Vec::deserialize(serde::de::value::SeqAccessDeserializer::new(list))
+        }
+    }
+
+    deserializer.deserialize_any(Paths)
+}
