@@ -5,12 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use super::dictionary::Dictionary;
 use super::message::{Fields, Message};
+use super::schedule::Schedule;
 use super::terms::Terms;
 use super::{Version, tag};
 use crate::types::{Nanos, Timestamp};
 
 /// How far `SendingTime` may be from the gateway's clock.
 const CLOCK_DIFFERENCE_NS_MAX: u64 = 120 * Nanos::SECOND;
+
+pub(super) const THROTTLED: &str = "Throttle limit exceeded";
 
 /// A command from a gateway. Give it a variant in the service's command type, and pass it to
 /// [`apply`](super::apply).
@@ -64,6 +67,8 @@ pub(crate) enum Request {
     Disconnect,
     /// The first message of a connection, under the rules of feature level 5.
     Open(Received, Terms),
+    /// Changes these parts of the terms during a connection.
+    Amend(Policy, Schedule),
 }
 
 /// The settings of a counterparty that the session layer needs.
@@ -85,6 +90,11 @@ pub(crate) struct Received {
 impl Received {
     pub(crate) fn message(&self) -> Message<'_> {
         self.fields.message()
+    }
+
+    /// Has the message answered by a BusinessMessageReject, which needs feature level 5.
+    pub(crate) fn mark_throttled(&mut self) {
+        self.fault.get_or_insert(Fault { reason: Reason::Throttled, tag: None });
     }
 
     /// Compares the header with the connection. These faults outrank the dictionary's.
@@ -125,6 +135,8 @@ pub(super) enum Reason {
     Order = 14,
     GroupOrder = 15,
     GroupCount = 16,
+    /// This one is answered by a BusinessMessageReject.
+    Throttled = 99,
 }
 
 impl Reason {
@@ -149,6 +161,7 @@ impl Fault {
             Reason::Order => "The field is out of order",
             Reason::GroupOrder => "The field is out of order in its repeating group",
             Reason::GroupCount => "The repeating group has another number of entries",
+            Reason::Throttled => THROTTLED,
         };
         (text, self.tag.map(|tag| (": tag ", tag)))
     }

@@ -16,13 +16,16 @@ pub(crate) mod message;
 pub(crate) mod outgoing;
 pub(crate) mod record;
 pub(crate) mod resend;
+pub(crate) mod schedule;
 mod secret;
 pub(crate) mod session;
 pub mod tag;
 pub(crate) mod terms;
+pub(crate) mod throttle;
 mod validate;
 pub(crate) mod value;
 mod version;
+pub(crate) mod window;
 pub(crate) mod wire;
 
 pub use dictionary::{Dictionary, DictionaryError};
@@ -39,4 +42,4 @@ pub use wire::{BODY_BYTES_MAX, Frame};
 
 #[cfg(feature = "main")]
 pub use crate::runtime::fix::program::{GatewayArgs, gateway_main};
-pub use crate::runtime::fix::{Counterparty, Gateway, GatewayConfig, GatewayError};
+pub use crate::runtime::fix::{Counterparty, Gateway, GatewayConfig, GatewayError, GatewayHandle};

@@ -20,7 +20,8 @@ pub fn message_text(record: &[u8]) -> Option<String> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Instruction<'a> {
-    /// Forward the messages that follow.
+    /// Forward the messages that follow, and send `CheckSchedule` at this reset or closing time.
+    /// It is repeated when that time changes.
     Open {
         reset_at: Option<Timestamp>,
     },

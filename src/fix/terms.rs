@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use super::Version;
 use super::input::Policy;
+use super::schedule::Schedule;
 
 /// The settings that come with a Logon. They are the only way in which the gateway's file reaches
 /// the replicated state, because nodes have no dictionary and no time zones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Terms {
     pub(crate) policy: Policy,
+    pub(crate) schedule: Schedule,
     pub(crate) version: Version,
 }

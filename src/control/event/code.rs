@@ -535,4 +535,16 @@ catalogue! {
     1546 FIX_PORT_REOPENED Info
         "The gateway listens again."
         "",
+    1560 FIX_RELOADED Info
+        "A gateway has reloaded its settings."
+        "",
+    1561 FIX_RELOAD_FAILED Error
+        "A gateway has refused its changed settings, and keeps the previous ones."
+        "Correct the named cause, then send the gateway SIGHUP.",
+    1562 FIX_CHANGE_DEFERRED Warning
+        "A changed setting applies only from the counterparty's next Logon."
+        "Run `quorate upgrade finalize`.",
+    1563 FIX_THROTTLED Warning
+        "A counterparty has exceeded its throttle."
+        "Ask the counterparty to slow down, or raise its throttle.",
 }

@@ -22,6 +22,7 @@ impl<A: Application> Turn<'_, '_, A> {
             // Such a counterparty expects no inbound message to be recovered after its connection.
             party.skipped = 0;
         }
+        self.catch_up_on_resets(&mut party, terms);
         if party.is_reset_due(now) {
             party.reset(self.cx, self.name);
         } else if policy.reset_on_logon && party.connection.is_none() {
@@ -30,6 +31,7 @@ impl<A: Application> Turn<'_, '_, A> {
             party.unconfirmed_reset = is_unconfirmed.then_some(now);
         }
         let (since, refusal) = (logon.time(tag::SENDING_TIME), refusal(received, &party));
+        let refusal = self.refusal_by_schedule(terms).or(refusal);
         let is_recovered = party.generation != self.cx.stream_generation();
         // A bad Logon, or one that a stalled gateway has delayed, must not disturb a working connection.
         if let Some(current) = party.connection.filter(|_| !is_recovered)
@@ -53,13 +55,15 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().parties.insert(self.name, party);
         self.service.sessions().owners.insert(session, self.name);
         if is_accepted {
+            self.start_period(terms);
             let known = &mut self.service.sessions().terms;
             match terms {
                 Some(terms) => drop(known.insert(self.name, terms.clone())),
                 None => drop(known.remove(&self.name)),
             }
         }
-        self.instruct(Instruction::Open { reset_at: party.reset_at });
+        let reset_at = self.next_due();
+        self.instruct(Instruction::Open { reset_at });
         match refusal {
             _ if needs_reset => self.log_out_after_recovery(),
             Some(reason) => self.log_out(&reason[..]),

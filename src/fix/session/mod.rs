@@ -4,6 +4,7 @@
 //! therefore needs a new variant of `Request`.
 
 mod delivery;
+mod hours;
 mod inbound;
 mod logon;
 mod turn;
@@ -11,6 +12,7 @@ mod turn;
 use serde::{Deserialize, Serialize};
 
 use self::delivery::Delivery;
+use self::hours::Hours;
 use self::turn::Turn;
 use super::input::{Input, Received, Request, is_session_message};
 use super::record::Stored;
@@ -93,6 +95,7 @@ crate::state! {
         early: OrderedMap<(IdentityName, u64), Option<Received>>,
         /// The terms of the last accepted `Open`. The rules of feature level 5 apply to these parties.
         terms: Map<IdentityName, Terms>,
+        hours: Map<IdentityName, Hours>,
     }
 }
 
@@ -236,7 +239,12 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
         }
         _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
         _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),
-        _ if party.is_reset_due(turn.cx.time) => turn.log_out("Daily reset of sequence numbers"),
+        _ if party.is_reset_due(turn.cx.time) => {
+            let text = turn.reset_text();
+            turn.log_out(text);
+        }
+        _ if turn.is_closed() => turn.log_out(hours::CLOSED),
+        Request::Amend(policy, schedule) => turn.amend(policy, schedule),
         Request::Logon(received, _) | Request::Open(received, _) | Request::Message(received) => {
             turn.receive(received, &party);
         }

@@ -3,7 +3,7 @@
 use core::ops::RangeInclusive;
 
 use super::{Application, BusinessReject, Party, publish};
-use crate::fix::input::Fault;
+use crate::fix::input::{Fault, Reason, THROTTLED};
 use crate::fix::record::Instruction;
 use crate::fix::terms::Terms;
 use crate::fix::value::to_buffer;
@@ -67,6 +67,9 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     pub(super) fn reject(&mut self, message: Message<'_>, fault: Fault) {
+        if fault.reason == Reason::Throttled {
+            return self.reject_business(message, BusinessReject::new(0, THROTTLED));
+        }
         let reason = self.version().session_reject_reason(fault.reason as u32);
         self.send(
             rejection("3", message)

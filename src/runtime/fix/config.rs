@@ -7,26 +7,27 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use jiff::ToSpan;
-use jiff::civil::Time;
-use jiff::tz::TimeZone;
 use serde::Deserialize;
 
+use super::timetable::Timetable;
+use super::wall_time;
 use crate::fix::input::Policy;
+use crate::fix::schedule::Schedule;
 use crate::fix::terms::Terms;
+use crate::fix::throttle::{Limit, MESSAGES_MAX};
 use crate::fix::{Dictionary, Version};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::config::paths;
 use crate::runtime::security::credential::Credential;
 use crate::text::escape;
-use crate::types::{NodeId, Timestamp};
+use crate::types::NodeId;
 
 const FILE_BYTES_MAX: usize = 16 << 20;
 const COUNTERPARTIES_MAX: usize = 1024;
 const COMP_ID_BYTES_MAX: usize = 64;
 const CLUSTER_TIMEOUT_S: u64 = 5;
 
-/// Why a gateway cannot start.
+/// Why a gateway cannot start, or cannot use new settings.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct GatewayError(String);
@@ -66,7 +67,7 @@ pub struct GatewayConfig {
 }
 
 /// One FIX session.
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Counterparty {
@@ -100,8 +101,21 @@ pub struct Counterparty {
     /// Starts both sequences at 1 for each connection, so that nothing is resent.
     #[serde(default)]
     pub reset_on_logon: bool,
-    /// When both sequences start again at 1: `17:00` in UTC, or `17:00 America/New_York`.
+    /// When both sequences start again at 1: `17:00` in `time_zone`, or `17:00 Europe/Paris`.
     pub daily_reset: Option<String>,
+    /// Like `daily_reset`, but once a week: `Sat 12:00`.
+    pub weekly_reset: Option<String>,
+    /// The IANA time zone of the resets and periods. The default is UTC.
+    pub time_zone: Option<String>,
+    /// The periods in which it may be logged on, such as `Mon-Fri 08:00-17:00`. The default is always.
+    pub open: Option<Vec<String>>,
+    /// Exceptions to `open`, such as `12:00-13:00` or `2027-01-01`.
+    #[serde(default)]
+    pub closed: Vec<String>,
+    /// The orders that it may send per second, from 1 to 1,000,000. The default is no throttle.
+    pub throttle_rate: Option<u32>,
+    /// The orders that it may send at once. The default is `throttle_rate`.
+    pub throttle_burst: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -147,9 +161,12 @@ impl GatewayConfig {
     /// A file is unreadable, larger than 16 MiB or invalid.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, GatewayError> {
         let path = path.as_ref();
+        Self::parse(&read(path, crate::text::read_to_string)?, path)
+    }
+
+    pub(super) fn parse(text: &str, path: &Path) -> Result<Self, GatewayError> {
         let wrong = |reason: String| GatewayError::new(escape::path(path), reason);
-        let text = read(path, crate::text::read_to_string)?;
-        let mut fields: Fields = toml::from_str(&text).map_err(|error| {
+        let mut fields: Fields = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let message: String = escape::text(error.message()).chars().take(300).collect();
             wrong(format!("line {}: {message}", before.matches('\n').count() + 1))
@@ -205,7 +222,8 @@ impl GatewayConfig {
             if party.password.as_ref().is_some_and(|text| text.is_empty() || party.no_password) {
                 return Err(wrong(&"password must not be empty, or be set with no_password"));
             }
-            party.policy().map_err(|error| wrong(&error))?;
+            Timetable::of(party).map_err(|error| wrong(&error))?;
+            party.check_throttle().map_err(|error| wrong(&error))?;
         }
         Ok(())
     }
@@ -229,34 +247,53 @@ impl Counterparty {
     }
 
     pub(super) fn terms(&self) -> Result<Terms, String> {
-        Ok(Terms { policy: self.policy()?, ..Terms::default() })
+        let (policy, schedule) = self.rules()?;
+        Ok(Terms { policy, schedule, ..Terms::default() })
     }
 
-    pub(super) fn policy(&self) -> Result<Policy, String> {
-        let resets = self.daily_reset.as_ref().map(|text| {
-            resets_around(text, jiff::Timestamp::now()).ok_or_else(|| {
-                let expected = "a time and a known zone, such as \"17:00 America/New_York\"";
-                format!("daily_reset is {}; expected {expected}", escape::quoted(text))
-            })
-        });
-        Ok(Policy {
+    /// Returns the terms that can change during a connection, with times around the present.
+    pub(super) fn rules(&self) -> Result<(Policy, Schedule), String> {
+        let (timetable, now) = (Timetable::of(self)?, wall_time());
+        let policy = Policy {
             cancel_on_disconnect: self.cancel_on_disconnect,
             reset_on_logon: self.reset_on_logon,
-            resets: resets.transpose()?.unwrap_or_default(),
-        })
+            resets: timetable.resets_around(now),
+        };
+        Ok((policy, timetable.schedule(now)))
     }
-}
 
-/// A time that daylight saving skips comes an hour later, and a repeated time counts once.
-fn resets_around(text: &str, now: jiff::Timestamp) -> Option<[Option<Timestamp>; 4]> {
-    let (time, zone) = text.trim().split_once(' ').unwrap_or((text.trim(), "UTC"));
-    let time = ["%H:%M:%S", "%H:%M"].iter().find_map(|form| Time::strptime(form, time).ok())?;
-    let zone = if zone == "UTC" { TimeZone::UTC } else { TimeZone::get(zone.trim()).ok()? };
-    Some([-1, 0, 1, 2].map(|offset: i32| {
-        let day = zone.to_datetime(now).date().checked_add(offset.days()).ok()?;
-        let due = zone.to_timestamp(day.to_datetime(time)).ok()?;
-        due.as_nanosecond().try_into().ok().map(Timestamp)
-    }))
+    /// Compares the keys that [`Counterparty::rules`] reads.
+    pub(super) fn has_same_rules(&self, other: &Self) -> bool {
+        self.cancel_on_disconnect == other.cancel_on_disconnect
+            && self.reset_on_logon == other.reset_on_logon
+            && self.daily_reset == other.daily_reset
+            && self.weekly_reset == other.weekly_reset
+            && self.time_zone == other.time_zone
+            && self.open == other.open
+            && self.closed == other.closed
+    }
+
+    pub(super) fn has_hours(&self) -> bool {
+        self.open.is_some() || !self.closed.is_empty()
+    }
+
+    pub(super) fn limit(&self) -> Option<Limit> {
+        self.throttle_rate.map(|rate| Limit { rate, burst: self.throttle_burst.unwrap_or(rate) })
+    }
+
+    fn check_throttle(&self) -> Result<(), String> {
+        for (key, value) in
+            [("throttle_rate", self.throttle_rate), ("throttle_burst", self.throttle_burst)]
+        {
+            if let Some(value) = value.filter(|value| !(1..=MESSAGES_MAX).contains(value)) {
+                return Err(format!("{key} is {value}; expected 1 to {MESSAGES_MAX}"));
+            }
+        }
+        if self.throttle_burst.is_some() && self.throttle_rate.is_none() {
+            return Err("throttle_burst needs a throttle_rate".to_owned());
+        }
+        Ok(())
+    }
 }
 
 impl Dictionary {
@@ -271,7 +308,7 @@ impl Dictionary {
     }
 }
 
-fn read(
+pub(super) fn read(
     path: &Path,
     decode: fn(File, usize) -> std::io::Result<String>,
 ) -> Result<String, GatewayError> {
@@ -287,24 +324,4 @@ fn check_comp_id(id: &str) -> Result<(), GatewayError> {
     let reason =
         format!("expected 1 to {COMP_ID_BYTES_MAX} ASCII characters, without outer spaces");
     Err(GatewayError::new(format!("comp_id {}", escape::quoted(id)), reason))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::resets_around;
-
-    #[test]
-    fn daily_reset_follows_daylight_saving() {
-        let now = "2026-03-08T12:00:00Z".parse().unwrap();
-        let hours = |text| {
-            resets_around(text, now)
-                .map(|all| all.map(|due| due.unwrap().0 / 3_600_000_000_000 % 24))
-        };
-        assert_eq!(hours("17:00 America/New_York"), Some([22, 21, 21, 21]));
-        assert_eq!(hours("2:00 America/New_York"), Some([7, 7, 6, 6]));
-        assert_eq!(hours("17:00:30"), Some([17; 4]));
-        for wrong in ["17:00+02:00", "5:00 PM", "24:00", "17", "17:00 Nowhere"] {
-            assert_eq!(hours(wrong), None, "{wrong}");
-        }
-    }
 }

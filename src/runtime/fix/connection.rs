@@ -4,7 +4,7 @@ use core::fmt::{self, Display};
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ use super::socket::Socket;
 use super::{Result, TICK, tls, wall_time};
 use crate::fix::dialect::Dialect;
 use crate::fix::input::Received;
+use crate::fix::throttle::Throttle;
 use crate::fix::wire::find_field;
 use crate::fix::{BODY_BYTES_MAX, Frame, Input, Version, tag};
 use crate::io::wake::parking;
@@ -31,7 +32,6 @@ use crate::runtime::security::credential::Credential;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::service::StreamName;
 use crate::text::escape::quoted;
-use crate::types::Timestamp;
 
 /// For the TLS handshake and the whole Logon together.
 const LOGON_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +40,8 @@ const CONNECTIONS_PER_COUNTERPARTY_MAX: u64 = 16;
 /// What all connections share.
 pub(super) struct Shared {
     pub(super) roster: RwLock<Arc<Roster>>,
+    /// Held during a reload.
+    pub(super) reloading: Mutex<()>,
     pub(super) report: Report,
     pub(super) reach: Reach,
     pub(super) detour: Detour,
@@ -65,10 +67,12 @@ pub(super) struct Stranger {
 pub(super) struct Link<'a> {
     pub(super) shared: &'a Shared,
     /// The settings at the Logon. `Shared::roster` has the current ones.
+    pub(super) roster: &'a Arc<Roster>,
     pub(super) config: &'a GatewayConfig,
     pub(super) party: &'a Counterparty,
     pub(super) dialect: &'a Dialect,
     pub(super) counters: &'a Counters,
+    pub(super) throttle: &'a Mutex<Throttle>,
     pub(super) client: ClientConfig,
     pub(super) stream: StreamName,
     pub(super) state: State,
@@ -77,8 +81,10 @@ pub(super) struct Link<'a> {
 
 #[derive(Default)]
 pub(super) struct State {
-    /// Set when the Logon is accepted, to the time of the next daily reset.
-    pub(super) accepted: OnceLock<Option<Timestamp>>,
+    /// Set when the Logon is accepted.
+    pub(super) accepted: OnceLock<()>,
+    /// The wall time of the next reset or closing, or 0 if there is none.
+    pub(super) due_at_ns: AtomicU64,
     /// Another connection has kept the Logon out, so it must be sent again.
     pub(super) retries_logon: AtomicBool,
     /// The text of a Logout that the outbound thread needs.
@@ -167,7 +173,7 @@ pub(super) fn oversize(length: u64) -> String {
 
 fn authenticate<'a>(
     shared: &'a Shared,
-    roster: &'a Roster,
+    roster: &'a Arc<Roster>,
     socket: &Socket,
     peer: SocketAddr,
     [begin_string, body]: &[Vec<u8>; 2],
@@ -201,8 +207,21 @@ fn authenticate<'a>(
     let mut client = config.client.clone();
     client.credential_file = Some(party.credential.clone());
     let (stream, state) = (StreamName::private(credential.name()), State::default());
-    let counters = &account.counters;
-    Ok((Link { shared, config, party, dialect, counters, client, stream, state, peer }, logon))
+    let (counters, throttle) = (&account.counters, &account.throttle);
+    let link = Link {
+        shared,
+        roster,
+        config,
+        party,
+        dialect,
+        counters,
+        throttle,
+        client,
+        stream,
+        state,
+        peer,
+    };
+    Ok((link, logon))
 }
 
 impl Link<'_> {

@@ -4,13 +4,17 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use super::changes::{Changes, NEEDS_LEVEL_5};
 use super::connection::{Link, oversize, wrong_version};
+use super::gate::{FLOOD, Gate};
 use super::reader::Reader;
 use super::{Result, TICK, wall_time};
 use crate::client::{Answer, ClientState, Outcome, Refusal};
 use crate::fix::input::{Input, Received, Request, is_session_message};
 use crate::fix::liveness::{Due, Liveness};
 use crate::fix::terms::Terms;
+use crate::fix::throttle::Verdict;
+use crate::fix::window::Window;
 use crate::fix::{Frame, Version, tag};
 use crate::runtime::client::session::UdpClient;
 use crate::runtime::telemetry::event_sink::EventCode;
@@ -41,6 +45,9 @@ pub(super) struct Inbound<'a> {
     reject_events: u32,
     /// The cluster takes `Open` and the other requests of feature level 5.
     has_terms: bool,
+    changes: Changes<'a>,
+    gate: Gate<'a>,
+    window: Window,
 }
 
 impl<'a> Inbound<'a> {
@@ -52,8 +59,19 @@ impl<'a> Inbound<'a> {
         let session = host.client.session().ok_or("the cluster opened no session")?;
         let (encoded, in_flight, failed) = Default::default();
         let (served_at, reject_events, has_terms) = (Instant::now(), 0, true);
-        let inbound =
-            Self { link, host, encoded, in_flight, failed, served_at, reject_events, has_terms };
+        let inbound = Self {
+            link,
+            host,
+            encoded,
+            in_flight,
+            failed,
+            served_at,
+            reject_events,
+            has_terms,
+            changes: Changes::new(link),
+            gate: Gate::new(link),
+            window: Window::default(),
+        };
         Ok((inbound, session))
     }
 
@@ -68,9 +86,9 @@ impl<'a> Inbound<'a> {
         let request = if self.has_terms {
             Request::Open(logon.clone(), terms)
         } else if terms.version != Version::Fix44 {
-            let advice =
-                "needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`";
-            return Err(format!("{} {advice}", terms.version).into());
+            return Err(format!("{} {NEEDS_LEVEL_5}", terms.version).into());
+        } else if self.link.party.has_hours() {
+            return Err(format!("a schedule with open or closed periods {NEEDS_LEVEL_5}").into());
         } else {
             Request::Logon(logon.clone(), terms.policy)
         };
@@ -142,10 +160,16 @@ impl<'a> Inbound<'a> {
                         state.record(read);
                         return Ok(Request::Disconnect);
                     }
+                    if reader.has_waited {
+                        self.gate.idle(self.changes.limit());
+                    }
                     continue;
                 }
             };
-            if let Some((received, _)) = valid {
+            if let Some((mut received, _)) = valid {
+                if let Some(last) = self.throttle(&mut received, &mut liveness, stop)? {
+                    return Ok(last);
+                }
                 if received.message().kind() == "A" {
                     liveness = self.liveness(&received);
                 }
@@ -167,6 +191,31 @@ impl<'a> Inbound<'a> {
 
     fn liveness(&self, logon: &Received) -> Liveness {
         Liveness::new(logon.message().number(tag::HEART_BT_INT).unwrap_or(0), self.host.now())
+    }
+
+    /// Delays or marks a message that exceeds the throttle. Returns a request if the connection must end.
+    fn throttle(
+        &mut self,
+        received: &mut Received,
+        liveness: &mut Liveness,
+        stop: &AtomicBool,
+    ) -> Result<Option<Request>> {
+        while let Some(limit) = self.changes.limit() {
+            match self.gate.admit(received.message(), limit, self.has_terms) {
+                Verdict::Pass => break,
+                Verdict::Reject => {
+                    received.mark_throttled();
+                    break;
+                }
+                Verdict::Flood => return Ok(Some(Request::Logout(FLOOD.to_owned()))),
+                Verdict::Wait => self.poll(POLL)?,
+            }
+            liveness.heard(self.host.now());
+            if let Some(last) = self.check(liveness, stop)? {
+                return Ok(Some(last));
+            }
+        }
+        Ok(None)
     }
 
     fn submit(&mut self, mut received: Received) -> Result {
@@ -197,6 +246,11 @@ impl<'a> Inbound<'a> {
         if let Some(text) = state.logout.get().cloned().or(stopping) {
             return Ok(Some(Request::Logout(text)));
         }
+        match self.changes.next(self.has_terms)? {
+            Some(last @ Request::Logout(_)) => return Ok(Some(last)),
+            Some(amendment) => self.send(amendment)?,
+            None => {}
+        }
         while let Some((received, cause)) = self.failed.pop_front() {
             let number = received.message().number(tag::MSG_SEQ_NUM).unwrap_or(0);
             self.report_reject(&format!("inbound message {number} was rolled back: {cause}"));
@@ -205,7 +259,7 @@ impl<'a> Inbound<'a> {
         if !self.in_flight.is_empty() {
             liveness.delayed(now);
         }
-        if state.accepted.get().copied().flatten().is_some_and(|due| due <= wall_time()) {
+        if (1..=wall_time().0).contains(&state.due_at_ns.load(Relaxed)) {
             self.send(Request::CheckSchedule)?;
         }
         match liveness.due(Nanos(state.written_at_ns.load(Relaxed)), now) {
@@ -228,6 +282,9 @@ impl<'a> Inbound<'a> {
             }
             _ => None,
         };
+        while !self.window.has_room() {
+            self.poll(POLL)?;
+        }
         self.encoded.clear();
         let transmitted = self.link.state.transmitted.load(Relaxed);
         (self.link.shared.encode)(Input { request, transmitted }, &mut self.encoded)?;
@@ -238,6 +295,7 @@ impl<'a> Inbound<'a> {
             self.poll(POLL)?;
         }
         self.in_flight.push_back(application);
+        self.window.sent(self.encoded.len(), || self.host.now());
         Ok(())
     }
 
@@ -256,6 +314,7 @@ impl<'a> Inbound<'a> {
             0 => host.poll(handler),
             wait_ns => host.turn_within(wait_ns, handler),
         };
+        self.window.answered(unanswered - in_flight.len(), || host.now());
         let (state, timeout) = (host.client.state(), link.client.timeout);
         if in_flight.len() < unanswered || unanswered == 0 && state == ClientState::Open {
             self.served_at = Instant::now();

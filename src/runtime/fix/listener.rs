@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, RwLock, Weak};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use super::config::{GatewayConfig, GatewayError};
 use super::connection::{self, Shared, Stranger};
 use super::detour::Detour;
 use super::reach::{self, Reach};
+use super::reload::GatewayHandle;
 use super::report::Report;
 use super::roster::Roster;
 use super::tls::read_certificate;
@@ -56,6 +57,7 @@ impl Gateway {
         let report = Report::new().map_err(cannot_start)?;
         let shared = Shared {
             roster: RwLock::new(Arc::new(roster)),
+            reloading: Mutex::default(),
             report,
             reach: Reach::default(),
             detour: Detour::default(),
@@ -77,6 +79,12 @@ impl Gateway {
         self.metrics.as_ref().map(|(_, address)| *address)
     }
 
+    /// Returns a handle with which another thread can change the settings while the gateway runs.
+    #[must_use]
+    pub fn handle(&self) -> GatewayHandle {
+        GatewayHandle(Arc::clone(&self.shared))
+    }
+
     /// Serves until `stop` is set, and then logs the counterparties out. Events go to stderr.
     ///
     /// # Errors
@@ -85,6 +93,7 @@ impl Gateway {
         let Self { shared, listener, address, metrics, mut tls } = self;
         let (shared, (parker, _)) = (&shared, parking().map_err(cannot_start)?);
         let (mut strangers, mut read_at, mut problem) = (Vec::new(), Instant::now(), None);
+        let mut read_for = Weak::<Roster>::new();
         let served = thread::scope(move |scope| {
             if let Some((listener, _)) = metrics {
                 let server = metrics::Server::new(listener)?;
@@ -95,10 +104,11 @@ impl Gateway {
             thread.spawn_scoped(scope, move || reach::watch(shared, stop))?;
             let mut port = Some(listener);
             while !stop.load(Relaxed) {
-                if read_at.elapsed() >= CERTIFICATE_INTERVAL {
-                    read_at = Instant::now();
-                    let found =
-                        read_certificate(&shared.roster().config).map(|new| tls = new).err();
+                let roster = shared.roster();
+                let is_reloaded = !read_for.ptr_eq(&Arc::downgrade(&roster));
+                if is_reloaded || read_at.elapsed() >= CERTIFICATE_INTERVAL {
+                    (read_at, read_for) = (Instant::now(), Arc::downgrade(&roster));
+                    let found = read_certificate(&roster.config).map(|new| tls = new).err();
                     if let Some(why) = found.as_ref().filter(|_| found != problem) {
                         let subject = "the previous certificate stays in use";
                         shared.report.event(EventCode::CERTIFICATE_PROBLEM, subject, why);

@@ -17,9 +17,9 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::TICK;
 use super::connection::Shared;
 use super::report::{Counter, Counters};
+use super::{TICK, wall_time};
 use crate::runtime::http::exposition::Page;
 
 /// One more connection ends the oldest.
@@ -82,6 +82,16 @@ fn page(shared: &Shared) -> String {
         .value(report.refused.get());
     page.metric("fix_events_dropped_total", "Events that stderr did not accept.")
         .value(report.stderr.dropped());
+    page.metric("fix_reloads_total", "Reloads of the settings that succeeded.")
+        .value(report.reloads.get());
+    page.metric("fix_reload_failed", "1 if the last reload was refused (Q-1561).")
+        .value(u8::from(report.has_reload_failed.load(Relaxed)));
+    let scheduled = roster.members().map(|member| member.party).filter(|party| party.has_hours());
+    let states = scheduled.map(|party| {
+        let is_open = party.rules().is_ok_and(|(_, it)| it.period_at(wall_time()).is_ok());
+        (party.comp_id.as_str(), u8::from(is_open))
+    });
+    page.metric("fix_schedule_open", "1 during an open period.").by("counterparty", states);
     let mut each = |name, help, counter: fn(&Counters) -> &Counter| {
         let ids = roster.members().map(|member| member.party.comp_id.as_str());
         let values = roster.members().map(|member| counter(&member.account.counters).get());
@@ -96,5 +106,8 @@ fn page(shared: &Shared) -> String {
     each("fix_rejects_received_total", "Such rejects received.", |it| &it.rejects_received);
     each("fix_resends_total", "Ranges of messages requested again.", |it| &it.resends);
     each("fix_losses_total", "Reports of lost messages (Q-1543).", |it| &it.losses);
+    each("fix_throttled_total", "Messages that the throttle rejected.", |it| &it.throttled);
+    each("fix_delayed_total", "Messages that the throttle delayed.", |it| &it.delayed);
+    each("fix_floods_total", "Logouts for a flood of messages.", |it| &it.floods);
     page.text
 }

@@ -3,10 +3,12 @@
 //! Each connection has a thread that sends the counterparty's messages to the leader (`inbound`),
 //! under the counterparty's identity. A second thread follows that identity's stream (`outbound`).
 
+mod changes;
 mod config;
 mod connection;
 mod detour;
 mod dialects;
+mod gate;
 mod inbound;
 mod listener;
 mod metrics;
@@ -15,15 +17,20 @@ mod outbound;
 pub(crate) mod program;
 mod reach;
 mod reader;
+mod reload;
 mod report;
 mod roster;
 mod socket;
+mod timetable;
 mod tls;
+#[cfg(feature = "main")]
+mod watch;
 
 use std::time::{Duration, SystemTime};
 
 pub use config::{Counterparty, GatewayConfig, GatewayError};
 pub use listener::Gateway;
+pub use reload::GatewayHandle;
 
 use crate::types::Timestamp;
 

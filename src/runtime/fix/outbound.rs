@@ -16,7 +16,7 @@ use crate::runtime::subscription::subscriber::Subscriber;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::subscription::client::SubscribeError;
 use crate::subscription::history::Start;
-use crate::types::{Generation, NodeId, SessionId, Timestamp};
+use crate::types::{Generation, NodeId, SessionId};
 
 const BATCH_BYTES: usize = 32 * 1024;
 /// The end of the previous connection may still be on its way to the cluster, so a Logon that it
@@ -68,13 +68,13 @@ impl<'a> Outbound<'a> {
                 continue;
             };
             let number = record.number;
-            if let Some((generation, reset_at)) = opened {
+            if let Some(generation) = opened {
                 if generation != record.generation {
                     // The next Logon is told of the loss.
                     return Err("a recovery of the cluster has started a new generation".into());
                 }
                 if let Some(message) = Stored::read(record.bytes) {
-                    self.count(message, reset_at);
+                    self.count(message);
                     message.write(self.route, wall_time(), false, &mut out);
                     if out.len() >= BATCH_BYTES {
                         self.flush(&mut out)?;
@@ -85,7 +85,8 @@ impl<'a> Outbound<'a> {
             match own.map(|(_, instruction)| instruction) {
                 None => {}
                 Some(Instruction::Open { reset_at }) => {
-                    opened = Some((record.generation, reset_at));
+                    opened = Some(record.generation);
+                    state.due_at_ns.store(reset_at.map_or(0, |time| time.0), Relaxed);
                 }
                 Some(Instruction::Busy(reason)) if retries == LOGON_RETRIES => {
                     let reason = String::from_utf8_lossy(reason);
@@ -119,12 +120,12 @@ impl<'a> Outbound<'a> {
         Ok(())
     }
 
-    fn count(&self, message: Stored<'_>, reset_at: Option<Timestamp>) {
+    fn count(&self, message: Stored<'_>) {
         let Link { state, counters, .. } = self.link;
         counters.sent.increment();
         if matches!(message.kind, b"3" | b"j") {
             counters.rejects_sent.increment();
-        } else if message.kind == b"A" && state.accepted.set(reset_at).is_ok() {
+        } else if message.kind == b"A" && state.accepted.set(()).is_ok() {
             counters.logons.increment();
             counters.logged_on.increment();
             let text = format!("logged on at outbound message {}", message.number);

@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
 
 use clap::Parser;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::listener::cannot_start;
-use super::{Gateway, GatewayConfig, GatewayError};
+use super::watch::{Edition, Watcher};
+use super::{Gateway, GatewayError};
 use crate::fix::Application;
 use crate::types::NodeId;
 
@@ -32,14 +35,17 @@ pub struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    /// Runs a gateway for the service `A` until SIGINT or SIGTERM.
+    /// Runs a gateway for the service `A` until SIGINT or SIGTERM. It reloads the gateway file on
+    /// SIGHUP, and when the file has changed.
     ///
     /// # Errors
     /// The gateway cannot start.
     pub fn run<A: Application>(&self) -> Result<(), GatewayError> {
-        let mut config = GatewayConfig::load(&self.config)?;
+        let (stop, hangup) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
+        signal_hook::flag::register(SIGHUP, Arc::clone(&hangup)).map_err(cannot_start)?;
+        let (current, mut config) = Edition::load(&self.config)?;
         (config.metrics, config.node) = (self.metrics, self.node.map(NodeId));
-        let (gateway, stop) = (Gateway::bind::<A>(self.listen, config)?, Arc::default());
+        let gateway = Gateway::bind::<A>(self.listen, config)?;
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(cannot_start)?;
         }
@@ -47,7 +53,14 @@ impl GatewayArgs {
             // A gateway also works with a closed stdout.
             let _ = writeln!(std::io::stdout(), "{address}");
         }
-        gateway.run(&stop)
+        let watcher = Watcher { path: &self.config, gateway: gateway.handle(), current };
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("fix-watch".to_owned());
+            thread.spawn_scoped(scope, || watcher.run(&hangup, &stop)).map_err(cannot_start)?;
+            let served = gateway.run(&stop);
+            stop.store(true, Relaxed);
+            served
+        })
     }
 }
 

@@ -14,11 +14,14 @@ pub(super) struct Reader<'a> {
     parker: Parker,
     buffer: Box<[u8]>,
     unread: Range<usize>,
+    /// The last [`Reader::fill`] found the socket empty.
+    pub(super) has_waited: bool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(socket: &'a Socket, parker: Parker) -> Self {
-        Self { socket, parker, buffer: vec![0; 2 * BODY_BYTES_MAX].into(), unread: 0..0 }
+        let buffer = vec![0; 2 * BODY_BYTES_MAX].into();
+        Self { socket, parker, buffer, unread: 0..0, has_waited: false }
     }
 
     pub(super) fn frame(&mut self) -> Frame<'_> {
@@ -39,7 +42,8 @@ impl<'a> Reader<'a> {
         self.unread = 0..self.unread.len();
         let space = &mut self.buffer[self.unread.end..];
         let mut count = self.socket.read(space)?;
-        if count == 0 {
+        self.has_waited = count == 0;
+        if self.has_waited {
             let socket = core::iter::once(self.socket.tcp.as_fd());
             self.parker.park(socket, Some(timeout.as_nanos() as u64), || false);
             count = self.socket.read(space)?;

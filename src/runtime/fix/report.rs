@@ -2,7 +2,7 @@
 
 use core::fmt::Display;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use super::wall_time;
@@ -47,10 +47,16 @@ pub(super) struct Counters {
     pub(super) rejects_received: Counter,
     pub(super) resends: Counter,
     pub(super) losses: Counter,
+    pub(super) throttled: Counter,
+    pub(super) delayed: Counter,
+    pub(super) floods: Counter,
 }
 
 pub(super) struct Report {
     pub(super) refused: Counter,
+    pub(super) reloads: Counter,
+    /// The last attempt to reload the settings has failed.
+    pub(super) has_reload_failed: AtomicBool,
     pub(super) stderr: LineWriter,
     /// The second of the last refusal, and the refusals in it.
     recent: (AtomicU64, Counter),
@@ -60,6 +66,8 @@ impl Report {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             refused: Counter::default(),
+            reloads: Counter::default(),
+            has_reload_failed: false.into(),
             stderr: stderr_writer()?,
             recent: Default::default(),
         })

@@ -1,12 +1,13 @@
 //! The settings that a gateway uses now. A reload replaces them as a whole.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::config::{Counterparty, GatewayConfig, GatewayError};
 use super::dialects::Dialects;
 use super::report::Counters;
 use super::tls;
+use crate::fix::throttle::Throttle;
 use crate::runtime::security::credential::Credential;
 use crate::service::IdentityName;
 
@@ -22,6 +23,7 @@ pub(super) struct Roster {
 #[derive(Default)]
 pub(super) struct Account {
     pub(super) counters: Counters,
+    pub(super) throttle: Mutex<Throttle>,
 }
 
 /// One counterparty of a roster.

@@ -1,0 +1,66 @@
+//! Applies reloaded settings to a connection that is logged on.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::Result;
+use super::config::Counterparty;
+use super::connection::Link;
+use super::roster::Roster;
+use crate::fix::input::Request;
+use crate::fix::throttle::Limit;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::service::StreamName;
+
+/// The cluster knows the open periods of the coming days only.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
+const REMOVED: &str = "The session has been removed";
+pub(super) const NEEDS_LEVEL_5: &str =
+    "needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`";
+
+/// The latest settings that a connection has taken up.
+pub(super) struct Changes<'a> {
+    link: &'a Link<'a>,
+    roster: Arc<Roster>,
+    party: Counterparty,
+    renewed_at: Instant,
+}
+
+impl<'a> Changes<'a> {
+    pub(super) fn new(link: &'a Link<'a>) -> Self {
+        let (roster, party) = (Arc::clone(link.roster), link.party.clone());
+        Self { link, roster, party, renewed_at: Instant::now() }
+    }
+
+    pub(super) fn limit(&self) -> Option<Limit> {
+        self.party.limit()
+    }
+
+    /// Takes up the current settings. Returns a `Logout` or an `Amend` if the cluster needs one.
+    pub(super) fn next(&mut self, has_terms: bool) -> Result<Option<Request>> {
+        let roster = self.link.shared.roster();
+        let mut is_changed = false;
+        if !Arc::ptr_eq(&roster, &self.roster) {
+            let member = roster.find(self.party.comp_id.as_bytes());
+            let Some(member) =
+                member.filter(|it| StreamName::private(it.identity) == self.link.stream)
+            else {
+                return Ok(Some(Request::Logout(REMOVED.to_owned())));
+            };
+            is_changed = !self.party.has_same_rules(member.party);
+            self.party = member.party.clone();
+            self.roster = roster;
+        }
+        if is_changed && !has_terms {
+            let text = format!("changing the rules of a live connection {NEEDS_LEVEL_5}");
+            self.link.event(EventCode::FIX_CHANGE_DEFERRED, text);
+        }
+        let is_old = self.party.has_hours() && self.renewed_at.elapsed() >= RENEWAL_INTERVAL;
+        if !has_terms || !(is_changed || is_old) {
+            return Ok(None);
+        }
+        self.renewed_at = Instant::now();
+        let (policy, schedule) = self.party.rules()?;
+        Ok(Some(Request::Amend(policy, schedule)))
+    }
+}

@@ -1,0 +1,72 @@
+//! Runs a counterparty's throttle for one connection, and reports what it does.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use super::changes::NEEDS_LEVEL_5;
+use super::connection::Link;
+use crate::fix::throttle::{Class, Limit, Throttle, Verdict};
+use crate::fix::{Message, tag};
+use crate::io::clock::SystemClock;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::types::Nanos;
+
+pub(super) const FLOOD: &str = "Too many messages exceeded the throttle";
+/// Between two events of one connection.
+const EVENT_INTERVAL_NS: u64 = 10 * Nanos::SECOND;
+
+pub(super) struct Gate<'a> {
+    link: &'a Link<'a>,
+    /// The last verdict was to wait, so the next one is for the same message.
+    is_waiting: bool,
+    reported_at: Option<Nanos>,
+}
+
+impl<'a> Gate<'a> {
+    pub(super) fn new(link: &'a Link<'a>) -> Self {
+        let gate = Self { link, is_waiting: false, reported_at: None };
+        gate.idle(link.party.limit());
+        gate
+    }
+
+    fn throttle(&self) -> MutexGuard<'a, Throttle> {
+        self.link.throttle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the socket was empty.
+    pub(super) fn idle(&self, limit: Option<Limit>) {
+        if let Some(limit) = limit {
+            self.throttle().idle(limit, SystemClock.now());
+        }
+    }
+
+    pub(super) fn admit(
+        &mut self,
+        message: Message<'_>,
+        limit: Limit,
+        can_reject: bool,
+    ) -> Verdict {
+        let class = Class::of(message.kind(), message.flag(tag::POSS_DUP_FLAG));
+        let (now, counters) = (SystemClock.now(), self.link.counters);
+        let verdict = self.throttle().admit(class, limit, can_reject, now);
+        let was_waiting = core::mem::replace(&mut self.is_waiting, verdict == Verdict::Wait);
+        let (counter, effect, cause) = match verdict {
+            Verdict::Pass => return verdict,
+            Verdict::Wait if was_waiting => return verdict,
+            Verdict::Wait if class == Class::Order => {
+                (&counters.delayed, "delayed, because rejecting it ", NEEDS_LEVEL_5)
+            }
+            Verdict::Wait => (&counters.delayed, "delayed", ""),
+            Verdict::Reject => (&counters.throttled, "rejected", ""),
+            Verdict::Flood => (&counters.floods, "answered with a Logout", ""),
+        };
+        counter.increment();
+        if self.reported_at.is_none_or(|at| now.since(at) >= EVENT_INTERVAL_NS) {
+            self.reported_at = Some(now);
+            let number = message.number(tag::MSG_SEQ_NUM).unwrap_or(0);
+            let text =
+                format!("inbound message {number} exceeds the throttle and is {effect}{cause}");
+            self.link.event(EventCode::FIX_THROTTLED, text);
+        }
+        verdict
+    }
+}
