@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::{fs, thread};
 
@@ -10,15 +10,24 @@ use super::peer::{Peer, connect, time, with_checksum};
 use crate::group::{Folder, market_data, send_signal};
 use crate::services::example::Example;
 
-struct Echo(Child, String);
+pub(super) struct Echo(Child, String);
 
 impl Echo {
-    fn start(dictionary: &Path) -> Self {
+    pub(super) fn start(dictionaries: &[PathBuf]) -> Self {
         let mut echo = Example("fix_echo").command();
-        echo.args(["--listen", "127.0.0.1:0", "--dictionary"]).arg(dictionary);
+        echo.args(["--listen", "127.0.0.1:0"]);
+        for dictionary in dictionaries {
+            echo.arg("--dictionary").arg(dictionary);
+        }
         let mut echo = Self(echo.stdout(Stdio::piped()).spawn().unwrap(), String::new());
         echo.1 = BufReader::new(echo.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         echo
+    }
+
+    /// In the script, `|` is the separator, and `>` and `<` after one stand for the usual header.
+    pub(super) fn run_abbreviated(&self, script: &str) {
+        let script = script.replace("|>", "|49=TW|52=<TIME>|56=ISLD|");
+        self.run("script", &script.replace("|<", "|49=ISLD|56=TW|").replace('|', "\x01"));
     }
 
     fn run(&self, name: &str, script: &str) {
@@ -35,6 +44,8 @@ impl Echo {
                 ("e", "DISCONNECT", Some(peer)) => assert_eq!(peer.receive(), None, "{name}"),
                 ("I", _, Some(peer)) => peer.write(&complete(rest)),
                 ("E", _, Some(peer)) => {
+                    let mut versions = ["FIX.4.2", "FIX.4.4", "FIXT.1.1"].into_iter();
+                    peer.version = versions.find(|it| rest[2..].starts_with(it)).unwrap();
                     let found = peer.receive().unwrap_or_default();
                     assert_eq!(
                         essence(&found),
@@ -80,26 +91,47 @@ fn essence(message: &str) -> Vec<&str> {
     fields.collect()
 }
 
+/// Corrects two slips in the published scripts, and keeps a busy host from causing heartbeats.
+fn prepare(script: &str) -> String {
+    // One comment lacks its `#`, and one expected Logon lacks the required DefaultApplVerID.
+    let mut script = script.replace("\nexpect the", "\n# expect the");
+    if script.contains("8=FIXT.1.1") {
+        script = script.replace("\x01108=5\x011137=7\x01", "\x01108=5\x01");
+        script = script.replace("\x01108=5\x01", "\x01108=5\x011137=7\x01");
+    }
+    // Only the scripts with an interval of 6 seconds wait for heartbeats.
+    script.replace("\x01108=2\x01", "\x01108=30\x01").replace("\x01108=5\x01", "\x01108=30\x01")
+}
+
 #[test]
 fn quickfixj_acceptance_scripts_pass() {
     let Some(data) = market_data("fix") else {
-        return println!("SKIPPED: no fix/acceptance and fix/FIX44.xml (set QUORATE_DATA)");
+        return println!("SKIPPED: no scripts and dictionaries in fix/ (set QUORATE_DATA)");
     };
-    let files = fs::read_dir(data.join("acceptance")).unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = files.collect();
-    files.sort();
-    assert!(files.len() >= 65);
-    // One script waits for heartbeats longer than all others take together.
-    let (slow, others): (Vec<_>, _) =
-        files.iter().partition(|it| it.ends_with("6_SendTestRequest.def"));
+    let versions: [(_, _, &[_]); 3] = [
+        ("acceptance", 65, &["FIX44.xml"]),
+        ("acceptance-fix42", 63, &["FIX42.xml"]),
+        ("acceptance-fix50", 66, &["FIXT11.xml", "FIX50.xml", "FIX50SP2.xml"]),
+    ];
     thread::scope(|scope| {
-        for files in [slow, others] {
-            let echo = Echo::start(&data.join("FIX44.xml"));
-            scope.spawn(move || {
-                for file in files {
-                    echo.run(&file.to_string_lossy(), &fs::read_to_string(file).unwrap());
-                }
-            });
+        for (folder, count, dictionaries) in versions {
+            let files = fs::read_dir(data.join(folder)).unwrap().map(|it| it.unwrap().path());
+            let mut files: Vec<_> = files.collect();
+            files.sort();
+            assert!(files.len() >= count, "{folder}");
+            // One script waits for heartbeats longer than all others take together.
+            let (slow, others): (Vec<_>, _) =
+                files.into_iter().partition(|it| it.ends_with("6_SendTestRequest.def"));
+            for files in [slow, others] {
+                let dictionaries: Vec<_> = dictionaries.iter().map(|it| data.join(it)).collect();
+                scope.spawn(move || {
+                    let echo = Echo::start(&dictionaries);
+                    for file in files {
+                        let script = prepare(&fs::read_to_string(&file).unwrap());
+                        echo.run(&file.to_string_lossy(), &script);
+                    }
+                });
+            }
         }
     });
 }
@@ -107,7 +139,7 @@ fn quickfixj_acceptance_scripts_pass() {
 #[test]
 fn echo_keeps_groups_and_data_and_checks_the_header() {
     let folder = Folder::new();
-    let echo = Echo::start(&folder.write("fix.xml", super::dictionary::extended()));
+    let echo = Echo::start(&[folder.write("fix.xml", super::dictionary::extended())]);
     let script = "
         iCONNECT
         I^A|34=1|>98=0|108=0|
@@ -141,8 +173,6 @@ fn echo_keeps_groups_and_data_and_checks_the_header() {
             "ORDER",
             "11=a|40=1|54=1|55=X|60=<TIME>|453=2|448=p|452=1|448=q|9002=6|9001=x|11=y|",
         )
-        .replace("|>", "|49=TW|52=<TIME>|56=ISLD|")
-        .replace("|<", "|49=ISLD|56=TW|")
         .replace('^', "8=FIX.4.4|35=");
-    echo.run("echo", &script.replace('|', "\x01"));
+    echo.run_abbreviated(&script);
 }

@@ -10,7 +10,9 @@ mod rollback;
 mod session;
 #[cfg(feature = "sim")]
 mod simulation;
+mod transport;
 mod venue;
+mod versions;
 
 use std::sync::LazyLock;
 

@@ -16,7 +16,11 @@ pub(super) fn with_checksum(message: &str) -> String {
 }
 
 pub(super) fn frame(body: &str) -> String {
-    with_checksum(&format!("8=FIX.4.4\x019={}\x01{body}", body.len()))
+    frame_as("FIX.4.4", body)
+}
+
+fn frame_as(version: &str, body: &str) -> String {
+    with_checksum(&format!("8={version}\x019={}\x01{body}", body.len()))
 }
 
 pub(super) fn connect(address: &str) -> TcpStream {
@@ -30,11 +34,13 @@ pub(super) struct Peer<S = TcpStream> {
     pub(super) stream: BufReader<S>,
     name: &'static str,
     pub(super) next: u64,
+    /// The `BeginString` in both directions.
+    pub(super) version: &'static str,
 }
 
 impl<S: Read + Write> Peer<S> {
     pub(super) fn new(stream: S, name: &'static str, next: u64) -> Self {
-        Self { stream: BufReader::new(stream), name, next }
+        Self { stream: BufReader::new(stream), name, next, version: "FIX.4.4" }
     }
 
     /// An early disconnection shows in the next read.
@@ -44,7 +50,7 @@ impl<S: Read + Write> Peer<S> {
 
     pub(super) fn message(&mut self, kind: &str, fields: &str) -> String {
         self.next += 1;
-        frame(&body(self.name, &time(0), kind, self.next - 1, fields))
+        frame_as(self.version, &body(self.name, &time(0), kind, self.next - 1, fields))
     }
 
     pub(super) fn send(&mut self, kind: &str, fields: &str) {
@@ -61,11 +67,12 @@ impl<S: Read + Write> Peer<S> {
             read.ok().filter(|&count| count > 0)?;
         }
         let start = bytes.len();
-        let length: usize = str::from_utf8(&bytes[12..start - 1]).unwrap().parse().unwrap();
+        let (_, length) = str::from_utf8(&bytes[..start - 1]).unwrap().rsplit_once('=').unwrap();
+        let length: usize = length.parse().unwrap();
         bytes.resize(start + length + 7, 0);
         self.stream.read_exact(&mut bytes[start..]).unwrap();
         let text = String::from_utf8(bytes).unwrap();
-        assert_eq!(text, frame(&text[start..][..length]));
+        assert_eq!(text, frame_as(self.version, &text[start..][..length]));
         Some(text[start..][..length].replace('\x01', "|"))
     }
 
