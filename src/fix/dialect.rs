@@ -6,6 +6,7 @@ use super::input::{Reason, Received};
 use super::{Dictionary, Version, tag};
 
 /// A version of FIX with the dictionary and the strictness that a counterparty uses for it.
+#[derive(Clone)]
 pub(crate) struct Dialect {
     pub(crate) version: Version,
     /// For FIXT 1.1, this includes the transport dictionary.

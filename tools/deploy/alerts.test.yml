@@ -440,6 +440,51 @@ tests:
             exp_annotations:
               summary: "The FIX gateway a does not answer scrapes."
               runbook: "docs/how-to/respond-to-alerts.md#quorategatewaydown"
+  - name: GatewayReloadFailed
+    interval: 10s
+    input_series:
+      - {series: 'quorate_fix_reload_failed{job="quorate-fix",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateGatewayReloadFailed}
+      - eval_time: 7m
+        alertname: QuorateGatewayReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate-fix, instance: a}
+            exp_annotations:
+              summary: "The FIX gateway a has refused its changed file, and uses the previous settings."
+              runbook: "docs/how-to/respond-to-alerts.md#quorategatewayreloadfailed"
+  - name: FixThrottled
+    interval: 10s
+    input_series:
+      - {series: 'quorate_fix_throttled_total{job="quorate-fix",instance="a",counterparty="ALICE"}', values: 0x30 9x90}
+      - {series: 'quorate_fix_floods_total{job="quorate-fix",instance="a",counterparty="ALICE"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuorateFixThrottled}
+      - {eval_time: 15m, alertname: QuorateFixThrottled}
+      - eval_time: 7m
+        alertname: QuorateFixThrottled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate-fix, instance: a, counterparty: ALICE}
+            exp_annotations:
+              summary: "ALICE has exceeded its throttle at a."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefixthrottled"
+  - name: FixAbsent
+    interval: 10s
+    input_series:
+      - {series: 'quorate_fix_schedule_open{job="quorate-fix",instance="a",counterparty="ALICE"}', values: 0x30 1x90}
+      - {series: 'quorate_fix_logged_on{job="quorate-fix",instance="a",counterparty="ALICE"}', values: 0x120}
+      - {series: 'quorate_fix_schedule_open{job="quorate-fix",instance="a",counterparty="BOB"}', values: 1x120}
+      - {series: 'quorate_fix_logged_on{job="quorate-fix",instance="a",counterparty="BOB"}', values: 0x120}
+      - {series: 'quorate_fix_logged_on{job="quorate-fix",instance="b",counterparty="BOB"}', values: 1x120}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: QuorateFixAbsent}
+      - eval_time: 18m
+        alertname: QuorateFixAbsent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate-fix, counterparty: ALICE}
+            exp_annotations:
+              summary: "ALICE has not been logged on for 10 minutes of an open period."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
   - name: OutputLost
     interval: 10s
     input_series:

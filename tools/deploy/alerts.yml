@@ -219,6 +219,28 @@ groups:
         annotations:
           summary: "The FIX gateway {{ $labels.instance }} does not answer scrapes."
           runbook: "docs/how-to/respond-to-alerts.md#quorategatewaydown"
+      - alert: QuorateGatewayReloadFailed
+        expr: quorate_fix_reload_failed == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The FIX gateway {{ $labels.instance }} has refused its changed file, and uses the previous settings."
+          runbook: "docs/how-to/respond-to-alerts.md#quorategatewayreloadfailed"
+      - alert: QuorateFixThrottled
+        expr: increase(quorate_fix_throttled_total[5m]) > 0 or increase(quorate_fix_floods_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.counterparty }} has exceeded its throttle at {{ $labels.instance }}."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratefixthrottled"
+      - alert: QuorateFixAbsent
+        expr: >
+          max by (job, counterparty) (quorate_fix_schedule_open) == 1
+          and sum by (job, counterparty) (quorate_fix_logged_on) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.counterparty }} has not been logged on for 10 minutes of an open period."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
       - alert: QuorateOutputLost
         expr: quorate_output_lost_messages > 0
         for: 1m

@@ -126,3 +126,244 @@ impl<A: Application> Turn<'_, '_, A> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fix::input::{Input, Request};
+    use crate::fix::{self, Dictionary, Outgoing, Sessions};
+    use crate::service::IdentityName;
+    use crate::testing::Harness;
+    use crate::typed::{Cell, Cx, Machine};
+    use crate::types::{Nanos, SessionId};
+
+    crate::state! {
+        struct Desk {
+            sessions: Sessions,
+            orders: Cell<u32>,
+            cancellations: Cell<u32>,
+        }
+    }
+
+    impl Machine for Desk {
+        const NAME: &'static str = "desk";
+        type Command = Input;
+        type Reply = ();
+        type Error = ();
+        type Query = ();
+        type Answer = ();
+        type Event = ();
+
+        fn apply(&mut self, cx: &mut Cx<'_, Self>, input: Input) -> Result<(), ()> {
+            fix::apply(self, cx, &input);
+            Ok(())
+        }
+
+        fn query(&self, (): ()) {}
+    }
+
+    impl Application for Desk {
+        fn command(input: Input) -> Input {
+            input
+        }
+
+        fn sessions(&mut self) -> &mut Sessions {
+            &mut self.sessions
+        }
+
+        fn message(
+            &mut self,
+            cx: &mut Cx<'_, Self>,
+            from: IdentityName,
+            _: Message<'_>,
+        ) -> Result<(), BusinessReject> {
+            self.orders.update(|count| *count += 1);
+            self.sessions.send(cx, from, &Outgoing::new("8"));
+            Ok(())
+        }
+
+        fn cancel_orders(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {
+            self.cancellations.update(|count| *count += 1);
+        }
+    }
+
+    const LOGON: &str = "98=0|108=0|";
+    const ORDER: &str = "11=a|55=A|54=1|60=20300101-00:00:00|38=1|40=2|44=1|";
+
+    /// The harness starts at hour 0, which is midnight on 1 January 2030.
+    fn hour(hour: u64) -> Timestamp {
+        Timestamp((1_893_456_000 + hour * 3600) * Nanos::SECOND)
+    }
+
+    fn open(hours: &[(u64, u64)]) -> Terms {
+        let period =
+            |&(from, to): &(u64, u64)| Period { opens_at: hour(from), closes_at: hour(to) };
+        let periods = Some(hours.iter().map(period).collect());
+        Terms { schedule: Schedule { periods, ..Schedule::default() }, ..Terms::default() }
+    }
+
+    fn reset_at(hours: [u64; 4]) -> Terms {
+        let policy = Policy { resets: hours.map(|at| Some(hour(at))), ..Policy::default() };
+        let reset_rule = hours[0].to_string();
+        let schedule = Schedule { reset_rule, resets_weekly: true, periods: None };
+        Terms { policy, schedule, ..Terms::default() }
+    }
+
+    struct Alice {
+        desk: Harness<Desk>,
+        dictionary: Dictionary,
+        connection: SessionId,
+    }
+
+    impl Alice {
+        fn new() -> Self {
+            let xml = include_str!("../../../tools/examples/exchange/fix.xml");
+            let (desk, dictionary) =
+                (Harness::new(Desk::default()), Dictionary::parse(xml).unwrap());
+            Self { desk, dictionary, connection: SessionId(0) }
+        }
+
+        fn at(&mut self, time: u64) -> &mut Self {
+            self.desk.advance_to(hour(time)).unwrap();
+            self
+        }
+
+        fn message(&self, kind: &str, number: u64, fields: &str) -> fix::input::Received {
+            let header = format!("35={kind}|34={number}|49=ALICE|52=20300105-00:00:00|56=VENUE|");
+            let body = (header + fields).replace('|', "\x01");
+            self.dictionary.validate(body.as_bytes()).unwrap().0
+        }
+
+        /// Returns the records that the request publishes.
+        fn request(&mut self, request: Request) -> String {
+            let (before, input) =
+                (self.desk.messages().len(), Input { request, transmitted: u64::MAX });
+            self.desk.execute(self.connection, &input).unwrap();
+            let records = self.desk.messages()[before..].iter();
+            records.filter_map(|it| fix::message_text(&it.bytes)).collect::<Vec<_>>().join("\n")
+        }
+
+        fn send(&mut self, kind: &str, number: u64, fields: &str) -> String {
+            self.request(Request::Message(self.message(kind, number, fields)))
+        }
+
+        /// Without terms, it is the Logon of an older gateway.
+        fn log_on(&mut self, number: u64, terms: Option<&Terms>) -> String {
+            self.connection = self.desk.open(Some("alice"));
+            let logon = self.message("A", number, LOGON);
+            self.request(match terms {
+                Some(terms) => Request::Open(logon, terms.clone()),
+                None => Request::Logon(logon, Policy::default()),
+            })
+        }
+
+        fn amend(&mut self, terms: &Terms) -> String {
+            self.request(Request::Amend(terms.policy, terms.schedule.clone()))
+        }
+
+        fn next_inbound(&self) -> u64 {
+            self.desk.state().sessions.next_inbound("alice".parse().unwrap())
+        }
+
+        fn orders(&self) -> u32 {
+            self.desk.state().orders.get()
+        }
+    }
+
+    #[track_caller]
+    fn assert_has(records: &str, wanted: &str) {
+        assert!(records.contains(wanted), "{records} lacks {wanted}");
+    }
+
+    #[test]
+    fn order_that_arrives_after_closing_time_is_not_applied() {
+        let terms = open(&[(0, 17), (32, 41)]);
+        // At hour 33 the session is open again, but not for a gateway that has stalled until then.
+        for late in [17, 33] {
+            let mut alice = Alice::new();
+            assert_has(&alice.log_on(1, Some(&terms)), &hour(17).0.to_string());
+            assert_has(&alice.at(16).send("D", 2, ORDER), "35=8");
+            assert_has(&alice.at(late).send("D", 3, ORDER), "58=The session is closed");
+            alice.send("D", 4, ORDER);
+            assert_eq!(alice.orders(), 1);
+        }
+    }
+
+    #[test]
+    fn order_that_an_engine_kept_overnight_is_rejected() {
+        let (mut alice, terms) = (Alice::new(), open(&[(0, 17), (32, 41)]));
+        alice.log_on(1, Some(&terms));
+        alice.request(Request::Disconnect);
+        assert_has(&alice.at(33).log_on(4, Some(&terms)), "35=2");
+        assert_has(&alice.send("D", 2, &format!("43=Y|122=20300101-18:00:00|{ORDER}")), STALE);
+        assert_has(&alice.send("D", 3, &format!("43=Y|122=20300102-08:00:00|{ORDER}")), "35=8");
+        assert_eq!((alice.orders(), alice.next_inbound()), (1, 5));
+    }
+
+    #[test]
+    fn logon_in_a_closed_period_is_refused_at_every_gateway() {
+        let (mut alice, terms) = (Alice::new(), open(&[(0, 17), (32, 41)]));
+        alice.log_on(1, Some(&terms));
+        alice.request(Request::Disconnect);
+        for terms in [Some(&terms), None] {
+            let records = alice.at(20).log_on(2, terms);
+            assert_has(&records, "The session is closed until 20300102-08:00:00");
+            assert!(!records.contains("35=A"), "{records}");
+            alice.request(Request::Disconnect);
+            assert_eq!(alice.next_inbound(), 2);
+        }
+        assert_has(&alice.at(32).log_on(2, None), "35=A");
+        assert_has(&alice.at(41).send("D", 3, ORDER), "58=The session is closed");
+        assert_eq!(alice.orders(), 0);
+    }
+
+    #[test]
+    fn amendment_moves_closing_time_and_cancels_nothing() {
+        let (mut alice, mut terms) = (Alice::new(), open(&[(0, 30)]));
+        alice.log_on(1, Some(&open(&[(0, 17)])));
+        terms.policy.cancel_on_disconnect = true;
+        assert_has(&alice.amend(&terms), &hour(30).0.to_string());
+        assert_has(&alice.at(20).send("D", 2, ORDER), "35=8");
+        assert_eq!(alice.desk.state().cancellations.get(), 0);
+        terms.schedule = open(&[(0, 19)]).schedule;
+        assert_has(&alice.amend(&terms), "58=The session is closed");
+        alice.request(Request::Disconnect);
+        assert_eq!(alice.desk.state().cancellations.get(), 1);
+    }
+
+    #[test]
+    fn amendment_moves_the_reset() {
+        let mut alice = Alice::new();
+        alice.log_on(1, Some(&reset_at([0, 24, 48, 72])));
+        alice.amend(&reset_at([0, 168, 336, 504]));
+        assert_has(&alice.at(100).send("D", 2, ORDER), "35=8");
+        assert_has(&alice.at(168).request(Request::CheckSchedule), "58=Weekly reset");
+    }
+
+    #[test]
+    fn reset_that_was_configured_during_a_disconnection_happens() {
+        for (time, number) in [(4, 3), (6, 1), (60, 1)] {
+            let mut alice = Alice::new();
+            alice.log_on(1, Some(&Terms::default()));
+            alice.send("0", 2, "");
+            alice.request(Request::Disconnect);
+            let records = alice.at(time).log_on(number, Some(&reset_at([5, 29, 53, 77])));
+            assert_has(&records, "35=A");
+            assert_eq!(alice.next_inbound(), number + 1);
+        }
+    }
+
+    #[test]
+    fn throttled_order_uses_its_number_also_behind_a_gap() {
+        let mut alice = Alice::new();
+        alice.log_on(1, Some(&Terms::default()));
+        let mut order = alice.message("D", 3, ORDER);
+        order.mark_throttled();
+        assert_has(&alice.request(Request::Message(order)), "35=2");
+        let records = alice.send("0", 2, "");
+        for wanted in ["35=j", "45=3", "379=a", "58=Throttle limit exceeded"] {
+            assert_has(&records, wanted);
+        }
+        assert_eq!((alice.orders(), alice.next_inbound()), (0, 4));
+    }
+}

@@ -7,6 +7,7 @@ use super::Result;
 use super::config::Counterparty;
 use super::connection::Link;
 use super::roster::Roster;
+use crate::fix::dialect::Dialect;
 use crate::fix::input::Request;
 use crate::fix::throttle::Limit;
 use crate::runtime::telemetry::event_sink::EventCode;
@@ -23,13 +24,15 @@ pub(super) struct Changes<'a> {
     link: &'a Link<'a>,
     roster: Arc<Roster>,
     party: Counterparty,
+    /// A connection keeps its version, but not its dictionary.
+    pub(super) dialect: Dialect,
     renewed_at: Instant,
 }
 
 impl<'a> Changes<'a> {
     pub(super) fn new(link: &'a Link<'a>) -> Self {
         let (roster, party) = (Arc::clone(link.roster), link.party.clone());
-        Self { link, roster, party, renewed_at: Instant::now() }
+        Self { link, roster, party, dialect: link.dialect.clone(), renewed_at: Instant::now() }
     }
 
     pub(super) fn limit(&self) -> Option<Limit> {
@@ -49,6 +52,9 @@ impl<'a> Changes<'a> {
             };
             is_changed = !self.party.has_same_rules(member.party);
             self.party = member.party.clone();
+            if let Some(dialect) = roster.dialects.of(member.party, self.dialect.version) {
+                self.dialect = dialect.clone();
+            }
             self.roster = roster;
         }
         if is_changed && !has_terms {

@@ -41,6 +41,11 @@ impl Dialects {
         Ok(Self(all))
     }
 
+    /// Returns `None` if the counterparty may not use this version.
+    pub(super) fn of(&self, party: &Counterparty, version: Version) -> Option<&Dialect> {
+        self.0.get(&party.comp_id)?.iter().find(|dialect| dialect.version == version)
+    }
+
     /// Finds the dialect for a Logon with this `BeginString` and `DefaultApplVerID`.
     pub(super) fn select(
         &self,

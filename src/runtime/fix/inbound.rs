@@ -137,7 +137,7 @@ impl<'a> Inbound<'a> {
         let logout = loop {
             let (valid, bytes) = match reader.frame() {
                 Frame::Message { version, body, bytes } if dialect.begins(version) => {
-                    (dialect.validate(body), bytes)
+                    (self.changes.dialect.validate(body), bytes)
                 }
                 Frame::Message { version, .. } => break wrong_version(version, dialect.version),
                 Frame::Oversize(length) => break oversize(length),

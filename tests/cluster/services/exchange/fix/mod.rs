@@ -8,6 +8,7 @@ mod peer;
 mod quickfixj;
 mod rollback;
 mod session;
+mod settings;
 #[cfg(feature = "sim")]
 mod simulation;
 mod transport;

@@ -107,11 +107,17 @@ impl Gateway {
         peer
     }
 
-    /// A metric of `ALICE`.
-    pub(super) fn metric(&self, name: &str) -> u64 {
+    /// The text of `/metrics`.
+    pub(super) fn page(&self) -> String {
         let (mut socket, mut page) = (connect(&self.metrics), String::new());
         socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: gateway\r\n\r\n").unwrap();
         socket.read_to_string(&mut page).unwrap();
+        page
+    }
+
+    /// A metric of `ALICE`.
+    pub(super) fn metric(&self, name: &str) -> u64 {
+        let page = self.page();
         let series = format!("quorate_fix_{name}{{counterparty=\"ALICE\"}} ");
         page.lines().find_map(|line| line.strip_prefix(&series)).expect(&page).parse().unwrap()
     }
