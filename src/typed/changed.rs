@@ -5,12 +5,45 @@ use std::io::{self, Write};
 use super::Message;
 use super::schema::{Shape, Types};
 
-/// What precedes the new form. Its start is not a valid length, variant, option, or integer of 16
-/// to 64 bits, so a reader of an old form that starts with one of these fails to decode it.
-pub(super) fn marker(version: u32) -> [u8; 16] {
-    let mut marker = *b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFQV\0\0\0\0";
-    marker[12..].copy_from_slice(&version.to_le_bytes());
-    marker
+/// What precedes the new form: a run of `0xFF`, the letters `QV` and the version.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Prefix {
+    pub(super) version: u32,
+    pub(super) bytes: u16,
+}
+
+impl Prefix {
+    /// The length of what follows the run.
+    pub(super) const END_BYTES: usize = 6;
+
+    #[inline]
+    fn run_bytes(self) -> usize {
+        usize::from(self.bytes).saturating_sub(Self::END_BYTES)
+    }
+
+    #[inline]
+    fn end(self) -> [u8; Self::END_BYTES] {
+        let mut end = *b"QV\0\0\0\0";
+        end[2..].copy_from_slice(&self.version.to_le_bytes());
+        end
+    }
+
+    #[inline]
+    pub(super) fn write(self, mut writer: impl Write) -> io::Result<()> {
+        const RUN: [u8; 64] = [0xFF; 64];
+        for _ in 0..self.run_bytes() / RUN.len() {
+            writer.write_all(&RUN)?;
+        }
+        writer.write_all(&RUN[..self.run_bytes() % RUN.len()])?;
+        writer.write_all(&self.end())
+    }
+
+    /// Returns what follows the prefix, if `message` starts with it.
+    #[inline]
+    pub(super) fn strip(self, message: &[u8]) -> Option<&[u8]> {
+        let (run, rest) = message.split_at_checked(self.run_bytes())?;
+        rest.strip_prefix(&self.end()).filter(|_| run.iter().all(|byte| *byte == 0xFF))
+    }
 }
 
 /// The error for text that fits neither form. Its author may have meant either.
@@ -22,8 +55,12 @@ pub(super) fn neither_form(new: String, version: u32, old: &str) -> String {
 /// `VERSION` changes from `Old` to `New`.
 ///
 /// The old form is encoded exactly as `Old` was, so existing logs, streams and clients keep working.
-/// The new form has a prefix of 16 bytes. A command or query in the new form is rejected with
-/// [`UNKNOWN_MESSAGE`](super::UNKNOWN_MESSAGE) before `VERSION` is in force.
+/// A command or query in the new form is rejected with [`UNKNOWN_MESSAGE`](super::UNKNOWN_MESSAGE)
+/// before `VERSION` is in force.
+///
+/// The new form has a prefix of `PREFIX` bytes, which makes a reader of `Old` fail. An `Old` that
+/// starts with bytes, floats or a 128-bit integer may need more than the default. The service is then
+/// refused at its start, with the number to use.
 ///
 /// ```
 /// # use quorate::typed::prelude::*;
@@ -46,14 +83,19 @@ pub(super) fn neither_form(new: String, version: u32, old: &str) -> String {
 ///
 /// To change the type again, nest it as the old form: `Changed<3, Changed<2, A, B>, C>`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Changed<const VERSION: u32, Old, New> {
+pub enum Changed<const VERSION: u32, Old, New, const PREFIX: u16 = 16> {
     /// The form of the versions before `VERSION`, which their clients still use.
     Old(Old),
     /// The form that `VERSION` introduces.
     New(New),
 }
 
-impl<const VERSION: u32, Old, New> Changed<VERSION, Old, New> {
+impl<const VERSION: u32, Old, New, const PREFIX: u16> Changed<VERSION, Old, New, PREFIX> {
+    const NEW_FORM: Prefix = {
+        assert!(PREFIX >= 16, "the prefix of a Changed message has at least 16 bytes");
+        Prefix { version: VERSION, bytes: PREFIX }
+    };
+
     /// Returns the form for the service version `version`, such as `cx.version()`.
     #[must_use]
     pub fn at(version: u32, old: Old, new: New) -> Self {
@@ -61,23 +103,25 @@ impl<const VERSION: u32, Old, New> Changed<VERSION, Old, New> {
     }
 }
 
-impl<const VERSION: u32, Old: Message, New: Message> Message for Changed<VERSION, Old, New> {
+impl<const VERSION: u32, Old: Message, New: Message, const PREFIX: u16> Message
+    for Changed<VERSION, Old, New, PREFIX>
+{
     #[inline]
     fn encode(&self, mut writer: impl Write) -> io::Result<()> {
         match self {
             Self::Old(old) => old.encode(writer),
-            Self::New(new) => writer.write_all(&marker(VERSION)).and_then(|()| new.encode(writer)),
+            Self::New(new) => Self::NEW_FORM.write(&mut writer).and_then(|()| new.encode(writer)),
         }
     }
     #[inline]
     fn decode(bytes: &[u8]) -> Option<Self> {
-        match bytes.strip_prefix(&marker(VERSION)) {
+        match Self::NEW_FORM.strip(bytes) {
             None => Old::decode(bytes).map(Self::Old),
             Some(bytes) => New::decode(bytes).map(Self::New),
         }
     }
     fn decode_limited(bytes: &[u8]) -> Option<Self> {
-        match bytes.strip_prefix(&marker(VERSION)) {
+        match Self::NEW_FORM.strip(bytes) {
             None => Old::decode_limited(bytes).map(Self::Old),
             Some(bytes) => New::decode_limited(bytes).map(Self::New),
         }
@@ -96,7 +140,7 @@ impl<const VERSION: u32, Old: Message, New: Message> Message for Changed<VERSION
         }
     }
     fn message_shape(types: &mut Types) -> Shape {
-        types.changed::<Old, New>(VERSION)
+        types.changed::<Old, New>(Self::NEW_FORM)
     }
     #[inline]
     fn first_service_version(&self) -> u32 {

@@ -69,11 +69,14 @@ struct Comparison<'a> {
     seen: BTreeSet<(*const Shape, *const Shape, bool)>,
     /// The most severe difference that did not end the comparison.
     noted: Option<Difference>,
+    /// A conflict that was found before the comparison of shapes.
+    conflict: Option<String>,
 }
 
 impl<'a> Comparison<'a> {
     fn of_requests(old: &'a Schema, new: &'a Schema) -> Self {
-        let mut this = Self { old, new, queue: [].into(), seen: [].into(), noted: None };
+        let mut this =
+            Self { old, new, queue: [].into(), seen: [].into(), noted: None, conflict: None };
         this.push("command".into(), &old.command, &new.command, false);
         this.push("reply".into(), &old.reply, &new.reply, false);
         this.push("error".into(), &old.error, &new.error, false);
@@ -86,11 +89,15 @@ impl<'a> Comparison<'a> {
     /// Compares the new forms of the `Changed` requests and results, or of the other messages.
     fn new_forms(&mut self, of_requests: bool) {
         let (before, after) = (self.old, self.new);
-        for (key, (version, old)) in &before.changed {
+        for (key, (version, old, was)) in &before.changed {
             if of_requests == (key.starts_with("event") || key.starts_with("stream")) {
                 continue;
             }
-            if let Some((_, new)) = after.changed.get(key) {
+            if let Some((_, new, now)) = after.changed.get(key) {
+                if was != now {
+                    self.conflict =
+                        Some(format!("{key}: the prefix had {was} bytes, and now has {now}"));
+                }
                 self.push(key.clone(), old, new, false);
             } else {
                 let runs_it = after.version >= *version;
@@ -108,6 +115,9 @@ impl<'a> Comparison<'a> {
 
     /// Returns what the new schema lacks, or a conflict as the error.
     fn run(mut self) -> Result<Option<Difference>, String> {
+        if let Some(conflict) = &self.conflict {
+            return Err(printable(conflict));
+        }
         while let Some(pair) = self.queue.pop_front() {
             if self.seen.len() > PAIRS_MAX {
                 return Err(format!("the schemas have more than {PAIRS_MAX} places to compare"));

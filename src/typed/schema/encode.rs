@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::decode::DEPTH_MAX;
 use super::json::{self, Entries, expected, parse, read};
 use super::{Member, Schema, Shape, printable};
-use crate::typed::changed::{marker, neither_form};
+use crate::typed::changed::{Prefix, neither_form};
 
 /// Omitted fields make a message longer than its JSON.
 const ENCODED_BYTES_MAX: usize = 64 << 20;
@@ -85,7 +85,10 @@ impl Encoder<'_> {
                 let old = self.schema.types.get(key).ok_or_else(undefined)?;
                 match self.schema.changed.get(key) {
                     None => self.value(old, json, depth),
-                    Some((version, new)) => self.changed(old, *version, new, json, depth),
+                    Some((version, new, bytes)) => {
+                        let prefix = Prefix { version: *version, bytes: *bytes };
+                        self.changed(old, prefix, new, json, depth)
+                    }
                 }
             }
             Shape::Option(_) if json == "null" => self.put(&false),
@@ -105,7 +108,7 @@ impl Encoder<'_> {
     fn changed(
         &mut self,
         old: &Shape,
-        version: u32,
+        prefix: Prefix,
         new: &Shape,
         json: &str,
         depth: usize,
@@ -118,7 +121,7 @@ impl Encoder<'_> {
         self.value(old, json, depth).or_else(|reason| {
             self.bytes.truncate(start);
             let path = self.path.split_off(place);
-            self.bytes.extend(marker(version));
+            prefix.write(&mut self.bytes).map_err(|error| error.to_string())?;
             self.is_in_new_form = true;
             let encoded = self.value(new, json, depth);
             self.is_in_new_form = false;
@@ -127,7 +130,7 @@ impl Encoder<'_> {
                     return new;
                 }
                 let path = path.trim_start_matches('.').to_owned();
-                neither_form(new, version, &EncodeError { path, reason }.to_string())
+                neither_form(new, prefix.version, &EncodeError { path, reason }.to_string())
             })
         })
     }

@@ -15,6 +15,7 @@ mod json;
 #[cfg(test)]
 mod json_tests;
 mod limits;
+mod prefix;
 mod probe;
 #[doc(hidden)]
 pub mod registry;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::typed::changed::marker;
+use crate::typed::changed::Prefix;
 
 /// The layout of a service's messages and stored state.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -34,9 +34,9 @@ pub struct Schema {
     /// The targets of [`Shape::Type`]. Types that share a name are numbered: `Result#2`.
     pub types: BTreeMap<String, Shape>,
     /// The entries of [`Schema::types`] that are the old form of a [`Changed`](crate::typed::Changed)
-    /// message, each with the version and the layout of its new form.
+    /// message, each with the version, the layout and the prefix length of its new form.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub changed: BTreeMap<String, (u32, Shape)>,
+    pub changed: BTreeMap<String, (u32, Shape, u16)>,
     /// The types that the encoding can write but not read, each with the reason.
     pub unreadable: Vec<String>,
     /// The types that a restart does not reproduce: a stored field is skipped, or a `HashMap` or
@@ -150,8 +150,8 @@ impl Schema {
 
     /// If the type `key` has a new form and `bytes` are in it, returns its layout and its bytes.
     pub(super) fn new_form<'a>(&self, key: &str, bytes: &'a [u8]) -> Option<(&Shape, &'a [u8])> {
-        let (version, shape) = self.changed.get(key)?;
-        Some((shape, bytes.strip_prefix(&marker(*version))?))
+        let (version, shape, prefix) = self.changed.get(key)?;
+        Some((shape, Prefix { version: *version, bytes: *prefix }.strip(bytes)?))
     }
 
     /// Returns the layout of a stream's messages, if it is declared. The longest match counts.

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use super::probe::{Found, Mode, Prober, Request, Step};
 use super::search::{has_custom_writer, omitted_field, unordered_collection, writes_name};
 use super::{Member, Schema, Shape};
+use crate::typed::changed::Prefix;
 use crate::typed::{Message, Replicated, Value};
 
 /// The end of a fault that names a `HashMap` or `HashSet`.
@@ -71,9 +72,13 @@ impl Types {
         shape
     }
 
-    /// Returns the shape of a message that `version` changes from `Old` to `New`. To a reader that
+    /// Returns the shape of a message that a version changes from `Old` to `New`. To a reader that
     /// does not know [`Schema::changed`], it is a newtype around `Old`.
-    pub(crate) fn changed<Old: Message, New: Message>(&mut self, version: u32) -> Shape {
+    pub(in crate::typed) fn changed<Old: Message, New: Message>(
+        &mut self,
+        prefix: Prefix,
+    ) -> Shape {
+        let Prefix { version, bytes } = prefix;
         let key = format!("{}@{version}", self.place);
         let (old, new) = (Old::message_shape(self), New::message_shape(self));
         let is_changed = matches!(&new, Shape::Type(key) if self.schema.changed.contains_key(key));
@@ -82,8 +87,24 @@ impl Types {
             note(&mut self.schema.unreadable, format!("{}: {why}", self.place));
             return old;
         }
+        match self.schema.prefix_needed(&old) {
+            Some(needed) if needed > bytes.into() => {
+                let text = format!(
+                    "{}: a reader of {} could misread the new form; lengthen its prefix with \
+                     Changed<{version}, Old, New, {needed}>",
+                    self.place,
+                    short(type_name::<Old>())
+                );
+                note(&mut self.schema.unreadable, text);
+            }
+            Some(_) => {}
+            None => {
+                let what = format!("whether the old type rejects the form of version {version}");
+                note(&mut self.schema.unchecked, format!("{}: {what}", self.place));
+            }
+        }
         self.schema.types.insert(key.clone(), old);
-        self.schema.changed.insert(key.clone(), (version, new));
+        self.schema.changed.insert(key.clone(), (version, new, bytes));
         Shape::Type(key)
     }
 

@@ -255,3 +255,65 @@ fn message_can_change_again() {
         );
     }
 }
+
+/// Returns the faults of the message `C`, and whether a reader of `Old` accepts one of its new forms.
+fn old_reader_check<Old: Message, C: Message>(new: impl Fn(Vec<u8>) -> C) -> (String, bool) {
+    let mut types = Types::default();
+    let shape = C::message_shape(&mut types);
+    let (schema, mut is_misread) = (types.into_schema(), false);
+    for length in 0..300 {
+        let bytes = encode(&new(vec![1; length]));
+        let json = json!(vec![1; length]);
+        assert_eq!(schema.decode(&shape, &bytes), Ok(json));
+        assert_eq!(C::decode(&bytes).map(|read| encode(&read)).as_ref(), Some(&bytes));
+        is_misread |= Old::decode(&bytes).is_some();
+    }
+    (schema.unreadable.concat(), is_misread)
+}
+
+#[test]
+fn old_type_that_could_misread_the_new_form_is_refused_with_a_prefix_that_suffices() {
+    macro_rules! check {
+        ($old:ty, $needed:literal) => {
+            let (fault, is_misread) =
+                old_reader_check::<$old, Changed<2, $old, Vec<u8>>>(Changed::New);
+            let cure = concat!("Changed<2, Old, New, ", $needed, ">");
+            assert!(is_misread && fault.ends_with(cure), "{}: {fault}", stringify!($old));
+            let cured = old_reader_check::<$old, Changed<2, $old, Vec<u8>, $needed>>(Changed::New);
+            assert_eq!(cured, (String::new(), false), "{}", stringify!($old));
+        };
+    }
+    check!((u128, Vec<u8>), 25);
+    check!(([u8; 16], Vec<u8>), 32);
+    check!((f64, f64, u64), 32);
+    check!([f32; 5], 21);
+    check!(Raw<[u8; 100]>, 101);
+}
+
+#[test]
+fn usual_old_types_need_no_longer_prefix() {
+    macro_rules! check {
+        ($($old:ty),*) => {$(
+            let found = old_reader_check::<$old, Changed<2, $old, Vec<u8>>>(Changed::New);
+            assert_eq!(found, (String::new(), false), "{}", stringify!($old));
+        )*};
+    }
+    check!((), u8, u64, f64, String, Noted, Two, (f64, bool), Option<u128>, Raw<[u8; 15]>);
+}
+
+#[test]
+fn prefix_is_in_the_schema_and_cannot_change() {
+    let mut types = Types::default();
+    let shape = Changed::<2, u8, String, 90>::message_shape(&mut types);
+    let bytes = encode(&Changed::<2, u8, String, 90>::New("a".to_owned()));
+    assert_eq!((bytes.len(), types.into_schema().encode(&shape, r#""a""#)), (92, Ok(bytes)));
+
+    let (second, mut edited) = (schema::<Second>(), schema::<Second>().clone());
+    edited.changed.get_mut("reply@2").unwrap().2 = 20;
+    for result in [edited.can_read(second), edited.can_call(second)] {
+        assert_eq!(
+            result.unwrap_err().to_string(),
+            "reply@2: the prefix had 16 bytes, and now has 20"
+        );
+    }
+}
