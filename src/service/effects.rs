@@ -7,6 +7,8 @@ use super::Rejection;
 use super::identities::Identities;
 use super::outbox::Outbox;
 use super::output::{Output, OutputRecorder};
+#[cfg(feature = "typed")]
+use super::schema::TypeRules;
 use super::timers::Timers;
 use crate::frame::output::{IdentityName, StreamName};
 use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
@@ -195,13 +197,14 @@ impl<'a> Context<'a> {
             limits.as_ref().is_none_or(|limits| limits.admits(self.version, command))
         })
     }
-    /// False if this build declares the type of `stream`, but the log has not recorded that yet.
+    /// Calls `check` with the rules for a typed service at this entry.
     #[cfg(feature = "typed")]
-    pub(crate) fn schema_declares(&self, stream: StreamName) -> bool {
-        self.effects.is_none_or(|effects| {
-            let limits = &effects.borrow().outbox.type_rules.limits;
-            limits.as_ref().is_none_or(|limits| limits.declares(stream))
-        })
+    #[inline]
+    pub(crate) fn with_type_rules<R>(&self, check: impl FnOnce(&TypeRules) -> R) -> R {
+        match self.effects {
+            Some(effects) => check(&effects.borrow().outbox.type_rules),
+            None => check(&TypeRules::default()),
+        }
     }
     /// Counts a hook that has overlooked a refused call.
     #[cfg(feature = "typed")]

@@ -1,10 +1,11 @@
 //! What the engine needs to know about the schema of a typed service. To the engine it is bytes.
 
+use core::any::Any;
 use core::fmt::Debug;
 use core::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-use super::{Rejection, Service, StreamName};
+use super::{Rejection, Service};
 
 /// The query for a node's schema. It starts with an invalid number, so a typed service of an
 /// earlier release rejects it.
@@ -31,11 +32,12 @@ pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
 
 /// Keeps a build from using its additions before the log has recorded them, so that it gives the
 /// same results as the build that the log describes.
-pub trait RecordedLimits: Debug + Send + Sync + RefUnwindSafe {
+pub trait RecordedLimits: Any + Debug + Send + Sync + RefUnwindSafe {
     /// False if `command` uses a variant that the recorded schema lacks, while `version` is in force.
     fn admits(&self, version: u32, command: &[u8]) -> bool;
-    /// Whether the recorded schema has a type for `stream`.
-    fn declares(&self, stream: StreamName) -> bool;
+    /// Why the node must stop, once it has published a message of which it cannot tell whether the
+    /// recorded build accepts it.
+    fn undecided(&self) -> Option<&str>;
 }
 
 /// Which checks of a typed service apply at the current entry. It follows from replicated state.

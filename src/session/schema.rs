@@ -3,6 +3,7 @@
 //! A conflict stops the node at once. A build that only lacks additions goes on, as the old build
 //! must during a rolling upgrade, and stops when it meets data that uses them. From feature level 5,
 //! a build that has additions rejects the commands that use them until the log has recorded them.
+//! Every build checks published messages against the recorded declarations, and stops if it cannot.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -115,7 +116,19 @@ impl RecordedSchema {
         Some(ApplyStop::Schema { entry, change: [self.difference()?, symptom].concat().leak() })
     }
 
-    /// Whether this build has rejected a command or batch that other builds apply.
+    /// Why the node stops at the command `entry`, for which [`RecordedSchema::lacks`] holds.
+    #[cold]
+    pub(super) fn blame_command(&self, entry: Sequence) -> Option<ApplyStop> {
+        self.undecided(entry).or_else(|| self.blame(entry, ", and a command needs it"))
+    }
+
+    /// Why the node stops at `entry`, if it has published a message that it could not check.
+    pub(super) fn undecided(&self, entry: Sequence) -> Option<ApplyStop> {
+        let change = self.limits.as_ref()?.undecided()?.to_owned().leak();
+        Some(ApplyStop::Schema { entry, change })
+    }
+
+    /// Whether this build has rejected a command or batch that other builds may apply.
     #[inline(always)]
     pub(super) fn lacks(
         &self,
@@ -124,14 +137,16 @@ impl RecordedSchema {
         version: u32,
         rejection: Rejection,
     ) -> bool {
-        self.difference.is_some() && self.lacks_variant(kind, bytes, version, rejection)
+        self.limits.is_some() && self.is_lacking(kind, bytes, version, rejection)
     }
 
     #[cold]
-    fn lacks_variant(&self, kind: Kind, bytes: &[u8], version: u32, why: Rejection) -> bool {
-        let Some(build) = self.build.filter(|_| self.is_current || self.is_binding) else {
-            return false;
-        };
+    fn is_lacking(&self, kind: Kind, bytes: &[u8], version: u32, why: Rejection) -> bool {
+        if self.limits.as_ref().is_some_and(|limits| limits.undecided().is_some()) {
+            return true;
+        }
+        let applies = self.difference.is_some() && (self.is_current || self.is_binding);
+        let Some(build) = self.build.filter(|_| applies) else { return false };
         let lacks = |command| build.lacks(&self.json, version, command, why);
         if kind == Kind::CommandBatch {
             batch_items(bytes).flatten().any(lacks)

@@ -378,6 +378,10 @@ impl<S: Service> State<S> {
             limits: self.schema.bind(has_level),
         };
     }
+    /// Call it after a hook or a rejected timer, which may have published an unchecked message.
+    fn stop_if_undecided(&mut self) {
+        self.stopped = self.stopped.or_else(|| self.schema.undecided(self.sequence));
+    }
     /// Client credentials, grants and authenticated sessions.
     pub(crate) fn identities(&self) -> &Identities {
         &self.identities
@@ -890,6 +894,7 @@ impl<S: Service> State<S> {
             self.effects.get_mut().begin();
             self.service.upgrade(&context.with(&self.effects).publishing(&self.output), from);
             self.effects.get_mut().keep();
+            self.stop_if_undecided();
         }
     }
     /// Returns whether this build can run the version. If not, the state stops and the service is not told.
@@ -935,6 +940,7 @@ impl<S: Service> State<S> {
         if !skip {
             let context = context.with(&self.effects).publishing(&self.output);
             self.service.session_opened(&context.identifying(&self.identities));
+            self.stop_if_undecided();
         }
         Outcome::SessionOpened { id, nonce }
     }
@@ -950,6 +956,7 @@ impl<S: Service> State<S> {
         if !skip {
             let context = context.with(&self.effects).publishing(&self.output);
             self.service.session_closed(&context.identifying(&self.identities), reason);
+            self.stop_if_undecided();
         }
         self.identities.close(id);
         Outcome::SessionClosed { id, reason }
@@ -996,6 +1003,7 @@ impl<S: Service> State<S> {
         self.timer_failures.last = fired.err().map(|why| (id, why));
         let again = Timestamp(self.time.0.saturating_add(TIMER_RETRY_NS));
         effects.timers.schedule(id, again).expect("it is pending, so it only moves");
+        self.stop_if_undecided();
         Outcome::None
     }
     fn move_cursor(&mut self, payload: &[u8]) -> Outcome {

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read, Write};
 
 use super::review::Review;
 use super::schema::build::{Build, faults_in_use};
-use super::schema::{Types, schema};
+use super::schema::{Types, may_publish, schema};
 use super::{Message, Replicated};
 use crate::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX, NESTING_MAX};
 use crate::service::schema::{BuildSchema, TypeFaults};
@@ -163,10 +163,8 @@ impl<'a, M: Machine> Cx<'a, M> {
     }
 
     fn check_type<T: Message>(&self, stream: StreamName, _: &T) -> Result<(), Rejection> {
-        let is_wrong = self.context.enforces_types()
-            && !Build::may_publish::<M, T>(stream)
-            && self.context.schema_declares(stream);
-        if is_wrong { Err(Rejection::WRONG_STREAM_TYPE) } else { Ok(()) }
+        let is_right = self.context.with_type_rules(|rules| may_publish::<M, T>(rules, stream));
+        if is_right { Ok(()) } else { Err(Rejection::WRONG_STREAM_TYPE) }
     }
 
     /// Schedules [`Machine::timer`] with `id` after `delay`, replacing a pending timer of that id.

@@ -182,8 +182,7 @@ impl<S: Service> State<S> {
                                 reply.add_details(rejection);
                             }
                             if self.schema.lacks(kind, bytes, self.version, rejection) {
-                                self.stopped =
-                                    self.schema.blame(sequence, ", and a command needs it");
+                                self.stopped = self.schema.blame_command(sequence);
                                 *other = Outcome::None;
                                 return Break(None);
                             }

@@ -169,6 +169,6 @@ impl BuildSchema for Build {
             return None;
         }
         let recorded = Schema::from_json(recorded).ok()?;
-        Some(Arc::new(Limits { recorded, own: self.schema.clone() }))
+        Some(Arc::new(Limits::new(recorded, self.schema.clone())))
     }
 }

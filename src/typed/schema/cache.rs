@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 /// A list that only grows. It suits a few keys, such as the services of a program.
+#[derive(Debug)]
 pub(super) struct Cache<K, V>(OnceLock<Box<(K, V, Self)>>);
 
 impl<K: Copy + Eq, V> Cache<K, V> {

@@ -4,9 +4,9 @@
 
 use serde::Deserialize;
 
+use super::streams::RecordedStreams;
 use super::{Schema, Shape};
 use crate::limits::NESTING_MAX;
-use crate::service::StreamName;
 use crate::service::schema::RecordedLimits;
 
 /// The deepest nesting of shapes. Structs and named types lie between a command's levels.
@@ -16,6 +16,13 @@ const DEPTH_MAX: usize = 8 * NESTING_MAX;
 pub(super) struct Limits {
     pub(super) recorded: Schema,
     pub(super) own: Schema,
+    pub(super) streams: RecordedStreams,
+}
+
+impl Limits {
+    pub(super) fn new(recorded: Schema, own: Schema) -> Self {
+        Self { streams: RecordedStreams::new(&recorded), recorded, own }
+    }
 }
 
 impl RecordedLimits for Limits {
@@ -34,8 +41,8 @@ impl RecordedLimits for Limits {
             .is_none_or(|place| unknown_variant(&self.own, command) == Some(place))
     }
 
-    fn declares(&self, stream: StreamName) -> bool {
-        self.recorded.stream(stream.as_str()).is_some()
+    fn undecided(&self) -> Option<&str> {
+        self.streams.undecided()
     }
 }
 

@@ -33,6 +33,7 @@ pub(super) use deserialize::from_json;
 pub use encode::EncodeError;
 pub(super) use search::unordered_collection;
 pub use shape::{InvalidSchema, Member, Schema, Shape};
+pub(super) use streams::may_publish;
 pub use trace::Types;
 #[cfg(feature = "sim")]
 pub(crate) use trace::UNORDERED;

@@ -157,8 +157,13 @@ impl Schema {
     /// Returns the layout of a stream's messages, if it is declared. The longest match counts.
     #[must_use]
     pub fn stream(&self, name: &str) -> Option<&Shape> {
+        self.declaration(name).map(|(_, shape)| shape)
+    }
+
+    /// Returns the entry of [`Schema::streams`] that applies to the stream `name`.
+    pub(super) fn declaration(&self, name: &str) -> Option<(&String, &Shape)> {
         let covers = |key: &str| key.strip_suffix('*').is_some_and(|start| name.starts_with(start));
         let patterns = self.streams.iter().filter(|(key, _)| covers(key));
-        self.streams.get(name).or_else(|| Some(patterns.max_by_key(|(key, _)| key.len())?.1))
+        self.streams.get_key_value(name).or_else(|| patterns.max_by_key(|(key, _)| key.len()))
     }
 }

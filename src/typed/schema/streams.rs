@@ -1,13 +1,17 @@
 //! The declared types of streams, and whether a message may be published on one.
 
-use core::any::TypeId;
+use core::any::{Any, TypeId, type_name};
 use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use super::build::Build;
 use super::cache::Cache;
-use super::{Schema, Shape, Types};
+use super::compare::plain;
+use super::limits::Limits;
+use super::{Schema, Shape, Types, printable, short};
 use crate::service::StreamName;
+use crate::service::schema::{RecordedLimits, TypeRules};
 use crate::typed::{Machine, Message};
 
 impl Types {
@@ -57,30 +61,149 @@ impl Declared {
     }
 }
 
-impl Build {
-    /// Whether the subscribers of `stream` read a `T` as what it is, or `M` declares no type for it.
-    pub(crate) fn may_publish<M: Machine, T: Message>(stream: StreamName) -> bool {
-        static VERDICTS: Cache<(TypeId, usize, TypeId), bool> = Cache::new();
-        let (build, name, id) = (Self::of::<M>(), stream.to_bytes(), TypeId::of::<T>());
-        let Some(index) = build.streams.iter().position(|it| it.covers(&name)) else { return true };
-        let Declared { pattern, id: declared } = &build.streams[index];
-        *declared == id
-            || *VERDICTS.get((TypeId::of::<M>(), index, id), || {
-                is_equivalent::<M, T>(&build.schema, &build.schema.streams[pattern])
-            })
+/// Whether `M` may publish a `T` on `stream`. The declarations that the log has recorded decide, so
+/// that builds with different declarations agree.
+#[inline]
+pub(crate) fn may_publish<M: Machine, T: Message>(rules: &TypeRules, stream: StreamName) -> bool {
+    rules.are_relaxed
+        || match &rules.limits {
+            None => fits_own::<M, T>(stream),
+            Some(limits) => fits_recorded::<M, T>(&**limits, stream),
+        }
+}
+
+/// Whether the subscribers of `stream` read a `T` as what it is, or `M` declares no type for it.
+fn fits_own<M: Machine, T: Message>(stream: StreamName) -> bool {
+    static VERDICTS: Cache<(TypeId, usize, TypeId), Fit> = Cache::new();
+    let (build, name, id) = (Build::of::<M>(), stream.to_bytes(), TypeId::of::<T>());
+    let Some(index) = build.streams.iter().position(|it| it.covers(&name)) else { return true };
+    let Declared { pattern, id: declared } = &build.streams[index];
+    let compare = || fit::<M, T>(&build.schema, pattern);
+    *declared == id || *VERDICTS.get((TypeId::of::<M>(), index, id), compare) == Fit::Same
+}
+
+/// As [`fits_own`], while the log has recorded the schema of another build.
+#[inline(never)]
+fn fits_recorded<M: Machine, T: Message>(limits: &dyn RecordedLimits, stream: StreamName) -> bool {
+    let Some(Limits { recorded, own, streams }) = (limits as &dyn Any).downcast_ref::<Limits>()
+    else {
+        return fits_own::<M, T>(stream);
+    };
+    let Some((pattern, _)) = recorded.declaration(stream.as_str()) else { return true };
+    // The two declarations have been compared, so this one has this build's names for the same type.
+    if own.declaration(stream.as_str()).is_some_and(|(own, _)| own == pattern) {
+        return fits_own::<M, T>(stream);
+    }
+    let verdicts = &streams.verdicts[pattern];
+    let verdict = *verdicts.get(TypeId::of::<T>(), || fit::<M, T>(recorded, pattern));
+    if verdict == Fit::OtherNames {
+        streams.undecided.get_or_init(|| {
+            printable(&format!(
+                "stream {pattern}: this build lacks the recorded declaration, and publishes {}, \
+                 which has the declared layout but other names",
+                short(type_name::<T>())
+            ))
+        });
+    }
+    verdict == Fit::Same
+}
+
+/// What a build has found out about the recorded declarations that it lacks.
+#[derive(Debug)]
+pub(super) struct RecordedStreams {
+    /// By the declared name, and then by the published type.
+    verdicts: BTreeMap<String, Cache<TypeId, Fit>>,
+    undecided: OnceLock<String>,
+}
+
+impl RecordedStreams {
+    pub(super) fn new(recorded: &Schema) -> Self {
+        let verdicts = recorded.streams.keys().map(|name| (name.clone(), Cache::new())).collect();
+        Self { verdicts, undecided: OnceLock::new() }
+    }
+
+    pub(super) fn undecided(&self) -> Option<&str> {
+        self.undecided.get().map(String::as_str)
     }
 }
 
-/// Whether `T` is the declared type in another guise: boxed, wrapped in a newtype, or a tuple of the
-/// same fields. Two types that merely have the same layout are not equivalent.
+/// How a published type compares with a declared one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Fit {
+    Same,
+    /// Within one build, this is another type. Between two builds, it may also be a renamed one.
+    OtherNames,
+    OtherLayout,
+}
+
+/// Compares `T` with the type that `schema` declares for `pattern`.
 #[cold]
-fn is_equivalent<M: Machine, T: Message>(schema: &Schema, declared: &Shape) -> bool {
+fn fit<M: Machine, T: Message>(schema: &Schema, pattern: &str) -> Fit {
     let mut types = Types::default();
     M::declare(&mut types);
     let mut types = types.restart("");
-    let published = Schema { command: types.message::<T>("message"), ..types.schema };
+    let shape = types.message::<T>(&format!("stream {pattern}"));
+    fit_of_forms(&types.schema, &shape, schema, &schema.streams[pattern])
+}
+
+/// Returns the worst fit among the forms of a message.
+fn fit_of_forms(traced: &Schema, shape: &Shape, schema: &Schema, declared: &Shape) -> Fit {
+    let fit_of = |ours: &Shape, theirs: &Shape| {
+        let (ours, theirs) = (only(traced, ours), only(schema, theirs));
+        if is_equivalent(&ours, &theirs) {
+            Fit::Same
+        } else if without_names(ours).can_call(&without_names(theirs)).is_ok() {
+            Fit::OtherNames
+        } else {
+            Fit::OtherLayout
+        }
+    };
+    let new_forms = traced.changed.iter().map(|(key, (_, ours, prefix))| {
+        let theirs = schema.changed.get(key).filter(|form| form.2 == *prefix);
+        theirs.map_or(Fit::OtherLayout, |form| fit_of(ours, &form.1))
+    });
+    new_forms.fold(fit_of(shape, declared), Fit::max)
+}
+
+/// Returns a schema whose command is `shape`, with only the types that it uses. A wrapper that the
+/// service also uses elsewhere would look like a swap of two types.
+fn only(schema: &Schema, shape: &Shape) -> Schema {
+    let mut changed = schema.changed.clone();
+    changed.retain(|key, _| key.starts_with("stream"));
+    let (used, mut types) = (all_names(schema, shape), schema.types.clone());
+    types.retain(|key, _| used.contains(plain(key)) || changed.contains_key(key));
+    Schema { command: shape.clone(), types, changed, ..Schema::default() }
+}
+
+/// Gives all fields and variants the same name.
+fn without_names(mut schema: Schema) -> Schema {
+    let mut pending: Vec<_> = schema.types.values_mut().chain([&mut schema.command]).collect();
+    while let Some(shape) = pending.pop() {
+        match shape {
+            Shape::Option(inner)
+            | Shape::List(inner)
+            | Shape::Array(_, inner)
+            | Shape::Since(_, inner) => pending.push(&mut **inner),
+            Shape::Map(key, value) => pending.extend([&mut **key, &mut **value]),
+            Shape::Tuple(items) => pending.extend(items),
+            Shape::Struct(members) | Shape::Enum(members) => {
+                for member in members {
+                    member.name.clear();
+                    pending.push(&mut member.shape);
+                }
+            }
+            _ => {}
+        }
+    }
+    schema
+}
+
+/// Whether the command of `published` is that of `declared` in another guise: boxed, wrapped in a
+/// newtype, or a tuple of the same fields. Two types that merely have the same layout are not.
+fn is_equivalent(published: &Schema, declared: &Schema) -> bool {
     // `Vec<Cancel>` is not a `Vec<Fill>`, and `Sold(Size)` is not a `Bought(Size)`.
-    let (ours, theirs) = (all_names(&published, &published.command), all_names(schema, declared));
+    let (ours, theirs) =
+        (all_names(published, &published.command), all_names(declared, &declared.command));
     if !ours.is_subset(&theirs) && !theirs.is_subset(&ours) {
         return false;
     }
@@ -89,16 +212,10 @@ fn is_equivalent<M: Machine, T: Message>(schema: &Schema, declared: &Shape) -> b
     if ours.is_empty() && !theirs.is_empty() && !is_exempt {
         return false;
     }
-    // A wrapper that the service also uses elsewhere would look like a swap of two types.
-    let mut types = schema.types.clone();
-    types.retain(|key, _| {
-        theirs.contains(super::compare::plain(key)) || schema.changed.contains_key(key)
-    });
-    let declared = Schema { command: declared.clone(), types, ..Schema::default() };
-    let (ours, theirs) = (names(&published), names(&declared));
+    let (ours, theirs) = (names(published), names(declared));
     let is_namesake =
         ours.is_empty() || theirs.is_empty() || ours.iter().any(|name| theirs.contains(name));
-    is_namesake && published.changed.is_empty() && published.can_call(&declared).is_ok()
+    is_namesake && published.can_call(declared).is_ok()
 }
 
 /// The names of the schema's command type and of the types that it wraps.
@@ -106,10 +223,11 @@ fn names(schema: &Schema) -> Vec<&str> {
     let (mut names, mut shape) = (Vec::new(), &schema.command);
     // The bound ends a newtype that contains itself.
     while let Shape::Type(key) = shape
+        && let Some(inner) = schema.types.get(key)
         && names.len() < schema.types.len()
     {
-        names.push(super::compare::plain(key));
-        shape = &schema.types[key];
+        names.push(plain(key));
+        shape = inner;
     }
     names
 }
@@ -133,5 +251,5 @@ fn all_names<'a>(schema: &'a Schema, shape: &'a Shape) -> BTreeSet<&'a str> {
         }
     }
     let named = keys.into_iter().filter(|key| !schema.changed.contains_key(*key));
-    named.map(super::compare::plain).collect()
+    named.map(plain).collect()
 }

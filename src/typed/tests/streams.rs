@@ -117,3 +117,56 @@ fn bare_value_is_not_the_declared_type_that_wraps_it() {
     assert_eq!(node.send(&"changed".to_owned()), Some(Ok(())));
     assert_eq!(Node::<Desk>::at_level(LEVEL_4).send(&"fills".to_owned()), Some(Ok(())));
 }
+
+#[test]
+fn build_that_lacks_a_recorded_declaration_gives_the_same_results() {
+    fn report(cx: &mut Cx<'_, impl Machine>, case: u8) {
+        let changed = |it: Changed<2, Fill, Public>| it;
+        match case {
+            0 => cx.publish(TRADES.name(), &"halted".to_owned()),
+            1 => cx.publish_rejection(TRADES.name(), &(77_u64, 78_u64)),
+            2 => cx.publish(TRADES.name(), &changed(Changed::New(TRADE))),
+            3 => cx.publish(TRADES.name(), &TRADE),
+            4 => cx.publish(TRADES.name(), &Wrapped(TRADE)),
+            _ => cx.publish(StreamName::public("fills"), &changed(Changed::New(TRADE))),
+        }
+    }
+    machine!(Old { unused: Cell<u8> } u8, |_, cx, case| report(cx, case));
+    machine!(New { unused: Cell<u8> } u8, |_, cx, case| report(cx, case),
+        fn declare(types: &mut Types) {
+            TRADES.declare(types);
+            types.stream::<Changed<2, Fill, Public>>("fills");
+        }
+    );
+    let (mut old, mut new) = (Node::<Old>::new(), Node::<New>::new());
+    old.record::<New>();
+    new.record::<New>();
+    old.restart().unwrap();
+    for case in 0..6_u8 {
+        let expected = if case < 3 { WRONG } else { Some(Ok(())) };
+        assert_eq!([old.send(&case), new.send(&case)], [expected; 2], "{case}");
+        assert_eq!(old.state.state_hash(), new.state.state_hash(), "{case}");
+    }
+}
+
+#[test]
+fn build_that_cannot_tell_a_wrong_type_from_a_renamed_one_stops() {
+    machine!(Greeter { unused: Cell<u8> } u8, |_, _, _| (),
+        fn upgrade(&mut self, cx: &mut Cx<'_, Self>, _: u32) {
+            publish(cx, 0);
+        }
+        const VERSIONS: RangeInclusive<u32> = 1..=2;
+    );
+    let (mut old, mut greeter) = (Node::<Undeclared>::new(), Node::<Greeter>::new());
+    old.record::<Venue>();
+    greeter.record::<Venue>();
+    assert_eq!([old.send(&4_u8), old.send(&0_u8)], [Some(Ok(())), None]);
+    greeter.raise_version(2);
+    for why in [old.state.stopped(), greeter.state.stopped()] {
+        let why = why.unwrap().to_string();
+        assert!(
+            why.contains("stream trades: this build lacks") && why.contains("Private"),
+            "{why}"
+        );
+    }
+}
