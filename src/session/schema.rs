@@ -74,6 +74,15 @@ impl RecordedSchema {
         self.limits.clone().filter(|_| is_binding)
     }
 
+    /// Continues with another build, as a restarted node does.
+    #[cfg(feature = "typed")]
+    pub(super) fn set_build(&mut self, build: Option<&'static dyn BuildSchema>) {
+        let before = core::mem::replace(&mut self.build, build);
+        if before.map(BuildSchema::json) != build.map(BuildSchema::json) {
+            self.compare();
+        }
+    }
+
     pub(super) fn start_term(&mut self) {
         self.is_current = false;
     }

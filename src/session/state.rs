@@ -43,7 +43,9 @@ use crate::service::image::{
     ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
 };
 use crate::service::output::Output;
-use crate::service::schema::{TypeRules, can_check_types, schema_of, unreadable_types};
+use crate::service::schema::{
+    BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
+};
 use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -334,6 +336,30 @@ impl<S: Service> State<S> {
     #[cfg(any(test, feature = "typed"))]
     pub(crate) fn service_mut(&mut self) -> &mut S {
         &mut self.service
+    }
+    /// Continues with another instance or build that holds the same state. Returns the replaced one.
+    #[cfg(feature = "typed")]
+    pub(crate) fn replace_service(&mut self, service: S) -> S {
+        self.schema.set_build(schema_of(&service));
+        self.checks_types = can_check_types(&service);
+        self.update_type_rules();
+        core::mem::replace(&mut self.service, service)
+    }
+    /// The schema that this node records if it leads. A build whose version is not yet in force
+    /// replaces no schema, because it may still be withdrawn.
+    pub(crate) fn schema_to_record(&self) -> Option<&'static [u8]> {
+        let is_due = self.schema.is_empty() || self.version == self.service.version();
+        self.schema.build().filter(|_| is_due).map(BuildSchema::json)
+    }
+    /// Has the effect of the entries with which a leader records its schema, but uses no entry.
+    #[cfg(feature = "typed")]
+    pub(crate) fn record_schema_in_place(&mut self) {
+        let (json, mut offset) = (self.schema_to_record().unwrap_or_default(), 0);
+        while let Some(part) = SchemaPart::of(json, offset) {
+            self.stopped = self.stopped.or(self.schema.apply(part, self.sequence));
+            offset += part.bytes.len();
+        }
+        self.update_type_rules();
     }
     /// Timers and events of the service.
     pub fn effects(&self) -> Ref<'_, Effects> {

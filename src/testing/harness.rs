@@ -26,6 +26,10 @@ const CHAINED_TIMERS_MAX: usize = 100_000;
 /// service fails the test. So does a message that cannot be decoded, or a hook that overlooks a
 /// refused call.
 ///
+/// It records the service's schema when a leader would, but without a log entry. So after
+/// [`restart_with`](Self::restart_with), the variants that a new version adds are rejected until
+/// [`upgrade`](Self::upgrade).
+///
 /// ```
 /// use quorate::service::Sequencer;
 /// use quorate::testing::Harness;
@@ -94,6 +98,7 @@ impl<S: Service + Clone + 'static> Harness<S> {
         if let Some(why) = instance.state.stopped() {
             panic!("{why}");
         }
+        instance.state.record_schema_in_place();
         Self { initial: service, instance, now: START, messages: Vec::new(), last }
     }
 
@@ -241,7 +246,9 @@ impl<S: Service + Clone + 'static> Harness<S> {
     /// The snapshot cannot be written or restored, or the state hash changes.
     pub fn restart(&mut self) -> Result<(), HarnessError> {
         let fresh = Probe::new(Box::new(self.initial.clone()));
-        self.instance.restart(fresh).map(drop).map_err(HarnessError::Restart)
+        self.instance.restart(fresh).map_err(HarnessError::Restart)?;
+        self.instance.state.record_schema_in_place();
+        Ok(())
     }
 
     /// Restarts with another build. It runs the version in force until [`upgrade`](Self::upgrade).
@@ -266,11 +273,15 @@ impl<S: Service + Clone + 'static> Harness<S> {
             return Err(HarnessError::Version(version));
         }
         self.append(&entries::raise_version(version));
+        self.instance.state.record_schema_in_place();
         Ok(())
     }
 
     fn append(&mut self, draft: &Draft) {
         self.last = self.instance.apply(&self.instance.header(draft, self.now), &draft.1);
+        if let Some(why) = self.instance.state.stopped() {
+            panic!("{why}");
+        }
         self.messages.extend_from_slice(&self.last.messages);
         if let Some((_, rejection)) = self.instance.state.effects().outbox.dropped {
             panic!("a call in a hook was {rejection}, and the hook did not check `Cx::failure`");

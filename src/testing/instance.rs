@@ -115,7 +115,7 @@ impl Instance {
         check_successor(running, &fresh, version)?;
         fresh.set_version(version);
         copy_state(running, &mut fresh)?;
-        Ok(core::mem::replace(self.state.service_mut(), fresh))
+        Ok(self.state.replace_service(fresh))
     }
 }
 

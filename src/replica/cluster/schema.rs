@@ -27,18 +27,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the parts that are due. Those that find no room follow at a later call.
     #[cold]
     pub(in crate::replica) fn record_schema(&mut self, now: Now) {
-        let Some(build) = self.state.schema().build() else { return };
+        let Some(json) = self.state.schema_to_record() else { return };
         let Work::Leader(leading) = &self.work else { return };
         let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);
-        let is_due = self.state.schema().is_empty()
-            || self.state.service_version() == self.state.service().version();
-        if !ready || !is_due || self.state.feature_level() < SCHEMA_LEVEL {
+        if !ready || self.state.feature_level() < SCHEMA_LEVEL {
             return;
         }
         if self.cluster.schema.leadership != self.fence {
             self.cluster.schema = SchemaProgress { leadership: self.fence, bytes: 0 };
         }
-        while let Some(part) = SchemaPart::of(build.json(), self.cluster.schema.bytes)
+        while let Some(part) = SchemaPart::of(json, self.cluster.schema.bytes)
             && self.append_entry(now, Kind::GroupSetting, &[part.setting().as_bytes(), part.bytes])
         {
             self.cluster.schema.bytes += part.bytes.len();

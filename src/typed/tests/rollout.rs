@@ -82,6 +82,30 @@ fn new_variant_is_applied_as_in_release_0_1_2_below_level_5() {
     assert_eq!(node.send(&order(Three::Short)), UNKNOWN);
 }
 
+#[test]
+fn harness_admits_a_new_variant_when_a_cluster_would() {
+    let (short, unknown) = (order(Three::Short), Err(Rejected::Code(UNKNOWN_MESSAGE, Vec::new())));
+    let start = || {
+        let mut older = Harness::new(Older::default());
+        let session = older.open(None);
+        // The schema takes no entry, so tests keep the numbers that they saw in release 0.1.2.
+        assert_eq!(session, SessionId(2));
+        (older, session)
+    };
+    let (older, session) = start();
+    assert_eq!(older.restart_with(Newer::default()).unwrap().execute(session, &short), Ok(()));
+
+    for version in [2, 3] {
+        let mut versioned = start().0.restart_with(Versioned::default()).unwrap();
+        assert_eq!(versioned.execute(session, &short), unknown);
+        versioned.restart().unwrap();
+        assert_eq!(versioned.execute(session, &short), unknown);
+        assert_eq!(versioned.execute(session, &order(Three::Sell)), Ok(()));
+        versioned.upgrade(version).unwrap();
+        assert_eq!(versioned.execute(session, &short), Ok(()));
+    }
+}
+
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 struct Deposit {
     amount: u64,

@@ -3,6 +3,7 @@
 use super::node::{Node, machine};
 use crate::frame::levels::LEVEL_4;
 use crate::service::Rejection;
+use crate::testing::{Harness, Rejected};
 use crate::typed::prelude::*;
 
 #[derive(Serialize, Deserialize)]
@@ -169,4 +170,22 @@ fn build_that_cannot_tell_a_wrong_type_from_a_renamed_one_stops() {
             "{why}"
         );
     }
+}
+
+#[test]
+fn harness_enforces_the_declarations_of_a_new_version_from_the_upgrade_on() {
+    machine!(Next { unused: Cell<u8> } u8, |_, cx, case| publish(cx, case),
+        const VERSIONS: RangeInclusive<u32> = 1..=2;
+        fn declare(types: &mut Types) {
+            TRADES.declare(types);
+        }
+    );
+    let mut next = Harness::new(Undeclared::default()).restart_with(Next::default()).unwrap();
+    let session = next.open(None);
+    assert_eq!(next.execute(session, &0), Ok(()));
+    next.upgrade(2).unwrap();
+    assert!(matches!(
+        next.execute(session, &0),
+        Err(Rejected::Code(Rejection::WRONG_STREAM_TYPE, _))
+    ));
 }
