@@ -5,7 +5,7 @@ use core::fmt::Debug;
 use core::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-use super::{Rejection, Service};
+use super::{Rejection, Service, StreamName};
 
 /// The query for a node's schema. It starts with an invalid number, so a typed service of an
 /// earlier release rejects it.
@@ -26,6 +26,10 @@ pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     fn lacks(&self, recorded: &[u8], version: u32, command: &[u8], rejection: Rejection) -> bool;
     /// The limits that `recorded` puts on this build. Does not allocate if the two are equal.
     fn limits(&self, _recorded: &[u8]) -> Option<Arc<dyn RecordedLimits>> {
+        None
+    }
+    /// The JSON of a published message, if the stream is declared and the message has its type.
+    fn message_json(&self, _stream: StreamName, _message: &[u8]) -> Option<String> {
         None
     }
 }

@@ -133,7 +133,10 @@ impl Entry {
             _ => None,
         });
         parts.extend(self.messages.iter().map(|Published { stream, number, bytes }| {
-            let text = form.and_then(|form| form.message_text(*stream, bytes));
+            let text = form.and_then(|form| {
+                form.message_text(*stream, bytes)
+                    .or_else(|| form.schema()?.message_json(*stream, bytes))
+            });
             format!("{stream} #{number} {}", shown(text, bytes))
         }));
         if !self.emitted.is_empty() {

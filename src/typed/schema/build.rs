@@ -8,10 +8,10 @@ use super::limits::Limits;
 use super::streams::Declared;
 use super::{InvalidSchema, Schema, Shape, Types};
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::service::Rejection;
 use crate::service::schema::{
     BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity, TypeFaults,
 };
+use crate::service::{Rejection, StreamName};
 use crate::typed::{Machine, Message, UNKNOWN_MESSAGE};
 
 /// Returns the schema of `M`. The parts that cannot be derived are listed in
@@ -170,5 +170,10 @@ impl BuildSchema for Build {
         }
         let recorded = Schema::from_json(recorded).ok()?;
         Some(Arc::new(Limits::new(recorded, self.schema.clone())))
+    }
+
+    fn message_json(&self, stream: StreamName, message: &[u8]) -> Option<String> {
+        let shape = self.schema.stream(stream.as_str())?;
+        Some(self.schema.decode(shape, message).ok()?.to_string())
     }
 }

@@ -189,3 +189,12 @@ fn harness_enforces_the_declarations_of_a_new_version_from_the_upgrade_on() {
         Err(Rejected::Code(Rejection::WRONG_STREAM_TYPE, _))
     ));
 }
+
+#[test]
+fn reports_show_the_messages_of_a_declared_stream_as_values() {
+    let mut venue = Harness::new(Venue::default());
+    let session = venue.open(None);
+    venue.execute(session, &4).unwrap();
+    let text = venue.last_step().to_string();
+    assert!(text.ends_with(r#"trades #1 {"Trade":{"quantity":77}}"#), "{text}");
+}
