@@ -6,6 +6,7 @@
 
 use core::any::type_name;
 use core::marker::PhantomData;
+use core::panic::Location;
 use std::alloc::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -89,6 +90,8 @@ pub(super) struct Found {
     pub(super) visitor: [&'static str; 2],
     /// The memory layout of the visitor's value.
     pub(super) layout: Layout,
+    /// For a type with a name, the code that made the request.
+    pub(super) caller: &'static Location<'static>,
 }
 
 /// Why a run ends without a value.
@@ -176,6 +179,7 @@ impl Probe<'_> {
     }
 
     /// Ends the run if the path ends here.
+    #[track_caller]
     fn report<V, T>(&mut self, name: &'static str, request: Request) -> Result<(), Stop> {
         if self.depth > DEPTH_MAX {
             return Err(Stop::Blocked);
@@ -184,7 +188,8 @@ impl Probe<'_> {
             return Ok(());
         }
         let (visitor, layout) = ([type_name::<V>(), type_name::<T>()], Layout::new::<T>());
-        self.prober.found.get_or_insert(Found { request, name, visitor, layout });
+        let caller = Location::caller();
+        self.prober.found.get_or_insert(Found { request, name, visitor, layout, caller });
         Err(Stop::Done)
     }
 
@@ -305,6 +310,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
         if self.step().is_some() { visitor.visit_some(self.child(0)) } else { visitor.visit_none() }
     }
 
+    #[track_caller]
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         mut self,
         name: &'static str,
@@ -336,6 +342,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
         self.deserialize_tuple_struct("", length, visitor)
     }
 
+    #[track_caller]
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         mut self,
         name: &'static str,
@@ -354,6 +361,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
         visitor.visit_seq(Parts { indexes: 0..length, probe: self })
     }
 
+    #[track_caller]
     fn deserialize_struct<V: Visitor<'de>>(
         mut self,
         name: &'static str,
@@ -369,6 +377,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
         }
     }
 
+    #[track_caller]
     fn deserialize_enum<V: Visitor<'de>>(
         mut self,
         name: &'static str,

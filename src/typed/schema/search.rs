@@ -1,6 +1,7 @@
 //! Finds the properties of a type that show only when a value is serialized.
 
 use core::any::type_name;
+use core::panic::Location;
 
 use serde::ser::{self, Serialize};
 
@@ -15,20 +16,19 @@ pub(crate) fn unordered_collection(value: &impl Serialize) -> Option<String> {
     value.serialize(Search("", "", Goal::Unordered)).err()?.0
 }
 
-/// Whether a `serialize_with` function writes part of the value.
-pub(super) fn has_custom_writer(value: &impl Serialize) -> bool {
-    value.serialize(Search("", "", Goal::CustomWriter)).is_err_and(|end| end.0.is_some())
-}
-
-/// Whether a field or variant of the type `owner` is written as `name`. The fields of a variant
-/// have an empty owner. An empty `name` asks whether the name of the type itself is written.
-pub(super) fn writes_name(value: &impl Serialize, owner: Name, name: Name) -> bool {
-    value.serialize(Search("", "", Goal::Member(owner, name))).is_err_and(|end| end.0.is_some())
+/// Whether serializing the value shows `goal`.
+pub(super) fn shows(value: &impl Serialize, goal: Goal) -> bool {
+    value.serialize(Search("", "", goal)).is_err_and(|end| end.0.is_some())
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Goal {
+pub(super) enum Goal {
+    /// A `serialize_with` function writes part of the value.
     CustomWriter,
+    /// The type of this name derives `Serialize` beside the `Deserialize` at this location.
+    Derived(Name, &'static Location<'static>),
+    /// A field or variant of the type of the first name is written under the second. The fields of
+    /// a variant have an empty first name.
     Member(Name, Name),
     Omitted,
     Unordered,
@@ -39,8 +39,12 @@ enum Goal {
 struct Search(&'static str, &'static str, Goal);
 
 impl Search {
+    #[track_caller]
     fn check_name(self, owner: Name, name: Name) -> Result<Self, End> {
-        let is_found = self.2 == Goal::Member(owner, name) || self.2 == Goal::Member(owner, "");
+        let is_found = match self.2 {
+            Goal::Derived(of, reader) => of == owner && is_one_derive(Location::caller(), reader),
+            goal => goal == Goal::Member(owner, name),
+        };
         if is_found { Err(End(Some(name.to_owned()))) } else { Ok(self) }
     }
 
@@ -56,6 +60,13 @@ impl Search {
         }
         Ok(())
     }
+}
+
+/// Derived code has the location of the trait's name in `#[derive(Serialize, Deserialize)]`.
+/// Everything in a macro has the location of the macro's call, so equal locations prove nothing.
+fn is_one_derive(writer: &Location<'_>, reader: &Location<'_>) -> bool {
+    (writer.file(), writer.line()) == (reader.file(), reader.line())
+        && writer.column() != reader.column()
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -102,7 +113,7 @@ impl ser::Serializer for Search {
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
         serialize_u128(u128) serialize_i128(i128) serialize_f32(f32) serialize_f64(f64)
         serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
-        serialize_none() serialize_unit()
+        serialize_none() serialize_unit() serialize_unit_struct(Name)
     }
     sequences! {
         serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize)
@@ -111,30 +122,34 @@ impl ser::Serializer for Search {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), End> {
         value.serialize(self.check_writer::<T>()?)
     }
-    fn serialize_unit_struct(self, name: Name) -> Result<(), End> {
-        self.check_name(name, "").map(drop)
-    }
+    #[track_caller]
     fn serialize_newtype_struct<T>(self, name: Name, value: &T) -> Result<(), End>
     where
         T: Serialize + ?Sized,
     {
         value.serialize(self.check_name(name, "")?.check_writer::<T>()?)
     }
+    #[track_caller]
     fn serialize_tuple_struct(self, name: Name, _: usize) -> Result<Self, End> {
         self.check_name(name, "")
     }
+    #[track_caller]
     fn serialize_struct(self, name: Name, _: usize) -> Result<Self, End> {
         Self(name, "", self.2).check_name(name, "")
     }
+    #[track_caller]
     fn serialize_struct_variant(self, of: Name, _: u32, name: Name, _: usize) -> Result<Self, End> {
         Self(of, name, self.2).check_name(of, name)
     }
+    #[track_caller]
     fn serialize_tuple_variant(self, of: Name, _: u32, name: Name, _: usize) -> Result<Self, End> {
         self.check_name(of, name)
     }
+    #[track_caller]
     fn serialize_unit_variant(self, of: Name, _: u32, name: Name) -> Result<(), End> {
         self.check_name(of, name).map(drop)
     }
+    #[track_caller]
     fn serialize_newtype_variant<T>(self, of: Name, _: u32, name: Name, it: &T) -> Result<(), End>
     where
         T: Serialize + ?Sized,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::probe::{Found, Mode, Prober, Request, Step};
-use super::search::{has_custom_writer, omitted_field, unordered_collection, writes_name};
+use super::search::{Goal, omitted_field, shows, unordered_collection};
 use super::{Member, Schema, Shape};
 use crate::typed::changed::Prefix;
 use crate::typed::{Message, Replicated, Value};
@@ -180,21 +180,17 @@ fn run<T: Serialize + DeserializeOwned>(
             Ok(again) if again != bytes => Some(Loss::Other),
             Ok(_) => unordered_collection(&value)
                 .map(Loss::Unordered)
-                .or_else(|| has_custom_writer(&value).then_some(Loss::CustomWriter)),
+                .or_else(|| shows(&value, Goal::CustomWriter).then_some(Loss::CustomWriter)),
         }
     };
     // A made-up value may break an invariant that the type's `Serialize` asserts.
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_or(Some(Loss::Untried))
 }
 
-/// Whether a value that contains the end of the path writes a member of `owner` as `name`.
-fn writes<T: Serialize + DeserializeOwned>(
-    prober: &mut Prober,
-    path: &[Step],
-    [owner, name]: [&'static str; 2],
-) -> bool {
+/// Whether writing a value that contains the end of the path shows `goal`.
+fn writes<T: Serialize + DeserializeOwned>(prober: &mut Prober, path: &[Step], goal: Goal) -> bool {
     prober.run::<T>(path, Mode::Build(1)).is_some_and(|value| {
-        let search = std::panic::AssertUnwindSafe(|| writes_name(&value, owner, name));
+        let search = std::panic::AssertUnwindSafe(|| shows(&value, goal));
         std::panic::catch_unwind(search).unwrap_or(false)
     })
 }
@@ -203,7 +199,7 @@ fn writes<T: Serialize + DeserializeOwned>(
 struct Walk<'a> {
     types: &'a mut Types,
     run: fn(&mut Prober, &[Step], Mode) -> Option<Loss>,
-    writes: fn(&mut Prober, &[Step], [&'static str; 2]) -> bool,
+    writes: fn(&mut Prober, &[Step], Goal) -> bool,
     path: Vec<Step>,
     /// A [`Loss::Other`] was reported. Other values would fail for the same reason.
     has_failed: bool,
@@ -274,8 +270,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Whether only serde's own or derived code reads the value at the end of the path. Such code
-    /// treats all values alike, so that a sample stands for them.
+    /// Whether only serde's own or derived code reads and writes the value at the end of the path.
+    /// Such code treats all values alike, so that a sample stands for them.
     fn is_mechanical(&mut self, found: &Found) -> bool {
         const OURS: [&str; 4] = [
             "quorate::types::",
@@ -297,7 +293,18 @@ impl Walk<'_> {
             visitor == "()" || ["serde::", "serde_core::"].iter().any(|it| visitor.starts_with(it));
         // A serializer is not told when a tuple struct or variant leaves out a field.
         let may_omit = is_derived && matches!(found.request, Request::Tuple(_));
-        target == value && (is_derived || is_serde) && !may_omit
+        target == value && !may_omit && if is_derived { self.derives_both(found) } else { is_serde }
+    }
+
+    /// Whether a type with a derived visitor also derives `Serialize`. A hand-written one may make the
+    /// same calls for every sample, and other calls for real values.
+    fn derives_both(&mut self, found: &Found) -> bool {
+        // `#[serde(remote = "Self")]` derives inherent functions, which hand-written traits call.
+        let is_remote = found.visitor[0].contains("<impl ") && !found.visitor[0].contains(" for ");
+        let goal = Goal::Derived(found.name, found.caller);
+        // The fields of a variant have no name, and are written by their enum.
+        !is_remote
+            && (found.name.is_empty() || (self.writes)(&mut self.types.prober, &self.path, goal))
     }
 
     /// Whether nodes must agree on the bytes of the part that is being traced.
@@ -319,12 +326,6 @@ impl Walk<'_> {
         self.types.keys.insert(identity, key.clone());
         self.types.schema.types.insert(key.clone(), Shape::Unknown);
         let doubts = self.types.doubts;
-        // A derived `Serialize` gives the type's name to the serializer, so this one is not derived.
-        if found.visitor[0].contains("::__Visitor")
-            && !(self.writes)(&mut self.types.prober, &self.path, [found.name, ""])
-        {
-            self.types.doubts += 1;
-        }
         let shape = self.contents(found, found.name, rust, 0);
         if self.types.doubts == doubts {
             self.types.trusted_keys.insert(key.clone());
@@ -411,8 +412,9 @@ impl Walk<'_> {
         let members = groups.into_iter().enumerate().map(|(index, mut names)| {
             // Serde sorts a member's names, so only serializing shows which one is not an alias.
             let path = [&self.path[..], &[Step::Index(index)]].concat();
-            let is_written =
-                |at: &usize| (self.writes)(&mut self.types.prober, &path, [owner, names[*at]]);
+            let is_written = |at: &usize| {
+                (self.writes)(&mut self.types.prober, &path, Goal::Member(owner, names[*at]))
+            };
             let written = (1..names.len()).find(is_written).unwrap_or(0);
             let name = names.remove(written);
             let aliases = names.into_iter().map(str::to_owned).collect();

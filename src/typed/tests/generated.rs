@@ -159,8 +159,9 @@ impl Attribute {
     }
 }
 
-impl Serialize for Typed<'_> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl Typed<'_> {
+    #[track_caller]
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match (self.0, self.1) {
             (_, Value::Number(number)) => number.serialize(to),
             (_, Value::Text(text)) => text.serialize(to),
@@ -212,10 +213,32 @@ fn read_fields(fields: &[(Attribute, Type)]) -> impl Iterator<Item = &Type> {
     fields.iter().filter(|field| field.0 != Attribute::SkipDeserializing).map(|field| &field.1)
 }
 
-impl<'de> DeserializeSeed<'de> for __Visitor<'_> {
-    type Value = Generated;
+macro_rules! imitate {
+    (Serialize) => {
+        impl Serialize for Typed<'_> {
+            fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                self.write(to)
+            }
+        }
+    };
+    (Deserialize) => {
+        impl<'de> DeserializeSeed<'de> for __Visitor<'_> {
+            type Value = Generated;
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Generated, D::Error> {
+            fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Generated, D::Error> {
+                self.read(from)
+            }
+        }
+    };
+}
+
+// The tracer recognises derived traits by their locations on one line.
+#[rustfmt::skip]
+const _: () = { imitate!(Serialize); imitate!(Deserialize); };
+
+impl __Visitor<'_> {
+    #[track_caller]
+    fn read<'de, D: Deserializer<'de>>(self, from: D) -> Result<Generated, D::Error> {
         match self.0 {
             Type::Number => from.deserialize_u64(self),
             Type::Isin => match String::deserialize(from)? {

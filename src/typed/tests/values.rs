@@ -183,18 +183,33 @@ fn only_types_with_their_own_code_pay_for_a_trial_decoding() {
     fn same<S: serde::Serializer>(value: &u8, to: S) -> Result<S::Ok, S::Error> {
         value.serialize(to)
     }
-    macro_rules! types {
-        ($($item:item)*) => { $(#[derive(Serialize, Deserialize, Clone)] $item)* };
+    #[derive(Serialize, Deserialize, Clone)]
+    struct Id(u64);
+    #[derive(Serialize, Deserialize, Clone)]
+    enum Kind {
+        Market,
+        Limit(Id),
+        Stop { price: i64 },
     }
-    types! {
-        struct Id(u64);
-        enum Kind { Market, Limit(Id), Stop { price: i64 } }
-        struct Plain { id: Option<Id>, kind: Kind, at: Since<2, Timestamp>, by: Vec<(String, Id)> }
-        #[serde(from = "u8")] struct Converted(u8);
-        struct Newtype(Converted);
-        struct Written { #[serde(serialize_with = "same")] size: u8 }
-        struct Tuple(u8, u8);
+    #[derive(Serialize, Deserialize, Clone)]
+    struct Plain {
+        id: Option<Id>,
+        kind: Kind,
+        at: Since<2, Timestamp>,
+        by: Vec<(String, Id)>,
     }
+    #[derive(Serialize, Deserialize, Clone)]
+    #[serde(from = "u8")]
+    struct Converted(u8);
+    #[derive(Serialize, Deserialize, Clone)]
+    struct Newtype(Converted);
+    #[derive(Serialize, Deserialize, Clone)]
+    struct Written {
+        #[serde(serialize_with = "same")]
+        size: u8,
+    }
+    #[derive(Serialize, Deserialize, Clone)]
+    struct Tuple(u8, u8);
     impl From<u8> for Converted {
         fn from(number: u8) -> Self {
             Self(number.min(100))
@@ -342,6 +357,83 @@ fn value_is_checked_if_a_hand_written_serialize_writes_another_type() {
     let mut node = Node::<Sizes>::new();
     assert_eq!([node.send(&50_000_u64), node.send(&7_u64)], [UNSTORABLE, APPLIED]);
     node.restart().unwrap();
+}
+
+/// Checks a type that is written correctly for all samples, but not if it holds 50,000.
+macro_rules! check_imitation {
+    ($type:ty, $new:expr) => {{
+        machine!(Sizes { all: Map<u8, Vec<$type>> } u64,
+            |this, _, lots| this.all.insert(0, vec![$new(lots)]));
+        let mut node = Node::<Sizes>::new();
+        assert_eq!([node.send(&7_u64), node.send(&50_000_u64)], [APPLIED, UNSTORABLE]);
+        node.restart().unwrap();
+        assert_eq!(Node::<Sizes>::at_level(LEVEL_4).send(&50_000_u64), APPLIED, "as in 0.1.2");
+    }};
+}
+
+fn scaled(lots: u64) -> u64 {
+    if lots > 1000 { lots / 10 } else { lots }
+}
+
+#[test]
+fn value_is_checked_if_a_hand_written_serialize_imitates_a_derived_one() {
+    use serde::ser::{SerializeStruct, Serializer};
+
+    #[derive(Deserialize, Clone)]
+    struct Size {
+        lots: u64,
+    }
+    impl Serialize for Size {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            let mut fields = to.serialize_struct("Size", 1)?;
+            fields.serialize_field("lots", &scaled(self.lots))?;
+            fields.end()
+        }
+    }
+    #[derive(Deserialize, Clone)]
+    enum Amount {
+        Lots(u64),
+    }
+    impl Serialize for Amount {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            let Self::Lots(lots) = self;
+            to.serialize_newtype_variant("Amount", (*lots > 1000).into(), "Lots", lots)
+        }
+    }
+    macro_rules! declare {
+        ($name:ident) => {
+            #[derive(Deserialize, Clone)]
+            struct $name(u64);
+            impl Serialize for $name {
+                fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                    to.serialize_newtype_struct(stringify!($name), &scaled(self.0))
+                }
+            }
+        };
+    }
+    declare!(Declared);
+    check_imitation!(Size, |lots| Size { lots });
+    check_imitation!(Amount, Amount::Lots);
+    check_imitation!(Declared, Declared);
+}
+
+#[test]
+fn value_is_checked_if_hand_written_traits_call_derived_code() {
+    #[derive(Serialize, Deserialize, Clone)]
+    #[serde(remote = "Self")]
+    struct Size(u64);
+
+    impl Serialize for Size {
+        fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            Self::serialize(&Self(scaled(self.0)), to)
+        }
+    }
+    impl<'de> Deserialize<'de> for Size {
+        fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            Self::deserialize(from)
+        }
+    }
+    check_imitation!(Size, Size);
 }
 
 #[test]
