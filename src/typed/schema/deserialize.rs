@@ -2,10 +2,12 @@
 //!
 //! The types know more than their schema: their text forms, defaults and validation.
 
+use core::any::type_name;
 use core::fmt::{self, Display};
 use std::collections::BTreeSet;
 use std::vec;
 
+use serde::Serialize;
 use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess,
     SeqAccess, VariantAccess, Visitor,
@@ -13,14 +15,21 @@ use serde::de::{
 use serde_json::value::RawValue;
 
 use super::decode::DEPTH_MAX;
+use super::equal_keys::{Collection, Pass};
 use super::json::{self, Entries, read};
 use super::printable;
 
 /// Parses one value. The error names the place of what is wrong.
-pub(crate) fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+pub(crate) fn from_json<T: Serialize + DeserializeOwned>(text: &str) -> Result<T, String> {
     let json = json::parse(text)?;
-    T::deserialize(Reader { source: json, json, key: None, depth: 0 })
-        .map_err(|error| error.to_string())
+    let read = |pass: &Pass| {
+        let address = json.as_ptr().addr();
+        T::deserialize(Reader { source: json, json, address, key: None, depth: 0, pass })
+            .map_err(|error| error.to_string())
+    };
+    let first = Pass::default();
+    let value = read(&first)?;
+    first.find_loss(&value, |pass| read(pass).ok()).map_or(Ok(value), |failing| read(&failing))
 }
 
 #[derive(Debug)]
@@ -77,9 +86,12 @@ struct Reader<'a, 'de> {
     /// The whole message. `json` is a part of it, except inside a key.
     source: &'de str,
     json: &'a str,
+    /// The address of `json` in `source`, or of the key that contains it.
+    address: usize,
     /// For the key of a map, the contents of the string.
     key: Option<&'a str>,
     depth: usize,
+    pass: &'a Pass,
 }
 
 impl<'a, 'de> Reader<'a, 'de> {
@@ -96,7 +108,15 @@ impl<'a, 'de> Reader<'a, 'de> {
     }
 
     fn part(self, json: &'a str) -> Self {
-        Self { json, key: None, ..self }
+        let is_in_source = self.source.as_bytes().as_ptr_range().contains(&json.as_ptr());
+        let address = if is_in_source { json.as_ptr().addr() } else { self.address };
+        Self { json, address, key: None, ..self }
+    }
+
+    /// Notes a map or set of the type `T`, and returns how many of its `length` entries to read.
+    fn enter<T>(self, length: usize) -> Result<usize, String> {
+        let Self { address, depth, .. } = self;
+        self.pass.enter(Collection { size: (type_name::<T>(), length), address, depth })
     }
 
     /// Finds this string in the message, for a type that deserializes a `&str`.
@@ -107,7 +127,10 @@ impl<'a, 'de> Reader<'a, 'de> {
     }
 
     fn array<V: Visitor<'de>>(self, length: Option<usize>, visitor: V) -> Result<V::Value, Error> {
-        let items = json::array(self.unquoted(), length)?;
+        let mut items = json::array(self.unquoted(), length)?;
+        if type_name::<V::Value>().split('<').next().is_some_and(|name| name.ends_with("Set")) {
+            items.truncate(self.enter::<V::Value>(items.len())?);
+        }
         let count = items.len();
         let mut items = Items { outer: self.deeper()?, rest: items.into_iter(), index: 0 };
         let value = visitor.visit_seq(&mut items)?;
@@ -123,7 +146,10 @@ impl<'a, 'de> Reader<'a, 'de> {
         fields: Option<&'static [&'static str]>,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let entries = read::<Entries<'a, &'a RawValue>>(self.unquoted(), "an object")?.0;
+        let mut entries = read::<Entries<'a, &'a RawValue>>(self.unquoted(), "an object")?.0;
+        if fields.is_none() {
+            entries.truncate(self.enter::<V::Value>(entries.len())?);
+        }
         let (outer, rest) = (self.deeper()?, entries.into_iter());
         visitor.visit_map(Members { outer, fields, rest, seen: BTreeSet::new(), current: None })
     }
@@ -310,8 +336,7 @@ impl<'de> MapAccess<'de> for Members<'_, 'de> {
         if !self.seen.insert(name.clone()) {
             return Err(Error { path: step, reason: repeated.to_owned() });
         }
-        let Reader { source, depth, .. } = self.outer;
-        let key = seed.deserialize(Reader { source, json: quoted.get(), key: Some(&name), depth });
+        let key = seed.deserialize(Reader { key: Some(&name), ..self.outer.part(quoted.get()) });
         let key = key.map_err(|error| error.within(&step))?;
         self.current = Some((step, value));
         Ok(Some(key))

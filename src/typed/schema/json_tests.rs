@@ -1,6 +1,6 @@
 //! The conversion between JSON and encoded messages, compared with that of the Rust types.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
@@ -181,7 +181,7 @@ fn whole_number_is_an_integer_unless_a_float_may_have_rounded_it() {
 
 #[test]
 fn type_keeps_its_text_form_and_its_defaults() {
-    #[derive(Deserialize, PartialEq, Debug)]
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
     struct Host {
         address: core::net::Ipv4Addr,
         #[serde(default)]
@@ -196,4 +196,52 @@ fn type_keeps_its_text_form_and_its_defaults() {
     assert_eq!(host, Ok(Host { address: [10, 0, 0, 1].into(), port: 0, name: 3 }));
     let deep = format!(r#"{}"Ping"{}"#, r#"{"Nest":"#.repeat(500), "}".repeat(500));
     assert!(from_json::<Command>(&deep).err().unwrap().contains("deeper than 128"));
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Price(#[serde(with = "rust_decimal::serde::str")] rust_decimal::Decimal);
+
+#[test]
+fn map_or_set_with_equal_keys_is_refused_with_its_path() {
+    #[derive(Serialize, Deserialize, Default)]
+    #[serde(default)]
+    struct Quote {
+        #[serde(alias = "buy")]
+        bids: BTreeMap<Price, u8>,
+        asks: BTreeMap<Price, u8>,
+        ticks: Vec<BTreeSet<Price>>,
+        nested: HashMap<Price, BTreeSet<u8>>,
+        by_set: BTreeMap<BTreeSet<u8>, u8>,
+        list: Vec<Price>,
+    }
+    for (json, path) in [
+        (r#"{"bids":{"1.5":1,"1.50":2}}"#, "bids"),
+        (r#"{"asks":{"1":1,"2":2},"buy":{"1.5":1,"1.50":2}}"#, "buy"),
+        (r#"{"asks":{"1.5":1,"1.50":2},"buy":{"1":1,"2":2}}"#, "asks"),
+        (r#"{"bids":{"1":1,"1.0":2},"asks":{"1":1,"2":2,"1.0":3}}"#, "asks"),
+        (r#"{"ticks":[["1","2"],[],["1"],["3","4"],["5","5.0"],["6","7"]]}"#, "ticks[4]"),
+        (r#"{"nested":{"1":[1,2],"1.0":[3]}}"#, "nested"),
+        (r#"{"nested":{"2":[1,2],"1":[3,3]}}"#, r#"nested["1"]"#),
+        (r#"{"by_set":{"[1,2]":1,"[2,1]":2}}"#, "by_set"),
+        (r#"{"by_set":{"[1,2]":1,"[3,3]":2}}"#, r#"by_set["[3,3]"]"#),
+    ] {
+        let error = from_json::<Quote>(json).err().unwrap_or_default();
+        assert!(error.starts_with(&format!("{path}: its type would drop")), "{json}: {error}");
+    }
+    let distinct = r#"{"bids":{"2":1,"1.50":2},"asks":{"1.5":1},"list":["1","1.0"],"ticks":[[]]}"#;
+    assert_eq!(from_json::<Quote>(distinct).map(|it| it.bids.len()), Ok(2));
+}
+
+#[test]
+fn map_that_is_converted_to_another_type_is_not_taken_for_a_loss() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "BTreeMap<u8, u8>")]
+    struct Pairs(Vec<(u8, u8)>);
+
+    impl From<BTreeMap<u8, u8>> for Pairs {
+        fn from(map: BTreeMap<u8, u8>) -> Self {
+            Self(map.into_iter().collect())
+        }
+    }
+    assert!(from_json::<(Pairs, BTreeMap<u8, u8>)>(r#"[{"1":1,"2":2},{"1":1}]"#).is_ok());
 }

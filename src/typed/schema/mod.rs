@@ -11,6 +11,7 @@ mod conformance_tests;
 mod decode;
 mod deserialize;
 mod encode;
+mod equal_keys;
 mod json;
 #[cfg(test)]
 mod json_tests;

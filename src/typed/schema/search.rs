@@ -1,6 +1,7 @@
 //! Finds the properties of a type that show only when a value is serialized.
 
 use core::any::type_name;
+use core::cell::RefCell;
 use core::panic::Location;
 
 use serde::ser::{self, Serialize};
@@ -16,13 +17,23 @@ pub(crate) fn unordered_collection(value: &impl Serialize) -> Option<String> {
     value.serialize(Search("", "", Goal::Unordered)).err()?.0
 }
 
+/// The Rust type of a list, set or map, and its length.
+pub(super) type Size = (Name, usize);
+
+/// Returns the size of each collection in the value.
+pub(super) fn collection_sizes(value: &impl Serialize) -> Vec<Size> {
+    let sizes = RefCell::default();
+    let _ = value.serialize(Search("", "", Goal::Sizes(&sizes))); // encoding reports a failure
+    sizes.into_inner()
+}
+
 /// Whether serializing the value shows `goal`.
-pub(super) fn shows(value: &impl Serialize, goal: Goal) -> bool {
+pub(super) fn shows(value: &impl Serialize, goal: Goal<'_>) -> bool {
     value.serialize(Search("", "", goal)).is_err_and(|end| end.0.is_some())
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Goal {
+pub(super) enum Goal<'a> {
     /// A `serialize_with` function writes part of the value.
     CustomWriter,
     /// The type of this name derives `Serialize` beside the `Deserialize` at this location.
@@ -31,14 +42,15 @@ pub(super) enum Goal {
     /// a variant have an empty first name.
     Member(Name, Name),
     Omitted,
+    Sizes(&'a RefCell<Vec<Size>>),
     Unordered,
 }
 
 /// The enclosing struct, or the enclosing enum and variant; then what to find.
 #[derive(Clone, Copy)]
-struct Search(&'static str, &'static str, Goal);
+struct Search<'a>(Name, Name, Goal<'a>);
 
-impl Search {
+impl Search<'_> {
     #[track_caller]
     fn check_name(self, owner: Name, name: Name) -> Result<Self, End> {
         let is_found = match self.2 {
@@ -53,8 +65,7 @@ impl Search {
         if is_found { Err(End(Some(String::new()))) } else { Ok(self) }
     }
 
-    fn check_order<I>(self) -> Result<(), End> {
-        let name = type_name::<I>().trim_start_matches('&');
+    fn check_order(self, name: Name) -> Result<(), End> {
         if self.2 == Goal::Unordered && name.starts_with("std::collections::hash::") {
             return Err(End(Some(super::short(name))));
         }
@@ -97,7 +108,7 @@ macro_rules! sequences {
     )*};
 }
 
-impl ser::Serializer for Search {
+impl ser::Serializer for Search<'_> {
     type Ok = ();
     type Error = End;
     type SerializeSeq = Self;
@@ -161,8 +172,13 @@ impl ser::Serializer for Search {
         I: IntoIterator,
         I::Item: Serialize,
     {
-        self.check_order::<I>()?;
-        items.into_iter().try_for_each(|item| item.serialize(self))
+        let (name, mut length) = (type_name::<I>().trim_start_matches('&'), 0);
+        self.check_order(name)?;
+        items.into_iter().try_for_each(|item| item.serialize(self).map(|()| length += 1))?;
+        if let Goal::Sizes(sizes) = self.2 {
+            sizes.borrow_mut().push((name, length));
+        }
+        Ok(())
     }
     fn collect_map<K, V, I>(self, entries: I) -> Result<(), End>
     where
@@ -179,7 +195,7 @@ impl ser::Serializer for Search {
 
 macro_rules! compounds {
     ($($trait:ident { $($method:ident($($name:ident)?))+ $(; $skip:ident)? })*) => {$(
-        impl ser::$trait for Search {
+        impl ser::$trait for Search<'_> {
             type Ok = ();
             type Error = End;
             $(

@@ -188,7 +188,11 @@ fn run<T: Serialize + DeserializeOwned>(
 }
 
 /// Whether writing a value that contains the end of the path shows `goal`.
-fn writes<T: Serialize + DeserializeOwned>(prober: &mut Prober, path: &[Step], goal: Goal) -> bool {
+fn writes<T: Serialize + DeserializeOwned>(
+    prober: &mut Prober,
+    path: &[Step],
+    goal: Goal<'_>,
+) -> bool {
     prober.run::<T>(path, Mode::Build(1)).is_some_and(|value| {
         let search = std::panic::AssertUnwindSafe(|| shows(&value, goal));
         std::panic::catch_unwind(search).unwrap_or(false)
@@ -199,7 +203,7 @@ fn writes<T: Serialize + DeserializeOwned>(prober: &mut Prober, path: &[Step], g
 struct Walk<'a> {
     types: &'a mut Types,
     run: fn(&mut Prober, &[Step], Mode) -> Option<Loss>,
-    writes: fn(&mut Prober, &[Step], Goal) -> bool,
+    writes: fn(&mut Prober, &[Step], Goal<'_>) -> bool,
     path: Vec<Step>,
     /// A [`Loss::Other`] was reported. Other values would fail for the same reason.
     has_failed: bool,
