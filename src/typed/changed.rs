@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use super::Message;
-use super::schema::{Shape, Types};
+use super::schema::{Form, Shape, Types, named_form};
 
 /// What precedes the new form: a run of `0xFF`, the letters `QV` and the version.
 #[derive(Clone, Copy, Debug)]
@@ -126,8 +126,13 @@ impl<const VERSION: u32, Old: Message, New: Message, const PREFIX: u16> Message
             Some(bytes) => New::decode_limited(bytes).map(Self::New),
         }
     }
-    /// Prefers the old form, which every service version reads.
+    /// `{"@v2": …}` names the form of version 2. Other text prefers the old form, which every service version reads.
     fn from_text(text: &str) -> Result<Self, String> {
+        match named_form(text, VERSION)? {
+            Form::Any => {}
+            Form::Older => return Old::from_text(text).map(Self::Old),
+            Form::New(text) => return New::from_text(text).map(Self::New),
+        }
         Old::from_text(text).map(Self::Old).or_else(|old| {
             let both = |new| if new == old { new } else { neither_form(new, VERSION, &old) };
             New::from_text(text).map(Self::New).map_err(both)

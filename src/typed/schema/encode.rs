@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::decode::DEPTH_MAX;
-use super::json::{self, Entries, expected, parse, read};
+use super::json::{self, Entries, Form, expected, parse, read};
 use super::{Member, Schema, Shape, printable};
 use crate::typed::changed::{Prefix, neither_form};
 
@@ -104,7 +104,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// Prefers the old form, which every service version reads.
+    /// Unless the JSON names a form, prefers the old one, which every service version reads.
     fn changed(
         &mut self,
         old: &Shape,
@@ -117,15 +117,16 @@ impl Encoder<'_> {
         if self.is_in_new_form {
             return Err("the new form of a changed message cannot be a changed message".to_owned());
         }
+        match json::named_form(json, prefix.version)? {
+            Form::Any => {}
+            Form::Older => return self.value(old, json, depth),
+            Form::New(json) => return self.new_form(prefix, new, json, depth),
+        }
         let (start, place) = (self.bytes.len(), self.path.len());
         self.value(old, json, depth).or_else(|reason| {
             self.bytes.truncate(start);
             let path = self.path.split_off(place);
-            prefix.write(&mut self.bytes).map_err(|error| error.to_string())?;
-            self.is_in_new_form = true;
-            let encoded = self.value(new, json, depth);
-            self.is_in_new_form = false;
-            encoded.map_err(|new| {
+            self.new_form(prefix, new, json, depth).map_err(|new| {
                 if new == reason && self.path[place..] == path {
                     return new;
                 }
@@ -133,6 +134,14 @@ impl Encoder<'_> {
                 neither_form(new, prefix.version, &EncodeError { path, reason }.to_string())
             })
         })
+    }
+
+    fn new_form(&mut self, prefix: Prefix, shape: &Shape, json: &str, depth: usize) -> Encoded {
+        prefix.write(&mut self.bytes).map_err(|error| error.to_string())?;
+        self.is_in_new_form = true;
+        let encoded = self.value(shape, json, depth);
+        self.is_in_new_form = false;
+        encoded
     }
 
     fn array<'s>(

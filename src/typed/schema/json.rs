@@ -116,6 +116,33 @@ pub(super) fn variant(json: &str) -> Result<(String, Option<&str>), String> {
     Ok((name, Some(contents.get())))
 }
 
+/// Which form of a changed message the JSON asks for.
+pub(crate) enum Form<'a> {
+    /// The JSON names no form, so the first that fits is taken.
+    Any,
+    /// It names a form inside the old one, which therefore gets all of it.
+    Older,
+    /// It names the new form, and has this value for it.
+    New(&'a str),
+}
+
+/// Reads `{"@v2": …}`, which names the form that version 2 introduces. `newest` is the version of
+/// the message's newest form.
+pub(crate) fn named_form(text: &str, newest: u32) -> Result<Form<'_>, String> {
+    let named = parse(text)
+        .and_then(variant)
+        .ok()
+        .and_then(|(name, value)| Some((name.strip_prefix("@v")?.parse::<u32>().ok()?, value?)));
+    match named {
+        None => Ok(Form::Any),
+        Some((version, value)) if version == newest => Ok(Form::New(value)),
+        Some((version, _)) if version < newest => Ok(Form::Older),
+        Some((version, _)) => {
+            Err(format!("the message has no form \"@v{version}\"; expected \"@v{newest}\""))
+        }
+    }
+}
+
 /// An object's entries in order. A map would hide repeated keys.
 pub(super) struct Entries<'a, K = String>(pub(super) Vec<(K, &'a RawValue)>);
 

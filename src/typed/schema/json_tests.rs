@@ -8,7 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::tests::of_command;
-use super::{Schema, Shape, from_json};
+use super::{Schema, Shape, Types, from_json};
+use crate::typed::{Changed, Message};
 
 #[derive(Serialize, Deserialize)]
 enum Command {
@@ -244,4 +245,30 @@ fn map_that_is_converted_to_another_type_is_not_taken_for_a_loss() {
         }
     }
     assert!(from_json::<(Pairs, BTreeMap<u8, u8>)>(r#"[{"1":1,"2":2},{"1":1}]"#).is_ok());
+}
+
+#[test]
+fn json_can_name_the_form_of_a_changed_message() {
+    type Request = Changed<4, Changed<2, Trade, Trade>, Trade>;
+    let mut types = Types::default();
+    let shape = Request::message_shape(&mut types);
+    let schema = types.into_schema();
+    let version_of = |json: &str| {
+        let encoded = schema.encode(&shape, json).map_err(|error| error.to_string());
+        assert_eq!(encoded, Request::from_text(json).and_then(|it| schema.encode_request(&it)));
+        encoded.map(|bytes| Request::decode(&bytes).unwrap().first_service_version())
+    };
+    assert_eq!(version_of(r#""Cancel""#), Ok(0));
+    assert_eq!(version_of(r#"{"@v2":"Cancel"}"#), Ok(2));
+    assert_eq!(version_of(r#" { "@v4": {"Buy":{"size":1}} } "#), Ok(4));
+    for (json, start) in [
+        (r#"{"@v2":{"Buy":{}}}"#, "Buy.size: the field is missing"),
+        (r#"{"@v5":"Cancel"}"#, r#"the message has no form "@v5"; expected "@v4""#),
+        (r#"{"@v3":"Cancel"}"#, r#"the message has no form "@v3"; expected "@v2""#),
+        (r#"{"@v1":"Cancel"}"#, r#"unknown variant "@v1""#),
+        (r#"{"@v2":"Cancel","@v4":"Cancel"}"#, "expected a variant's name"),
+    ] {
+        let error = version_of(json).unwrap_err();
+        assert!(error.starts_with(start), "{json}: {error}");
+    }
 }

@@ -32,6 +32,7 @@ pub use compare::SchemaChange;
 pub use decode::DecodeError;
 pub(super) use deserialize::from_json;
 pub use encode::EncodeError;
+pub(super) use json::{Form, named_form};
 pub(super) use search::unordered_collection;
 pub use shape::{InvalidSchema, Member, Schema, Shape};
 pub(super) use streams::may_publish;
