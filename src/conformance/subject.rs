@@ -4,6 +4,7 @@ use core::cell::RefCell;
 
 use super::service::Failure;
 use crate::limits::REPLY_BYTES_MAX;
+use crate::service::level_scope::LevelScope;
 use crate::service::output::Output;
 use crate::service::timers::{TIMER_RETRY_NS, Timer};
 use crate::service::{CloseReason, Context, Effects, QueryContext, Rejection, Reply, Service};
@@ -46,6 +47,7 @@ impl<S: Service> Subject<S> {
         output.start(Sequence(1), Generation::default());
         let (output, time) = (RefCell::new(output), Timestamp(0));
         let mut subject = Self { service, version, effects, output, events: 0, time, buffer };
+        let _scope = LevelScope::enter(true);
         for session in 1..=SESSIONS {
             let context = subject.context(0, session).with(&subject.effects);
             subject.service.session_opened(&context.publishing(&subject.output));
@@ -110,6 +112,7 @@ impl<S: Service> Subject<S> {
             .with(&self.effects)
             .publishing(&self.output);
         let mut reply = Reply::new(&mut self.buffer);
+        let _scope = LevelScope::enter(true);
         match self.service.apply(&context, command, &mut reply) {
             Ok(()) => Ok(reply.written().to_vec()),
             Err(code) => Err((code, reply.written()[..reply.rejection_bytes()].to_vec())),
@@ -167,6 +170,7 @@ impl<S: Service> Subject<S> {
     }
 
     fn fire_until(&mut self, index: usize, end: Timestamp) {
+        let _scope = LevelScope::enter(true);
         for _ in 0..FIRINGS_MAX {
             let first = self.effects.get_mut().timers.first();
             let Some(Timer { id, due, .. }) = first.filter(|timer| timer.due <= end) else {
@@ -188,6 +192,7 @@ impl<S: Service> Subject<S> {
 
     pub(super) fn close(&mut self, session: u64, index: usize) {
         let context = self.context(index, session).with(&self.effects).publishing(&self.output);
+        let _scope = LevelScope::enter(true);
         self.service.session_closed(&context, CloseReason::Silent);
         self.output.get_mut().start_entry();
     }
@@ -197,6 +202,7 @@ impl<S: Service> Subject<S> {
         let from = core::mem::replace(&mut self.version, self.service.version());
         self.service.set_version(self.version);
         let context = self.context(index, 0).with(&self.effects).publishing(&self.output);
+        let _scope = LevelScope::enter(true);
         self.service.upgrade(&context, from);
         self.output.get_mut().start_entry();
     }

@@ -19,6 +19,7 @@ pub mod identities;
 pub mod image;
 #[doc(hidden)]
 pub mod index;
+pub(crate) mod level_scope;
 #[doc(hidden)]
 pub mod line;
 #[doc(hidden)]

@@ -42,6 +42,7 @@ use crate::service::identities::Identities;
 use crate::service::image::{
     ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
 };
+use crate::service::level_scope::LevelScope;
 use crate::service::output::Output;
 use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
@@ -609,6 +610,7 @@ impl<S: Service> State<S> {
         payload: &[u8],
         skip: bool,
     ) -> Outcome {
+        let _scope = LevelScope::enter(self.feature_level >= LEVEL_5);
         match kind {
             Kind::SessionOpen => self.open(payload, skip),
             Kind::SessionClose => self.close(payload, skip),

@@ -4,6 +4,9 @@
 //! key with which it was created, and is hashed with that key. Release 0.1.2 hashed a change with the
 //! caller's key instead. The difference is the *drift*, which stays in the state hash below feature
 //! level 5, so that old logs replay and both releases agree.
+//!
+//! From level 5, a map drops its drift when it is changed or reviewed, and never in between. A service
+//! may keep the sum of many maps' hashes, and adjust it around each change.
 
 use core::borrow::Borrow;
 use core::hash::Hash;
@@ -15,12 +18,12 @@ use super::hasher::hash;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
+use crate::service::level_scope::LevelScope;
 
 const DRIFT: &str = "a snapshot of a map that was changed through equal keys with different \
                      encodings, such as 1.5 and 1.50, needs a finalized upgrade (feature level 5); \
-                     run `quorate upgrade finalize`, and then send any command. That does not \
-                     help a map inside a hand-written `Replicated` or a raw `Service`, which must \
-                     give equal keys one form before it uses them";
+                     run `quorate upgrade finalize`, and then send any command. If a hand-written \
+                     `Replicated` or a raw `Service` holds the map, the command must change that map";
 
 trait Release {
     /// Removes all entries, and frees the memory for more than `capacity` of them.
@@ -136,6 +139,7 @@ macro_rules! map {
                     }
                 };
                 self.undo.push((key, old));
+                self.settle_drift();
             }
 
             /// Removes an entry, and returns its value.
@@ -143,6 +147,7 @@ macro_rules! map {
                 let (key, old) = self.entries.remove_entry(key)?;
                 self.hash = self.hash.wrapping_sub(hash(&(&key, &old)));
                 self.undo.push((key, Some(old.clone())));
+                self.settle_drift();
                 Some(old)
             }
 
@@ -172,7 +177,16 @@ macro_rules! map {
                 if other_form.is_some() {
                     self.drift = self.drift.wrapping_add(excess(key, stored, &*value));
                 }
+                self.settle_drift();
                 Some(result)
+            }
+
+            /// Ends a change. From feature level 5, the hash then covers only what is stored.
+            #[inline]
+            fn settle_drift(&mut self) {
+                if !is_plain::<K>() && self.drift != 0 && LevelScope::has_level_5() {
+                    self.drift = 0;
+                }
             }
 
             /// Iterates over the keys, in order.

@@ -5,11 +5,12 @@ use core::ops::ControlFlow::{Break, Continue};
 use zerocopy::FromBytes;
 
 use super::{Applied, Outcome, State};
-use crate::frame::levels::LEVEL_4;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::frame::payload::{CommandPrefix, batch_items};
 use crate::frame::run::Items;
 use crate::frame::{FrameHeader, Kind};
 use crate::mutants::Mutant;
+use crate::service::level_scope::LevelScope;
 use crate::service::{Context, Rejection, Reply, Service};
 use crate::session::{Answer, Verdict, command_digest};
 use crate::types::{ClientSequence, Sequence, SessionId};
@@ -128,6 +129,7 @@ impl<S: Service> State<S> {
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
     ) -> Option<Replied> {
+        let _scope = LevelScope::enter(self.feature_level >= LEVEL_5);
         let session = SessionId(prefix.session.get());
         let first = ClientSequence(prefix.client_sequence.get());
         let received = prefix.received_through.get();

@@ -8,7 +8,7 @@ use crate::frame::schema::SchemaPart;
 use crate::frame::versions::switch_entry;
 use crate::frame::{FrameHeader, Kind};
 use crate::limits::FRAME_HEADER_BYTES;
-use crate::service::Rejection;
+use crate::service::{Rejection, Service};
 use crate::session::{Answer, Outcome, State, StateLimits};
 use crate::typed::{Machine, Message, schema};
 use crate::types::{Term, Timestamp};
@@ -52,7 +52,7 @@ pub(super) struct Node<M> {
     sent: u64,
 }
 
-impl<M: Machine + Default> Node<M> {
+impl<M: Service + Default> Node<M> {
     /// A new cluster at service version 1.
     pub(super) fn new() -> Self {
         Self::at_level(LEVEL_5)

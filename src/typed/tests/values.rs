@@ -2,18 +2,21 @@
 
 use core::any::TypeId;
 use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read, Write};
 
 use rust_decimal::Decimal;
 use uuid::Uuid;
 
 use super::node::{Node, encode, machine};
 use crate::frame::levels::{LEVEL_4, LEVEL_5};
+use crate::frame::versions::ApplyStop;
 use crate::service::Rejection;
 use crate::stream::prng::Prng;
 use crate::testing::{Harness, HarnessError};
 use crate::typed::hasher::hash;
 use crate::typed::prelude::*;
 use crate::typed::{Message, Replicated, Value, schema};
+use crate::types::{Chain, Position};
 
 const APPLIED: Option<Result<(), Rejection>> = Some(Ok(()));
 const UNSTORABLE: Option<Result<(), Rejection>> = Some(Err(Rejection::UNSTORABLE_VALUE));
@@ -321,6 +324,157 @@ fn equal_keys_keep_the_hash_of_release_0_1_2_until_level_5() {
     node.start_term(LEVEL_5);
     assert_eq!(node.send(&Change::Remove(price("7"))), APPLIED);
     node.restart().unwrap();
+}
+
+/// Holds a map by hand, and keeps a running hash as a holder of many maps would.
+#[derive(Clone, Default)]
+struct ByHand {
+    levels: Map<Price, u8>,
+    hash: u64,
+}
+
+impl ByHand {
+    fn change(&mut self, change: impl FnOnce(&mut Map<Price, u8>)) {
+        self.hash = self.hash.wrapping_sub(self.levels.state_hash());
+        change(&mut self.levels);
+        self.hash = self.hash.wrapping_add(self.levels.state_hash());
+    }
+}
+
+impl Replicated for ByHand {
+    fn keep(&mut self) {
+        self.levels.keep();
+    }
+    fn roll_back(&mut self) {
+        self.change(Map::roll_back);
+    }
+    fn is_empty(&self) -> bool {
+        self.levels.is_empty()
+    }
+    fn state_hash(&self) -> u64 {
+        self.hash
+    }
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        self.levels.snapshot(writer)
+    }
+    fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
+        self.levels.restore(reader).map(|()| self.hash = self.levels.state_hash())
+    }
+}
+
+machine!(Holder { book: ByHand } Change, |this, _, change| match change {
+    Change::Put(price, size) => this.book.change(|it| it.insert(price, size)),
+    Change::Add(price) => this.book.change(|it| _ = it.update(&price, |size| *size = size.wrapping_add(1))),
+    Change::Remove(price) => this.book.change(|it| _ = it.remove(&price)),
+    Change::Clear => this.book.change(Map::clear),
+    Change::Fail(price) => {
+        this.book.change(|it| it.insert(price, 8));
+        return Err(());
+    }
+},
+    fn session_opened(&mut self, _: &mut Cx<'_, Self>) {
+        self.book.change(|it| it.extend([(price("9"), 1), (price("9.0"), 2)]));
+    }
+);
+
+#[test]
+fn map_in_a_hand_written_holder_takes_equal_keys_from_level_5() {
+    let (mut node, mut random) = (Node::<Holder>::new(), Prng::new(5));
+    for _ in 0..100 {
+        node.restart().unwrap();
+        node.send(&random_change(&mut random)).unwrap().ok();
+    }
+}
+
+#[test]
+fn map_in_a_hand_written_holder_recovers_at_its_first_change_after_the_upgrade() {
+    let key = price("9");
+    for change in [Change::Put(price("2"), 1), Change::Add(key), Change::Remove(key)] {
+        let mut node = Node::<Holder>::at_level(LEVEL_4);
+        assert_eq!(node.send(&Change::Put(price("1"), 1)), APPLIED);
+        assert!(node.restart().unwrap_err().to_string().contains("quorate upgrade finalize"));
+        node.start_term(LEVEL_5);
+        assert!(node.send(&Change::Fail(key)).unwrap().is_err());
+        assert!(node.restart().unwrap_err().to_string().contains("must change that map"));
+        assert_eq!(node.send(&change), APPLIED);
+        node.restart().unwrap();
+    }
+}
+
+#[test]
+fn raw_service_takes_equal_keys_from_level_5() {
+    use crate::service::{Context, Reply, Service};
+
+    #[derive(Default)]
+    struct RawBook(Map<Price, u8>);
+
+    impl Service for RawBook {
+        fn name(&self) -> &'static str {
+            "raw"
+        }
+        fn begin(&mut self) {}
+        fn keep(&mut self) {
+            self.0.keep();
+        }
+        fn roll_back(&mut self) {
+            self.0.roll_back();
+        }
+        fn apply(
+            &mut self,
+            _: &Context<'_>,
+            bytes: &[u8],
+            _: &mut Reply<'_>,
+        ) -> Result<(), Rejection> {
+            let (price, size) = Message::decode(bytes).ok_or(Rejection(2))?;
+            self.0.insert(price, size);
+            Ok(())
+        }
+        fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+            Ok(())
+        }
+        fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+            self.0.snapshot(writer)
+        }
+        fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
+            self.0.restore(Some(reader))
+        }
+        fn state_hash(&self) -> u64 {
+            self.0.state_hash()
+        }
+    }
+    for level in [LEVEL_5, LEVEL_4] {
+        let mut node = Node::<RawBook>::at_level(level);
+        for entry in [(price("1.5"), 1_u8), (price("1.50"), 2)] {
+            assert_eq!(node.send(&entry), APPLIED);
+        }
+        assert_eq!(node.restart().is_ok(), level == LEVEL_5);
+    }
+}
+
+/// A snapshot leaves out an empty map, and with it the hash that equal keys have left there.
+#[test]
+fn node_that_diverges_through_equal_keys_below_level_5_is_noticed() {
+    let changes =
+        [Change::Put(price("1.5"), 1), Change::Put(price("1.50"), 2), Change::Remove(price("1.5"))];
+    for (level, is_finalized) in [(LEVEL_4, false), (LEVEL_5, true)] {
+        let mut nodes = [LEVEL_4; 2].map(Node::<Ordered>::at_level);
+        for node in &mut nodes {
+            assert_eq!(changes.each_ref().map(|change| node.send(change)), [APPLIED; 3]);
+        }
+        nodes[1].restart().unwrap();
+        for node in &mut nodes {
+            node.start_term(level);
+            assert_eq!(node.send(&Change::Put(price("2"), 1)), APPLIED);
+        }
+        let [mut running, mut restored] = nodes.map(|node| node.state);
+        // The members compare these hashes, and a node compares its replay with its checkpoints.
+        assert_eq!(running.state_hash() == restored.state_hash(), is_finalized);
+        running.verify(Position(4096), Chain(1));
+        restored.expect(&[running.checkpoint().unwrap()]);
+        restored.verify(Position(4096), Chain(1));
+        let is_stopped = matches!(restored.stopped(), Some(ApplyStop::Mismatch { .. }));
+        assert_eq!(is_stopped, !is_finalized);
+    }
 }
 
 #[test]
