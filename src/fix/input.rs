@@ -43,6 +43,20 @@ impl Input {
         Some(Self { request, transmitted: u64::MAX })
     }
 
+    /// Makes a Logon of [`Input::from_body`] start a connection under the rules of feature level 5,
+    /// as a gateway does in a new or finalized cluster. Those rules carry unconfirmed messages across
+    /// a reset, and wait for the answer to a Logout. Other messages stay as they are.
+    #[must_use]
+    pub fn at_level_5(self) -> Self {
+        let request = match self.request {
+            Request::Logon(logon, policy) => {
+                Request::Open(logon, Terms { policy, ..Terms::default() })
+            }
+            other => other,
+        };
+        Self { request, ..self }
+    }
+
     /// Makes a command of [`Input::from_body`] come from a gateway that has transmitted nothing.
     /// Otherwise all earlier messages count as transmitted.
     #[must_use]
@@ -67,6 +81,10 @@ pub(crate) enum Request {
     Disconnect,
     /// The first message of a connection, under the rules of feature level 5.
     Open(Received, Terms),
+    /// Ask the counterparty to confirm the messages so far.
+    Confirm,
+    /// Like `Logout`, but the gateway cannot wait for the counterparty's answer.
+    Abort(String),
     /// Changes these parts of the terms during a connection.
     Amend(Policy, Schedule),
 }

@@ -26,6 +26,10 @@ impl Liveness {
         Self { interval_ns, heard_at: now, sent_at: now, tested_at: None }
     }
 
+    pub(crate) fn has_heartbeats(&self) -> bool {
+        self.interval_ns > 0
+    }
+
     pub(crate) fn heard(&mut self, now: Nanos) {
         (self.heard_at, self.tested_at) = (now, None);
     }

@@ -35,6 +35,8 @@ pub(crate) enum Instruction<'a> {
     },
     /// Tell the operator that messages are lost.
     Lost(&'a [u8]),
+    /// One side has sent its Logout, for this reason. Keep relaying, but only for a short time.
+    Ending(&'a [u8]),
     Close(&'a [u8]),
 }
 
@@ -48,6 +50,7 @@ impl<'a> Instruction<'a> {
                 line("#resend ", &(base, ((" ", first), (" ", last))))
             }
             Self::Lost(text) => line("#lost ", &text),
+            Self::Ending(text) => line("#ending ", &text),
             Self::Close(text) => line("#close ", &text),
         }
     }
@@ -62,6 +65,7 @@ impl<'a> Instruction<'a> {
             b"busy" => Self::Busy(rest),
             b"resend" => Self::Resend { base: next()?, first: next()?, last: next()? },
             b"lost" => Self::Lost(rest),
+            b"ending" => Self::Ending(rest),
             b"close" => Self::Close(rest),
             _ => return None,
         };

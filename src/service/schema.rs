@@ -14,6 +14,13 @@ pub(crate) const SCHEMA_QUERY: &[u8] =
 /// What precedes the JSON in the answer.
 pub(crate) const SCHEMA_ANSWER: &[u8] = b"quorate schema 1\n";
 
+/// Followed by a command, this asks whether the cluster is at feature level 5 and its recorded
+/// schema has the command's variants. A typed service of an earlier release rejects it.
+pub(crate) const ADMISSION_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?";
+/// The answer if so. Otherwise the answer is empty.
+pub(crate) const ADMISSION_ANSWER: &[u8] = b"quorate admits 1\n";
+
 /// The schema of this build.
 pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// The form in which it is recorded.

@@ -15,7 +15,8 @@ use crate::frame::versions::ApplyStop;
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::service::image::{read_words, require, write_words};
 use crate::service::schema::{
-    BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity,
+    ADMISSION_ANSWER, ADMISSION_QUERY, BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER,
+    SCHEMA_QUERY, Severity,
 };
 use crate::service::{Fingerprint, Rejection, Reply};
 use crate::types::Sequence;
@@ -165,11 +166,18 @@ impl RecordedSchema {
     }
 
     /// Answers the query for the schema with that of this build, which decodes the requests here.
+    /// Also answers [`ADMISSION_QUERY`], under the service version `version`.
     pub(super) fn answer(
         &self,
         query: &[u8],
+        version: u32,
         reply: &mut Reply<'_>,
     ) -> Option<Result<(), Rejection>> {
+        if let Some(command) = query.strip_prefix(ADMISSION_QUERY) {
+            let admits = self.is_binding
+                && self.limits.as_ref().is_none_or(|limits| limits.admits(version, command));
+            return Some(if admits { reply.write(ADMISSION_ANSWER) } else { Ok(()) });
+        }
         if query != SCHEMA_QUERY {
             return None;
         }

@@ -537,7 +537,7 @@ impl<S: Service> State<S> {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        if let Some(answered) = self.schema.answer(request, reply) {
+        if let Some(answered) = self.schema.answer(request, self.version, reply) {
             return answered;
         }
         let context = QueryContext {

@@ -84,7 +84,8 @@ impl fix::Application for Echo {
         for &field in units.into_iter().flatten() {
             echo.copy(field);
         }
-        self.sessions.send(cx, from, &echo);
+        // An echo is of no use on a later connection.
+        self.sessions.send_transient(cx, from, &echo);
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
 //! Decides whether a sequence reset may have discarded messages that the counterparty lacks.
+//! These are the rules of release 0.1.2. From feature level 5, `unconfirmed` takes their place.
 //!
 //! FIX has no acknowledgements, so this errs towards a needless notice. A message is delivered once
 //! a gateway has transmitted it, and the counterparty has shown that its connection works.
@@ -80,9 +81,16 @@ impl Delivery {
         (self.missed, self.untransmitted, self.sent_at) = (None, None, None);
     }
 
+    pub(super) fn missed(&self) -> Option<u64> {
+        self.missed
+    }
+
+    /// Whether the counterparty may lack a message that has been sent since the last reset.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.missed.or(self.untransmitted).is_some() || self.sent_at.is_some()
+    }
+
     pub(super) fn reset(&mut self) {
-        let is_lost =
-            self.is_lost || self.missed.or(self.untransmitted).is_some() || self.sent_at.is_some();
-        *self = Self { is_lost, ..Self::default() };
+        *self = Self { is_lost: self.is_lost || self.is_in_doubt(), ..Self::default() };
     }
 }

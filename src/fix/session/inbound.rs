@@ -18,25 +18,16 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn receive(&mut self, received: &Received, party: &Party) {
         let (message, expected) = (received.message(), party.received + 1);
         let Some(number) = message.number(tag::MSG_SEQ_NUM) else {
-            return self.log_out("MsgSeqNum is missing or invalid");
+            return self.abort("MsgSeqNum is missing or invalid");
         };
         let predates = |reset| message.time(tag::ORIG_SENDING_TIME).is_some_and(|at| at < reset);
         match (message.kind(), received.fault, number.cmp(&expected)) {
             (_, Some(fault @ Fault { reason: Reason::CompId | Reason::SendingTime, .. }), _) => {
                 self.consume(number);
                 self.reject(message, fault);
-                self.log_out(fault.text());
+                self.abort(fault.text());
             }
-            ("5", ..) => {
-                self.consume(number);
-                self.update(|party| {
-                    party.delivery.flushed();
-                    party.skipped = party.skipped.max(number.saturating_sub(1));
-                });
-                self.send(&Outgoing::new("5"));
-                let text = message.get(tag::TEXT).map(|text| (": ", &text[..text.len().min(200)]));
-                self.close(("The counterparty logged out", text));
-            }
+            ("5", ..) => self.receive_logout(number, message, party),
             ("A", ..)
                 if message.flag(tag::RESET_SEQ_NUM_FLAG) && !message.flag(tag::POSS_DUP_FLAG) =>
             {
@@ -47,14 +38,14 @@ impl<A: Application> Turn<'_, '_, A> {
                 if party.unconfirmed_reset.is_some_and(predates)
                     && !is_session_message(kind.as_bytes()) =>
             {
-                self.log_out(
+                self.abort(
                     "A resent message is older than the last reset. Log on with ResetSeqNumFlag=Y",
                 );
             }
             ("4", None, _) if !message.flag(tag::GAP_FILL_FLAG) => self.skip(message),
             (.., Ordering::Equal) => self.handle(number, received),
             (.., Ordering::Less) if !message.flag(tag::POSS_DUP_FLAG) => {
-                self.log_out(too_low(expected, number));
+                self.abort(too_low(expected, number));
             }
             (.., Ordering::Less) if is_planted::<A>(PlantedBug::DeliverDuplicates) => {
                 self.handle(number, received);
@@ -74,6 +65,7 @@ impl<A: Application> Turn<'_, '_, A> {
             _ => self.hold(number, Some(received)),
         }
         self.release();
+        self.finish_logout();
     }
 
     /// Uses the number of a message whose transaction was rolled back. Otherwise the counterparty
@@ -99,8 +91,9 @@ impl<A: Application> Turn<'_, '_, A> {
             return self.reject(message, fault);
         }
         match message.kind() {
-            "A" if !message.flag(tag::POSS_DUP_FLAG) => self.log_out("Already logged on"),
-            "0" | "3" | "A" => {}
+            "A" if !message.flag(tag::POSS_DUP_FLAG) => self.abort("Already logged on"),
+            "0" => self.take_evidence(message),
+            "3" | "A" => {}
             "1" => {
                 let id = message.get(tag::TEST_REQ_ID);
                 self.send(Outgoing::new("0").field(tag::TEST_REQ_ID, id));
@@ -118,7 +111,7 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     /// Counts the number as received, if it is the expected one.
-    fn consume(&mut self, number: u64) {
+    pub(super) fn consume(&mut self, number: u64) {
         let progress_at = self.cx.time;
         self.update(|party| {
             if number == party.received + 1 {

@@ -1,5 +1,7 @@
 //! Logon: fencing, sequence resets, and the notices of lost messages.
 
+use super::carry::news_of_loss;
+use super::logout::Phase;
 use super::turn::{Turn, too_low};
 use super::{Application, Connection, Gap, Party};
 use crate::fix::input::{Policy, Received};
@@ -11,7 +13,7 @@ use crate::fix::{Message, Outgoing, tag};
 
 const RECOVERED: &str =
     "Orders and reports may have been lost in a recovery of the cluster. Reconcile your orders";
-const DISCARDED: &str =
+pub(super) const DISCARDED: &str =
     "Orders or reports may have been lost in a sequence reset. Reconcile your orders";
 
 impl<A: Application> Turn<'_, '_, A> {
@@ -23,9 +25,11 @@ impl<A: Application> Turn<'_, '_, A> {
             party.skipped = 0;
         }
         self.catch_up_on_resets(&mut party, terms);
+        let before = party;
+        let resets = party.is_reset_due(now) || policy.reset_on_logon && party.connection.is_none();
         if party.is_reset_due(now) {
             party.reset(self.cx, self.name);
-        } else if policy.reset_on_logon && party.connection.is_none() {
+        } else if resets {
             let is_unconfirmed = party.received > 0 || party.unconfirmed_reset.is_some();
             party.reset(self.cx, self.name);
             party.unconfirmed_reset = is_unconfirmed.then_some(now);
@@ -52,6 +56,17 @@ impl<A: Application> Turn<'_, '_, A> {
             Connection { session, since, cancels_orders, resets_on_logon: policy.reset_on_logon };
         (party.connection, party.gap) = (Some(connection), None);
         party.reset_at = policy.resets.into_iter().flatten().find(|&due| due > now);
+        let unconfirmed = &mut self.service.sessions().unconfirmed;
+        let has_ledger = unconfirmed.ledger(self.name).is_some();
+        if is_accepted && terms.is_some() && !has_ledger {
+            unconfirmed.adopt(self.name, &before);
+        }
+        if resets {
+            unconfirmed.reset(self.name, &before, now);
+        }
+        if is_accepted && terms.is_none() && has_ledger {
+            unconfirmed.hand_back(self.name, &mut party, now);
+        }
         self.service.sessions().parties.insert(self.name, party);
         self.service.sessions().owners.insert(session, self.name);
         if is_accepted {
@@ -66,7 +81,7 @@ impl<A: Application> Turn<'_, '_, A> {
         self.instruct(Instruction::Open { reset_at });
         match refusal {
             _ if needs_reset => self.log_out_after_recovery(),
-            Some(reason) => self.log_out(&reason[..]),
+            Some(reason) => self.abort(&reason[..]),
             None => self.accept(logon),
         }
         // Only now, so that a reset cannot discard the reports.
@@ -80,8 +95,11 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Handles a Logon with `ResetSeqNumFlag` on an established connection.
     pub(super) fn log_on_again(&mut self, received: &Received) {
+        if matches!(self.phase(), Some(Phase::Ending(_))) {
+            return self.abort("A Logon cannot follow a Logout on the same connection");
+        }
         if let Some(reason) = refusal(received, &self.party()) {
-            return self.log_out(&reason[..]);
+            return self.abort(&reason[..]);
         }
         self.update(|party| party.delivery.flushed());
         self.accept(received.message());
@@ -91,15 +109,17 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn log_out_after_recovery(&mut self) {
         let text = to_buffer((RECOVERED, ", then log on with ResetSeqNumFlag=Y"));
         self.instruct(Instruction::Lost(&text));
-        self.log_out(&text[..]);
+        self.abort(&text[..]);
     }
 
     fn accept(&mut self, logon: Message<'_>) {
         self.forget_gap();
-        let (mut party, resets) = (self.party(), logon.flag(tag::RESET_SEQ_NUM_FLAG));
+        let resets = logon.flag(tag::RESET_SEQ_NUM_FLAG);
         if resets {
-            party.reset(self.cx, self.name);
+            self.service.sessions().reset(self.cx, self.name);
         }
+        self.weigh_logon(logon);
+        let mut party = self.party();
         let number = logon.number(tag::MSG_SEQ_NUM).unwrap_or_default();
         let wanted = logon.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM);
         if number == party.received + 1 {
@@ -128,28 +148,33 @@ impl<A: Application> Turn<'_, '_, A> {
                 .field(tag::NEXT_EXPECTED_MSG_SEQ_NUM, wanted.map(|_| party.received + 1))
                 .field(tag::DEFAULT_APPL_VER_ID, application_id),
         );
+        let has_ledger = self.phase().is_some();
+        if has_ledger && party.generation != generation {
+            self.service.sessions().unconfirmed.add_notice(self.name, RECOVERED);
+        }
+        self.report_losses();
         if let Some(first) = wanted.filter(|&first| first <= party.sent) {
             self.instruct_resend(first, party.sent + 1);
         }
         if number > party.received {
             self.hold(number, None);
         }
-        if party.generation != generation {
+        if has_ledger {
+            self.catch_up();
+        } else if party.generation != generation {
             self.announce_loss(RECOVERED);
         } else if is_lost {
             self.announce_loss(DISCARDED);
         }
     }
 
-    /// Sends News, because a FIX 4.4 Logon has no text.
+    /// Tells both sides of a loss, below the rules of feature level 5.
     fn announce_loss(&mut self, text: &str) {
         // Another reset can discard the notice too.
         let now = self.cx.time;
         self.update(|party| party.delivery.sent(now));
         self.instruct(Instruction::Lost(text.as_bytes()));
-        let mut news = Outgoing::new("B");
-        news.field(tag::HEADLINE, "Messages lost").field(tag::LINES_OF_TEXT, 1);
-        self.send(news.field(tag::TEXT, text));
+        self.send(&news_of_loss(text.as_bytes()));
     }
 }
 

@@ -3,17 +3,22 @@
 //! What this module publishes is part of the state hash, including its texts. A change of behaviour
 //! therefore needs a new variant of `Request`.
 
+mod carry;
 mod delivery;
 mod hours;
 mod inbound;
 mod logon;
+mod logout;
 mod turn;
+mod unconfirmed;
 
 use serde::{Deserialize, Serialize};
 
 use self::delivery::Delivery;
 use self::hours::Hours;
+use self::logout::Phase;
 use self::turn::Turn;
+use self::unconfirmed::Unconfirmed;
 use super::input::{Input, Received, Request, is_session_message};
 use super::record::Stored;
 use super::terms::Terms;
@@ -61,6 +66,10 @@ pub enum PlantedBug {
     DeliverDuplicates,
     IgnoreGaps,
     IgnoreFence,
+    TrustLogout,
+    IgnoreMissedReset,
+    IgnoreEvidence,
+    HideLoss,
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {
@@ -95,6 +104,7 @@ crate::state! {
         early: OrderedMap<(IdentityName, u64), Option<Received>>,
         /// The terms of the last accepted `Open`. The rules of feature level 5 apply to these parties.
         terms: Map<IdentityName, Terms>,
+        unconfirmed: Unconfirmed,
         hours: Map<IdentityName, Hours>,
     }
 }
@@ -140,6 +150,7 @@ impl Party {
         self.reset_at.is_some_and(|due| due <= now)
     }
 
+    /// `Unconfirmed::reset` must follow. `Sessions::reset` does both.
     fn reset(&mut self, cx: &Context<'_>, name: IdentityName) {
         self.delivery.is_lost |= self.skipped > self.received;
         (self.received, self.sent, self.skipped, self.gap) = (0, 0, 0, None);
@@ -159,7 +170,31 @@ impl Party {
 impl Sessions {
     /// Sends an application message as part of the current transaction. A counterparty that is not
     /// connected gets it by a resend after its next Logon. The limits of [`Cx::publish`] apply.
+    ///
+    /// From feature level 5, a message that the counterparty has not confirmed when the sequence
+    /// numbers are reset is sent again, with a new number and `PossResend`.
     pub fn send<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, message: &Outgoing) {
+        self.send_with(cx, to, message, true);
+    }
+
+    /// Like [`Sessions::send`], for a message that is worthless after a sequence reset, such as a
+    /// quote. From feature level 5, a reset discards it without a notice.
+    pub fn send_transient<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+    ) {
+        self.send_with(cx, to, message, false);
+    }
+
+    /// Sends under the rules of release 0.1.2, which only estimate what has arrived.
+    fn send_and_estimate<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+    ) {
         let count = |party: &mut Party| {
             if party.connection.is_none() && party.is_reset_due(cx.time) {
                 party.reset(cx, to);
@@ -182,7 +217,14 @@ impl Sessions {
             self.parties.insert(to, party);
             number
         });
-        publish(cx, to, &Stored::encode(message, number, cx.time));
+        store(cx, to, message, number);
+    }
+
+    /// Returns how many application messages are kept because the counterparty has not confirmed
+    /// them. It is 0 below feature level 5.
+    #[must_use]
+    pub fn unconfirmed(&self, party: IdentityName) -> u64 {
+        self.unconfirmed.ledger(party).map_or(0, |ledger| ledger.copies)
     }
 
     /// Returns whether the counterparty has a connection.
@@ -211,6 +253,10 @@ impl Sessions {
     }
 }
 
+fn store<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, message: &Outgoing, number: u64) {
+    publish(cx, to, &Stored::encode(message, number, cx.time));
+}
+
 fn publish<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, record: &[u8]) {
     let published = Context::publish(cx, StreamName::private(to), record);
     cx.record(published);
@@ -226,8 +272,10 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
     let mut turn = Turn { service, cx, name };
     let mut party = turn.party();
     let is_current = party.connection.is_some_and(|current| current.session == turn.cx.session);
+    let (phase, now) = (turn.phase(), turn.cx.time);
     // A gateway reports once more after its connection has ended.
-    if (is_current || party.connection.is_none())
+    if phase.is_none()
+        && (is_current || party.connection.is_none())
         && party.delivery.transmitted_through(input.transmitted)
     {
         turn.update(|stored| stored.delivery = party.delivery);
@@ -239,21 +287,17 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
         }
         _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
         _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),
-        _ if party.is_reset_due(turn.cx.time) => {
-            let text = turn.reset_text();
+        _ if phase.is_some_and(|phase| phase.is_overdue(now)) => {
+            turn.disconnect("The Logout was not completed in time");
+        }
+        request if party.is_reset_due(now) || turn.is_closed() => {
+            let text = if party.is_reset_due(now) { turn.reset_text() } else { hours::CLOSED };
             turn.log_out(text);
+            if phase.is_some() {
+                serve(&mut turn, request, &party);
+            }
         }
-        _ if turn.is_closed() => turn.log_out(hours::CLOSED),
-        Request::Amend(policy, schedule) => turn.amend(policy, schedule),
-        Request::Logon(received, _) | Request::Open(received, _) | Request::Message(received) => {
-            turn.receive(received, &party);
-        }
-        Request::Failed(received) => turn.reject_failed(received.message()),
-        Request::Heartbeat => turn.send(&Outgoing::new("0")),
-        Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
-        Request::CheckSchedule => {}
-        Request::Logout(text) => turn.log_out(text),
-        Request::Disconnect => turn.close("The connection has ended"),
+        request => serve(&mut turn, request, &party),
     }
     // Such a counterparty has no later chance to confirm answers, and many close without a Logout.
     if is_current
@@ -261,6 +305,28 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
         && turn.party().connection.is_none()
     {
         turn.update(|party| party.delivery.trust_answers());
+    }
+}
+
+/// Handles a request of the current connection.
+fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &Party) {
+    match request {
+        Request::Logon(received, _) | Request::Open(received, _) | Request::Message(received) => {
+            turn.receive(received, party);
+        }
+        Request::Failed(received) => turn.reject_failed(received.message()),
+        Request::Heartbeat | Request::TestRequest
+            if turn.phase().is_some_and(Phase::has_sent_logout) => {}
+        Request::Heartbeat => turn.send(&Outgoing::new("0")),
+        Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
+        Request::CheckSchedule => {}
+        Request::Logout(text) => turn.log_out(text),
+        Request::Disconnect => turn.disconnect("The connection has ended"),
+        Request::Confirm => turn.service.sessions().ask_for_confirmation(turn.cx, turn.name),
+        // New times must not call off the reset for which the connection is ending.
+        Request::Amend(..) if matches!(turn.phase(), Some(Phase::Ending(_))) => {}
+        Request::Amend(policy, schedule) => turn.amend(policy, schedule),
+        Request::Abort(text) => turn.abort(text),
     }
 }
 

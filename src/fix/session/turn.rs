@@ -2,6 +2,7 @@
 
 use core::ops::RangeInclusive;
 
+use super::logout::Phase;
 use super::{Application, BusinessReject, Party, publish};
 use crate::fix::input::{Fault, Reason, THROTTLED};
 use crate::fix::record::Instruction;
@@ -64,6 +65,7 @@ impl<A: Application> Turn<'_, '_, A> {
         self.instruct(Instruction::Resend { base, first, last });
         let record = self.cx.last_published(StreamName::private(self.name));
         self.update(|party| party.delivery.queued(record));
+        self.service.sessions().unconfirmed.resent(self.name, first, last, record);
     }
 
     pub(super) fn reject(&mut self, message: Message<'_>, fault: Fault) {
@@ -84,19 +86,15 @@ impl<A: Application> Turn<'_, '_, A> {
         // Two sides that do not support rejects would exchange them for ever.
         if message.kind() != "j" {
             let reason = self.version().business_reject_reason(reject.reason);
-            self.send(
-                rejection("j", message)
-                    .field(tag::TEXT, reject.text)
-                    .field(tag::REF_MSG_TYPE, message.kind())
-                    .field(tag::BUSINESS_REJECT_REF_ID, message.get(tag::CL_ORD_ID))
-                    .field(tag::BUSINESS_REJECT_REASON, reason),
-            );
+            let (mut answer, id) = (rejection("j", message), message.get(tag::CL_ORD_ID));
+            answer
+                .field(tag::TEXT, reject.text)
+                .field(tag::REF_MSG_TYPE, message.kind())
+                .field(tag::BUSINESS_REJECT_REF_ID, id)
+                .field(tag::BUSINESS_REJECT_REASON, reject.reason);
+            // After a reset, only the id can tell which message was rejected.
+            self.service.sessions().send_with(self.cx, self.name, &answer, id.is_some());
         }
-    }
-
-    pub(super) fn log_out(&mut self, text: impl FieldValue) {
-        self.send(Outgoing::new("5").field(tag::TEXT, &text));
-        self.close(text);
     }
 
     pub(super) fn close(&mut self, reason: impl FieldValue) {
@@ -112,6 +110,7 @@ impl<A: Application> Turn<'_, '_, A> {
         publish(self.cx, self.name, &close);
         self.service.sessions().owners.remove(&connection.session);
         self.update(|party| party.connection = None);
+        self.set_phase(Phase::Closed);
         self.forget_gap();
         connection.cancels_orders
     }

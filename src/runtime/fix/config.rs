@@ -98,7 +98,7 @@ pub struct Counterparty {
     /// Enables [`Application::cancel_orders`](crate::fix::Application::cancel_orders).
     #[serde(default)]
     pub cancel_on_disconnect: bool,
-    /// Starts both sequences at 1 for each connection, so that nothing is resent.
+    /// Starts both sequences at 1 for each connection, so that no earlier message can be requested.
     #[serde(default)]
     pub reset_on_logon: bool,
     /// When both sequences start again at 1: `17:00` in `time_zone`, or `17:00 Europe/Paris`.

@@ -87,6 +87,10 @@ pub(super) struct State {
     pub(super) due_at_ns: AtomicU64,
     /// Another connection has kept the Logon out, so it must be sent again.
     pub(super) retries_logon: AtomicBool,
+    /// A message or a resend has been transmitted, whose arrival the counterparty should confirm.
+    pub(super) has_sent: AtomicBool,
+    /// One side has sent its Logout.
+    pub(super) is_ending: AtomicBool,
     /// The text of a Logout that the outbound thread needs.
     pub(super) logout: OnceLock<String>,
     /// The first reason for ending the connection.

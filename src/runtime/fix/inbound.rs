@@ -10,6 +10,7 @@ use super::gate::{FLOOD, Gate};
 use super::reader::Reader;
 use super::{Result, TICK, wall_time};
 use crate::client::{Answer, ClientState, Outcome, Refusal};
+use crate::fix::deadlines::Deadlines;
 use crate::fix::input::{Input, Received, Request, is_session_message};
 use crate::fix::liveness::{Due, Liveness};
 use crate::fix::terms::Terms;
@@ -19,6 +20,7 @@ use crate::fix::{Frame, Version, tag};
 use crate::runtime::client::session::UdpClient;
 use crate::runtime::telemetry::event_sink::EventCode;
 use crate::service::Rejection;
+use crate::service::schema::{ADMISSION_ANSWER, ADMISSION_QUERY};
 use crate::text::escape::quoted;
 use crate::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 use crate::types::{Nanos, SessionId};
@@ -45,6 +47,9 @@ pub(super) struct Inbound<'a> {
     reject_events: u32,
     /// The cluster takes `Open` and the other requests of feature level 5.
     has_terms: bool,
+    deadlines: Deadlines,
+    /// When this gateway asked for a Logout. It relays until the counterparty has answered that.
+    left_at: Option<Instant>,
     changes: Changes<'a>,
     gate: Gate<'a>,
     window: Window,
@@ -57,17 +62,18 @@ impl<'a> Inbound<'a> {
             return Err(host.diagnosis().unwrap_or_else(|| error.to_string()).into());
         }
         let session = host.client.session().ok_or("the cluster opened no session")?;
-        let (encoded, in_flight, failed) = Default::default();
-        let (served_at, reject_events, has_terms) = (Instant::now(), 0, true);
+        let has_terms = takes_terms(link, &mut host).inspect_err(|_| host.close(Nanos::SECOND))?;
         let inbound = Self {
             link,
             host,
-            encoded,
-            in_flight,
-            failed,
-            served_at,
-            reject_events,
+            encoded: Vec::new(),
+            in_flight: VecDeque::new(),
+            failed: VecDeque::new(),
+            served_at: Instant::now(),
+            reject_events: 0,
             has_terms,
+            deadlines: Deadlines::default(),
+            left_at: None,
             changes: Changes::new(link),
             gate: Gate::new(link),
             window: Window::default(),
@@ -186,7 +192,22 @@ impl<'a> Inbound<'a> {
                 }
             }
         };
-        Ok(Request::Logout(logout))
+        Ok(self.abort(logout))
+    }
+
+    /// Starts a Logout whose confirmation is awaited. Below feature level 5 it is not, so this
+    /// returns the request that ends the connection.
+    fn leave(&mut self, text: String) -> Result<Option<Request>> {
+        if !self.has_terms {
+            return Ok(Some(Request::Logout(text)));
+        }
+        self.left_at = Some(Instant::now());
+        self.send(Request::Logout(text)).map(|()| None)
+    }
+
+    /// Returns the request for a Logout whose confirmation is not awaited.
+    fn abort(&self, text: String) -> Request {
+        if self.has_terms { Request::Abort(text) } else { Request::Logout(text) }
     }
 
     fn liveness(&self, logon: &Received) -> Liveness {
@@ -207,7 +228,7 @@ impl<'a> Inbound<'a> {
                     received.mark_throttled();
                     break;
                 }
-                Verdict::Flood => return Ok(Some(Request::Logout(FLOOD.to_owned()))),
+                Verdict::Flood => return Ok(Some(self.abort(FLOOD.to_owned()))),
                 Verdict::Wait => self.poll(POLL)?,
             }
             liveness.heard(self.host.now());
@@ -242,19 +263,33 @@ impl<'a> Inbound<'a> {
     /// Sends what is due. Returns a request if the connection must end.
     fn check(&mut self, liveness: &mut Liveness, stop: &AtomicBool) -> Result<Option<Request>> {
         let (state, now) = (&self.link.state, self.host.now());
-        let stopping = stop.load(Relaxed).then(|| "The gateway is stopping".to_owned());
-        if let Some(text) = state.logout.get().cloned().or(stopping) {
-            return Ok(Some(Request::Logout(text)));
-        }
-        match self.changes.next(self.has_terms)? {
-            Some(last @ Request::Logout(_)) => return Ok(Some(last)),
-            Some(amendment) => self.send(amendment)?,
-            None => {}
+        if let Some(text) = state.logout.get() {
+            return Ok(Some(self.abort(text.clone())));
         }
         while let Some((received, cause)) = self.failed.pop_front() {
             let number = received.message().number(tag::MSG_SEQ_NUM).unwrap_or(0);
             self.report_reject(&format!("inbound message {number} was rolled back: {cause}"));
             self.send(Request::Failed(received))?;
+        }
+        if state.is_ending.load(Relaxed) {
+            return Ok(self.deadlines.is_logout_overdue(now).then_some(Request::Disconnect));
+        }
+        if let Some(left_at) = self.left_at {
+            // The Logout has not come back on the stream yet.
+            let is_overdue = left_at.elapsed() > 2 * self.link.client.timeout;
+            return Ok(is_overdue.then_some(Request::Disconnect));
+        }
+        if stop.load(Relaxed) {
+            return self.leave("The gateway is stopping".to_owned());
+        }
+        match self.changes.next(self.has_terms)? {
+            Some(Request::Logout(text)) => return self.leave(text),
+            Some(amendment) => self.send(amendment)?,
+            None => {}
+        }
+        let has_sent = state.has_sent.swap(false, Relaxed) && liveness.has_heartbeats();
+        if self.has_terms && self.deadlines.is_confirmation_due(has_sent, now) {
+            self.send(Request::Confirm)?;
         }
         if !self.in_flight.is_empty() {
             liveness.delayed(now);
@@ -329,6 +364,25 @@ impl<'a> Inbound<'a> {
             _ => format!("no leader with a quorum has answered for {timeout:?}").into(),
         })
     }
+}
+
+/// Asks whether the cluster takes the requests of feature level 5. A query leaves the log alone, so
+/// it cannot stop a node of an earlier release.
+fn takes_terms(link: &Link<'_>, host: &mut UdpClient) -> Result<bool> {
+    let (mut query, timeout) = (ADMISSION_QUERY.to_vec(), link.client.timeout);
+    (link.shared.encode)(Input { request: Request::Confirm, transmitted: 0 }, &mut query)?;
+    let deadline = host.now().plus(timeout.as_nanos() as u64);
+    while host.now() < deadline {
+        match host.call(deadline, |client| client.query(&query))? {
+            Some((Outcome::Applied, answer)) => return Ok(answer.reply == ADMISSION_ANSWER),
+            Some((Outcome::Rejected { code }, _)) if code != Rejection::DIVERGED.0 => {
+                return Ok(false);
+            }
+            // The leader has changed, or is about to.
+            _ => std::thread::sleep(TICK),
+        }
+    }
+    Err(format!("no leader with a quorum has answered for {timeout:?}").into())
 }
 
 fn cause(link: &Link<'_>, answer: &Answer<'_>) -> String {

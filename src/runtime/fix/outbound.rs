@@ -99,6 +99,7 @@ impl<'a> Outbound<'a> {
                 }
                 Some(Instruction::Resend { base, first, last }) => {
                     counters.resends.increment();
+                    state.has_sent.store(true, Relaxed);
                     self.flush(&mut out)?;
                     let resend = Resend::new(self.route, first, last);
                     let (records, generation) = (base + first..number, record.generation);
@@ -108,6 +109,10 @@ impl<'a> Outbound<'a> {
                     }
                 }
                 Some(Instruction::Lost(text)) => self.report_loss(String::from_utf8_lossy(text)),
+                Some(Instruction::Ending(reason)) => {
+                    state.record(Err(String::from_utf8_lossy(reason).into()));
+                    state.is_ending.store(true, Relaxed);
+                }
                 Some(Instruction::Close(reason)) => {
                     state.record(Err(String::from_utf8_lossy(reason).into()));
                     return self.flush(&mut out);
@@ -123,6 +128,9 @@ impl<'a> Outbound<'a> {
     fn count(&self, message: Stored<'_>) {
         let Link { state, counters, .. } = self.link;
         counters.sent.increment();
+        if !matches!(message.kind, b"0" | b"1") {
+            state.has_sent.store(true, Relaxed);
+        }
         if matches!(message.kind, b"3" | b"j") {
             counters.rejects_sent.increment();
         } else if message.kind == b"A" && state.accepted.set(()).is_ok() {

@@ -277,7 +277,8 @@ impl Walk<'_> {
     /// Whether only serde's own or derived code reads and writes the value at the end of the path.
     /// Such code treats all values alike, so that a sample stands for them.
     fn is_mechanical(&mut self, found: &Found) -> bool {
-        const OURS: [&str; 4] = [
+        const OURS: [&str; 5] = [
+            "quorate::fix::session::unconfirmed::Bytes",
             "quorate::types::",
             "quorate::frame::",
             "quorate::service::",

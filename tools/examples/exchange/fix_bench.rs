@@ -105,11 +105,20 @@ impl Path for Initiator {
                 count => (0, self.unread + count),
             };
             while let Frame::Message { body, bytes, .. } = Frame::read(&self.input[start..end]) {
-                let mut fields = body.split(|&byte| byte == 1);
-                match fields.find(|field| field.starts_with(b"150=") || field == b"35=A") {
+                let (mut fields, mut test_id) = (body.split(|&byte| byte == 1), None);
+                match fields.find(|field| {
+                    field.starts_with(b"150=") || field == b"35=A" || field.starts_with(b"112=")
+                }) {
                     Some(b"150=0" | b"35=A") => self.unanswered -= 1,
                     Some(b"150=F") => {}
+                    Some([b'1', b'1', b'2', b'=', id @ ..]) => test_id = Some(id.to_vec()),
                     _ => return Err(format!("unexpected {}", body.escape_ascii()).into()),
+                }
+                if let Some(id) = test_id {
+                    self.send("0", |heartbeat, _| {
+                        heartbeat.field(tag::TEST_REQ_ID, &id[..]);
+                    })?;
+                    self.unanswered -= 1; // a Heartbeat has no answer
                 }
                 start += bytes;
             }

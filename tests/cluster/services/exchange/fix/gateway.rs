@@ -42,7 +42,8 @@ fn counterparty_continues_at_another_gateway_and_gets_the_fill_that_it_missed() 
     EXCHANGE.ok(&venue.group, 0, &["identity", "revoke", "alice"], "");
     newer.expect_end(&[]);
     send_signal(second.process.0.id(), "TERM");
-    bob.expect_end(&["35=5|58=The gateway is stopping"]);
+    // Bob does not confirm the Logout, so the gateway closes at its deadline.
+    bob.expect_end(&["35=1", "35=5|58=The gateway is stopping"]);
 }
 
 #[test]
@@ -158,17 +159,22 @@ fn daily_reset_logs_out_and_later_reports_belong_to_the_new_day() {
     let gateway = venue.gateway(PATIENT, &options);
     let mut alice = gateway.log_on("ALICE", 1, LOGON);
     alice.send("D", &order("a", 1, 5, "1"));
-    alice.expect_end(&["35=A", "150=0", "35=5|34=3|58=Daily reset*"]);
+    alice.expect(&["35=A", "150=0"]);
+    let request = alice.receive().unwrap();
+    alice.send("0", &format!("112={}", value(&request, "112").unwrap()));
+    alice.send("5", "");
+    alice.expect_end(&["35=5|34=4|58=Daily reset*"]);
     // An engine that has missed the reset answers the ResendRequest with the previous day's orders.
-    let mut alice = gateway.log_on("ALICE", 3, LOGON);
-    alice.expect(&["35=A|34=2", "35=2|7=1", "35=B"]);
+    let mut alice = gateway.log_on("ALICE", 5, LOGON);
+    alice.expect(&["35=A|34=2", "35=2|7=1", "34=4|97=Y|11=a|150=4"]);
     alice.next = 1;
     alice.send("4", "43=Y|123=Y|36=2");
     alice.send("D", &format!("43=Y|122={ordered_at}|{}", order("a", 1, 5, "1")));
     alice.expect(&["35=5|58=A resent message is older than the last reset*"]);
     let mut alice = gateway.log_on("ALICE", 2, LOGON);
     alice.send("2", "7=1|16=1");
-    alice.expect(&["35=A|34=6", "34=1|11=a|150=4"]);
+    alice.expect(&["35=A|34=6", "34=7|97=Y|11=a|150=4", "34=1|11=a|150=4"]);
+    assert!(!venue.events().contains("Q-1543"));
 }
 
 #[test]
@@ -214,21 +220,6 @@ fn gateway_checks_its_file_and_requires_tls_with_a_certificate() {
     alice.send("1", &long);
     alice.send("5", "");
     alice.expect_end(&["35=A|34=1", &long, "35=5"]);
-}
-
-#[test]
-fn answer_that_is_transmitted_after_a_logout_needs_no_notice() {
-    let mut venue = Venue::open(1, &[]);
-    let gateway = venue.gateway(PATIENT, "");
-    let mut alice = gateway.log_on("ALICE", 1, LOGON);
-    let both = alice.message("D", &order("a", 1, 5, "1")) + &alice.message("5", "");
-    alice.write(&both);
-    // The socket stays open, so it is the gateway that ends the connection.
-    alice.expect(&["35=A", "150=0", "35=5"]);
-    venue.group.wait_until("the gateway's session ends", |all| all[0]["words"]["sessions"] == 0);
-    let mut alice = gateway.log_on("ALICE", 1, RESET);
-    alice.send("1", "112=x");
-    alice.expect(&["35=A|34=1", "35=0|34=2"]);
 }
 
 #[test]

@@ -58,8 +58,10 @@ fn counterparties_are_added_changed_and_removed_while_others_stay_connected() {
     assert_ne!(book().trim(), "[]");
 
     send_signal(pid, "HUP");
+    alice.expect(&["35=1"]);
     for mut removed in [alice, carol] {
         removed.expect(&["35=5|58=The session has been removed"]);
+        removed.send("5", "");
     }
     wait_until("an empty book", || book().trim() == "[]");
     gateway.log_on("ALICE", 4, LOGON).expect_end(&[]);

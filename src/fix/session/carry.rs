@@ -1,0 +1,211 @@
+//! Sending under the rules of feature level 5: asks for evidence of delivery, and carries
+//! unconfirmed messages across a reset.
+
+use super::logout::Phase;
+use super::turn::Turn;
+use super::{Application, PlantedBug, Sessions, is_planted, store};
+use crate::fix::input::is_session_message;
+use crate::fix::record::Instruction;
+use crate::fix::value::{self, split_once};
+use crate::fix::wire::SOH;
+use crate::fix::{Message, Outgoing, tag};
+use crate::service::{Context, IdentityName, StreamName};
+use crate::typed::{Cx, Machine};
+
+const LAST_MSG_SEQ_NUM_PROCESSED: u32 = 369;
+/// A `TestReqID` that asks for confirmation continues with the round, a hyphen and its `MsgSeqNum`.
+const REQUEST_PREFIX: &str = "DELIVERY-";
+/// One command can reset many counterparties. Their copies may use only half of its output.
+const OUTPUT_BYTES_MAX: u64 = 2 << 20;
+/// What a record takes of that besides the copy, at most.
+const RECORD_OVERHEAD_BYTES: u64 = 96;
+
+impl Sessions {
+    pub(super) fn send_with<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+        keeps_copy: bool,
+    ) {
+        let Some(ledger) = self.unconfirmed.ledger(to) else {
+            return self.send_and_estimate(cx, to, message);
+        };
+        let mut must_carry = ledger.must_carry;
+        if ledger.phase == Phase::Closed
+            && let Some(party) = self.parties.get(&to)
+            && party.connection.is_none()
+            && party.is_reset_due(cx.time)
+        {
+            self.reset(cx, to);
+            must_carry = true;
+        }
+        if !keeps_copy || is_session_message(message.kind()) {
+            self.append(cx, to, message);
+            return;
+        }
+        if must_carry {
+            self.carry(cx, to);
+        }
+        self.append_and_copy(cx, to, message);
+    }
+
+    /// Starts both sequences of a known counterparty at 1. Its unconfirmed messages are sent again
+    /// before the next application message, or after its next Logon.
+    pub(super) fn reset(&mut self, cx: &Context<'_>, name: IdentityName) {
+        let Some(&before) = self.parties.get(&name) else { return };
+        self.parties.update(&name, |party| party.reset(cx, name));
+        self.unconfirmed.reset(name, &before, cx.time);
+    }
+
+    /// Gives the message the next number, and returns that.
+    fn append<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+    ) -> u64 {
+        let number = self.parties.update(&to, |party| {
+            party.sent += 1;
+            party.sent
+        });
+        let number = number.expect("a counterparty with a ledger has logged on");
+        store(cx, to, message, number);
+        number
+    }
+
+    fn append_and_copy<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+    ) {
+        let number = self.append(cx, to, message);
+        if self.unconfirmed.add_copy(to, number, message.as_bytes()) {
+            self.ask_for_confirmation(cx, to);
+        }
+    }
+
+    /// Sends the copies whose numbers are void again, with `PossResend`.
+    fn carry<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName) {
+        let Some(ledger) = self.unconfirmed.ledger(to).filter(|it| it.must_carry) else { return };
+        let bytes = ledger.copy_bytes + ledger.copies * RECORD_OVERHEAD_BYTES;
+        let has_room = cx.published_bytes() as u64 + bytes <= OUTPUT_BYTES_MAX;
+        self.unconfirmed.update(to, |ledger| ledger.must_carry = false);
+        for (number, copy) in self.unconfirmed.take_copies(to) {
+            if has_room {
+                self.append_and_copy(cx, to, &as_possible_resend(&copy.0));
+            } else {
+                self.unconfirmed.displace(to, number, &copy.0);
+            }
+        }
+        if !has_room {
+            self.unconfirmed.announce_displaced(to, cx.time);
+        }
+    }
+
+    /// Sends a TestRequest, unless there is nothing to confirm. An engine answers it only after it
+    /// has handled all earlier messages.
+    pub(super) fn ask_for_confirmation<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+    ) {
+        let Some(ledger) = self.unconfirmed.ledger(to) else { return };
+        if ledger.phase == Phase::Open && !self.unconfirmed.is_settled(to) {
+            let id = ((REQUEST_PREFIX, ledger.round), ('-', self.next_outbound(to)));
+            self.append(cx, to, Outgoing::new("1").field(tag::TEST_REQ_ID, id));
+            self.unconfirmed.update(to, |ledger| ledger.unasked = 0);
+        }
+    }
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Decides what the numbers in an accepted Logon prove. Call it before the Logon is answered.
+    pub(super) fn weigh_logon(&mut self, logon: Message<'_>) {
+        let (name, now) = (self.name, self.cx.time);
+        let round = self.cx.last_published(StreamName::private(name)) + 1;
+        let unconfirmed = &mut self.service.sessions().unconfirmed;
+        let Some(&ledger) = unconfirmed.ledger(name) else { return };
+        let logon_at = logon.time(tag::SENDING_TIME);
+        // Only the number 1 shows a reset, unless a stalled gateway has delayed that Logon.
+        let has_reset = logon.number(tag::MSG_SEQ_NUM) == Some(1) && logon_at >= ledger.logon_at;
+        let is_in_doubt = ledger.may_have_missed_reset && !has_reset;
+        if is_in_doubt && !is_planted::<A>(PlantedBug::IgnoreMissedReset) {
+            // It may take our new numbers for old ones, and then requests none of those messages.
+            unconfirmed.void_numbers(name, now);
+        } else if let Some(next) = logon.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM) {
+            unconfirmed.confirm(name, next);
+        }
+        unconfirmed.update(name, |ledger| {
+            (ledger.phase, ledger.round) = (Phase::Open, round);
+            ledger.may_have_missed_reset = is_in_doubt;
+            ledger.logon_at = logon_at.max(ledger.logon_at);
+        });
+    }
+
+    /// Tells the operator of each loss that the counterparty has not confirmed. Each Logon repeats
+    /// that, because the previous gateway may have died before it could.
+    pub(super) fn report_losses(&mut self) {
+        for notice in self.service.sessions().unconfirmed.notices(self.name) {
+            if !is_planted::<A>(PlantedBug::HideLoss) {
+                self.instruct(Instruction::Lost(&notice.text.0));
+            }
+        }
+    }
+
+    /// Sends what a reset has left to do: the unconfirmed messages, and the News of losses.
+    pub(super) fn catch_up(&mut self) {
+        let (sessions, name) = (self.service.sessions(), self.name);
+        sessions.carry(self.cx, name);
+        let mut notices = sessions.unconfirmed.notices(name);
+        if notices.is_empty() {
+            return;
+        }
+        for notice in notices.iter_mut().filter(|notice| notice.number.is_none()) {
+            notice.number = Some(sessions.append(self.cx, name, &news_of_loss(&notice.text.0)));
+        }
+        sessions.unconfirmed.set_notices(name, notices);
+        sessions.ask_for_confirmation(self.cx, name);
+    }
+
+    /// Takes the evidence in a Heartbeat or Logout that arrived in sequence.
+    pub(super) fn take_evidence(&mut self, message: Message<'_>) {
+        let (sessions, name) = (self.service.sessions(), self.name);
+        let Some(&ledger) = sessions.unconfirmed.ledger(name) else { return };
+        let sent = sessions.next_outbound(name) - 1;
+        let echoed = message.get(tag::TEST_REQ_ID).and_then(|id| {
+            let (round, number) = split_once(id.strip_prefix(REQUEST_PREFIX.as_bytes())?, b'-')?;
+            value::number(number).filter(|_| value::number(round) == Some(ledger.round))
+        });
+        let is_sure = !ledger.may_have_missed_reset;
+        let stated = message.number(LAST_MSG_SEQ_NUM_PROCESSED).filter(|_| is_sure);
+        if let Some(last) = echoed.max(stated).filter(|&last| last <= sent)
+            && !is_planted::<A>(PlantedBug::IgnoreEvidence)
+        {
+            sessions.unconfirmed.confirm(name, last + 1);
+            sessions.unconfirmed.update(name, |ledger| ledger.may_have_missed_reset = false);
+        }
+    }
+}
+
+/// A FIX 4.4 Logon has no text, so a loss is announced by News.
+pub(super) fn news_of_loss(text: &[u8]) -> Outgoing {
+    let mut news = Outgoing::new("B");
+    news.field(tag::HEADLINE, "Messages lost").field(tag::LINES_OF_TEXT, 1).field(tag::TEXT, text);
+    news
+}
+
+/// Sets `PossResend`. The `RefSeqNum` of a reject is removed, because it now names another message.
+fn as_possible_resend(copy: &[u8]) -> Outgoing {
+    let (kind, fields) = split_once(copy, SOH).unwrap_or_default();
+    let mut message = Outgoing { bytes: value::to_buffer((kind, "\x0197=Y\x01")) };
+    for field in fields.split_inclusive(|&byte| byte == SOH) {
+        let is_flag = matches!(field, b"97=Y\x01" | b"97=N\x01");
+        let is_reference = kind == b"35=j" && field.starts_with(b"45=");
+        if !is_flag && !is_reference {
+            message.bytes.extend_from_slice(field);
+        }
+    }
+    message
+}

@@ -1,0 +1,328 @@
+//! The application messages that a counterparty has not confirmed, from feature level 5.
+//!
+//! A copy of each is kept until there is evidence that it arrived. When its number loses its meaning,
+//! the copy is sent again. Where the limits have displaced copies, a notice names their numbers.
+
+use core::fmt;
+
+use serde::de::Visitor;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Party;
+use super::logout::Phase;
+use crate::fix::value::to_buffer;
+use crate::fix::wire::SOH;
+use crate::fix::{BODY_BYTES_MAX, FieldValue};
+use crate::service::IdentityName;
+use crate::typed::{Map, OrderedMap};
+use crate::types::Timestamp;
+
+/// The limits on one counterparty's copies. Unit tests reach the first one with few messages.
+pub(super) const COPIES_MAX: u64 = if cfg!(test) { 16 } else { 4096 };
+const COPY_BYTES_MAX: u64 = 1 << 20;
+const NOTICES_MAX: usize = 16;
+/// A longer `ExecID` is left out of a notice.
+const ID_BYTES_MAX: usize = 64;
+const RECONCILE: &str = ". Reconcile your orders";
+
+crate::state! {
+    pub(super) struct Unconfirmed {
+        /// A counterparty has an entry while the rules of feature level 5 apply to it.
+        ledgers: Map<IdentityName, Ledger>,
+        /// The fields of each `Outgoing`, by `MsgSeqNum`.
+        copies: OrderedMap<(IdentityName, u64), Bytes>,
+        displaced: Map<IdentityName, Displaced>,
+        notices: Map<IdentityName, Vec<Notice>>,
+    }
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Ledger {
+    pub(super) phase: Phase,
+    pub(super) copies: u64,
+    pub(super) copy_bytes: u64,
+    /// The copies' numbers are void, so they must be sent again before any other application message.
+    pub(super) must_carry: bool,
+    /// The number of messages since the last TestRequest that asked for confirmation.
+    pub(super) unasked: u64,
+    /// Part of each such `TestReqID`. A Logon, a resend and a reset change it, because an answer to
+    /// an earlier request then proves nothing.
+    pub(super) round: u64,
+    /// The first and last message that were stored without a connection, until they are resent.
+    missed: Option<(u64, u64)>,
+    /// The counterparty has not shown that its numbers agree with ours since the last reset.
+    pub(super) may_have_missed_reset: bool,
+    /// The latest `SendingTime` of an accepted Logon.
+    pub(super) logon_at: Option<Timestamp>,
+}
+
+/// Unconfirmed messages that have no copy. The ids are their `ExecID` fields.
+#[derive(Clone, Serialize, Deserialize)]
+struct Displaced {
+    first: u64,
+    last: u64,
+    first_id: Option<Bytes>,
+    last_id: Option<Bytes>,
+}
+
+/// A loss, until the counterparty has confirmed the News about it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Notice {
+    pub(super) text: Bytes,
+    /// The `MsgSeqNum` of the News, once it has one.
+    pub(super) number: Option<u64>,
+}
+
+impl Unconfirmed {
+    pub(super) fn ledger(&self, name: IdentityName) -> Option<&Ledger> {
+        self.ledgers.get(&name)
+    }
+
+    pub(super) fn update(&mut self, name: IdentityName, change: impl FnOnce(&mut Ledger)) {
+        self.ledgers.update(&name, change);
+    }
+
+    /// Whether the counterparty has nothing to confirm.
+    pub(super) fn is_settled(&self, name: IdentityName) -> bool {
+        self.ledger(name).is_none_or(|ledger| ledger.copies == 0 && !ledger.may_have_missed_reset)
+            && !self.displaced.contains_key(&name)
+            && !self.notices.contains_key(&name)
+    }
+
+    /// Starts the rules of feature level 5. The earlier rules have kept no copies.
+    pub(super) fn adopt(&mut self, name: IdentityName, party: &Party) {
+        let missed = party.delivery.missed().map(|last| (last, last));
+        let may_have_missed_reset = party.unconfirmed_reset.is_some();
+        self.ledgers.insert(name, Ledger { missed, may_have_missed_reset, ..Ledger::default() });
+        if party.delivery.is_in_doubt() {
+            let all = Displaced { first: 1, last: party.sent, first_id: None, last_id: None };
+            self.displaced.insert(name, all);
+        }
+        if party.delivery.is_lost {
+            self.add_notice(name, super::logon::DISCARDED);
+        }
+    }
+
+    /// Returns to the earlier rules, because a gateway of release 0.1.2 has logged on.
+    pub(super) fn hand_back(&mut self, name: IdentityName, party: &mut Party, now: Timestamp) {
+        let has_copies = !self.take_copies(name).is_empty();
+        let Some(ledger) = self.ledgers.remove(&name) else { return };
+        let has_displaced = self.displaced.remove(&name).is_some();
+        let has_notices = self.notices.remove(&name).is_some();
+        party.delivery.confirmed();
+        party.delivery.is_lost = has_notices || has_copies && ledger.must_carry;
+        if has_displaced || has_copies && !ledger.must_carry {
+            party.delivery.sent(now);
+        }
+        if let Some((_, last)) = ledger.missed {
+            party.delivery.stored(last);
+        }
+    }
+
+    /// Keeps a copy of message `number`. Returns whether it is time to ask for confirmation.
+    pub(super) fn add_copy(&mut self, name: IdentityName, number: u64, fields: &[u8]) -> bool {
+        // With `PossResend` and a longer number, a larger message might not fit into a record.
+        let fits = fields.len() <= BODY_BYTES_MAX;
+        let count = |ledger: &mut Ledger| {
+            if fits {
+                ledger.copies += 1;
+                ledger.copy_bytes += fields.len() as u64;
+            }
+            ledger.unasked += 1;
+            if ledger.phase == Phase::Closed {
+                ledger.missed = Some((ledger.missed.map_or(number, |(first, _)| first), number));
+            }
+            *ledger
+        };
+        let Some(ledger) = self.ledgers.update(&name, count) else { return false };
+        if fits {
+            self.copies.insert((name, number), Bytes(fields.into()));
+        } else {
+            self.displace(name, number, fields);
+        }
+        if ledger.is_over_limit() {
+            self.make_room(name);
+        }
+        ledger.phase == Phase::Open && ledger.unasked >= COPIES_MAX / 2
+    }
+
+    /// Displaces the oldest copies, because those are the most likely to have arrived.
+    fn make_room(&mut self, name: IdentityName) {
+        while self.ledger(name).is_some_and(Ledger::is_over_limit)
+            && let Some(number) = self.next_copy(name, 0)
+            && let Some(copy) = self.copies.remove(&(name, number))
+        {
+            self.update(name, |ledger| {
+                ledger.copies -= 1;
+                ledger.copy_bytes -= copy.0.len() as u64;
+            });
+            self.displace(name, number, &copy.0);
+        }
+    }
+
+    /// Records that message `number` is unconfirmed and has no copy.
+    pub(super) fn displace(&mut self, name: IdentityName, number: u64, fields: &[u8]) {
+        let id = fields.split(|&byte| byte == SOH).find_map(|field| field.strip_prefix(b"17="));
+        let id = id.filter(|id| id.len() <= ID_BYTES_MAX).map(|id| Bytes(id.into()));
+        let widened = self.displaced.update(&name, |range| {
+            if number < range.first {
+                (range.first, range.first_id) = (number, id.clone());
+            } else if number > range.last {
+                (range.last, range.last_id) = (number, id.clone());
+            }
+        });
+        if widened.is_none() {
+            let one = Displaced { first: number, last: number, first_id: None, last_id: id };
+            self.displaced.insert(name, Displaced { first_id: one.last_id.clone(), ..one });
+        }
+    }
+
+    fn next_copy(&self, name: IdentityName, from: u64) -> Option<u64> {
+        self.copies.range((name, from)..=(name, u64::MAX)).next().map(|(&(_, number), _)| number)
+    }
+
+    /// Removes all copies, and returns them in order.
+    pub(super) fn take_copies(&mut self, name: IdentityName) -> Vec<(u64, Bytes)> {
+        let mut all = Vec::new();
+        while let Some(number) = self.next_copy(name, 0) {
+            all.extend(self.copies.remove(&(name, number)).map(|copy| (number, copy)));
+        }
+        self.update(name, |ledger| (ledger.copies, ledger.copy_bytes) = (0, 0));
+        all
+    }
+
+    /// Takes evidence for all messages before `next`. It cannot cover one that was never transmitted.
+    pub(super) fn confirm(&mut self, name: IdentityName, next: u64) {
+        let Some(&Ledger { missed, must_carry: false, .. }) = self.ledger(name) else { return };
+        let (mut from, mut copies, mut bytes) = (0, 0, 0);
+        while let Some(number) = self.next_copy(name, from).filter(|&number| number < next) {
+            match missed {
+                Some((first, last)) if (first..=last).contains(&number) => from = last + 1,
+                _ => {
+                    copies += 1;
+                    bytes += self.copies.remove(&(name, number)).map_or(0, |copy| copy.0.len());
+                }
+            }
+        }
+        self.update(name, |ledger| {
+            ledger.copies -= copies;
+            ledger.copy_bytes -= bytes as u64;
+        });
+        if let Some(&Displaced { first, last, .. }) = self.displaced.get(&name) {
+            let hole = missed.filter(|&(_, end)| end >= first);
+            let next = hole.map_or(next, |(start, _)| next.min(start));
+            if next > last {
+                self.displaced.remove(&name);
+            } else if next > first {
+                self.displaced.update(&name, |range| (range.first, range.first_id) = (next, None));
+            }
+        }
+        if let Some(mut notices) = self.notices.remove(&name) {
+            notices.retain(|notice| notice.number.is_none_or(|number| number >= next));
+            self.set_notices(name, notices);
+        }
+    }
+
+    /// A gateway has been told to resend the messages from `first` to `last`.
+    pub(super) fn resent(&mut self, name: IdentityName, first: u64, last: u64, round: u64) {
+        self.update(name, |ledger| {
+            ledger.round = round;
+            if let Some((_, end)) = ledger.missed.filter(|it| (first..=last).contains(&it.0)) {
+                ledger.missed = (last < end).then_some((last + 1, end));
+            }
+        });
+    }
+
+    /// The counterparty can no longer be relied on to request a message by its number.
+    pub(super) fn void_numbers(&mut self, name: IdentityName, now: Timestamp) {
+        self.announce_displaced(name, now);
+        self.notices.update(&name, |all| all.iter_mut().for_each(|notice| notice.number = None));
+        self.update(name, |ledger| {
+            (ledger.must_carry, ledger.missed, ledger.round) = (true, None, 0);
+        });
+    }
+
+    /// Both sequences have been reset. `before` has the numbers that they had reached.
+    pub(super) fn reset(&mut self, name: IdentityName, before: &Party, now: Timestamp) {
+        if self.ledger(name).is_none() {
+            return;
+        }
+        self.void_numbers(name, now);
+        self.update(name, |ledger| ledger.may_have_missed_reset = true);
+        if before.skipped > before.received {
+            let range = never_arrived(before.received + 1, before.skipped);
+            self.add_notice(name, ((range, (" before the reset at ", now)), RECONCILE));
+        }
+    }
+
+    pub(super) fn announce_displaced(&mut self, name: IdentityName, now: Timestamp) {
+        let Some(range) = self.displaced.remove(&name) else { return };
+        let numbers = (("Outbound messages ", range.first), (" to ", range.last));
+        let fate = ((" from before ", now), " were not confirmed, and may have been lost");
+        let first = range.first_id.as_ref().map(|id| (". The first has ExecID ", &*id.0));
+        let last = range.last_id.as_ref().map(|id| (". The last has ExecID ", &*id.0));
+        self.add_notice(name, ((numbers, fate), ((first, last), RECONCILE)));
+    }
+
+    pub(super) fn add_notice(&mut self, name: IdentityName, text: impl FieldValue) {
+        let mut notices = self.notices.remove(&name).unwrap_or_default();
+        let text = if notices.len() < NOTICES_MAX {
+            to_buffer(text)
+        } else {
+            notices.pop();
+            to_buffer(("Further messages may have been lost in later resets", RECONCILE))
+        };
+        notices.push(Notice { text: Bytes(text[..].into()), number: None });
+        self.set_notices(name, notices);
+    }
+
+    pub(super) fn notices(&self, name: IdentityName) -> Vec<Notice> {
+        self.notices.get(&name).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn set_notices(&mut self, name: IdentityName, notices: Vec<Notice>) {
+        if !notices.is_empty() {
+            self.notices.insert(name, notices);
+        }
+    }
+}
+
+impl Ledger {
+    fn is_over_limit(&self) -> bool {
+        self.copies > COPIES_MAX || self.copy_bytes > COPY_BYTES_MAX
+    }
+}
+
+pub(super) fn never_arrived(first: u64, last: u64) -> impl FieldValue {
+    (("Inbound messages ", first), ((" to ", last), " did not reach the venue"))
+}
+
+/// Serde would encode and hash a `Vec<u8>` one byte at a time.
+#[derive(Clone)]
+pub(super) struct Bytes(pub(super) Box<[u8]>);
+
+impl Serialize for Bytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Bytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Expected;
+
+        impl Visitor<'_> for Expected {
+            type Value = Bytes;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("bytes")
+            }
+
+            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Bytes, E> {
+                Ok(Bytes(bytes.into()))
+            }
+        }
+
+        deserializer.deserialize_bytes(Expected)
+    }
+}
