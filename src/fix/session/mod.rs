@@ -9,6 +9,8 @@ mod hours;
 mod inbound;
 mod logon;
 mod logout;
+#[cfg(all(test, feature = "sim"))]
+mod tests;
 mod turn;
 mod unconfirmed;
 

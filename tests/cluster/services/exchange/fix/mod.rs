@@ -1,11 +1,13 @@
 //! FIX. Messages are written with `|` as the separator, and framed here without the library's codec.
 
 mod acceptance;
+mod delivery;
 mod dictionary;
 mod gateway;
 mod orders;
 mod peer;
 mod quickfixj;
+mod released;
 mod rollback;
 mod session;
 mod settings;
