@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::turn::Turn;
-use super::{Application, BusinessReject, Party};
+use super::{Application, BusinessReject, Party, publish};
 use crate::fix::input::Policy;
-use crate::fix::record::Instruction;
+use crate::fix::record::{Instruction, Stored};
 use crate::fix::schedule::{Period, Schedule};
 use crate::fix::terms::Terms;
 use crate::fix::value::{Buffer, to_buffer};
-use crate::fix::{Message, tag};
+use crate::fix::{Message, Outgoing, tag};
 use crate::types::Timestamp;
 
 pub(super) const CLOSED: &str = "The session is closed";
@@ -39,6 +39,21 @@ impl<A: Application> Turn<'_, '_, A> {
         };
         let opens_at = schedule.period_at(now).err()?;
         Some(to_buffer((CLOSED, opens_at.map(|time| (" until ", (time, " UTC"))))))
+    }
+
+    /// Refuses a Logon that an engine may repeat for hours.
+    ///
+    /// QuickFIX counts any Logout as the message that it expects next, so each would make it skip a
+    /// waiting report. Engines count no other message before a Logon, and resends ignore number 0.
+    pub(super) fn turn_away(&mut self, text: &[u8]) {
+        if self.service.sessions().unconfirmed.is_settled(self.name) {
+            return self.abort(text);
+        }
+        let mut news = Outgoing::new("B");
+        news.field(tag::HEADLINE, "Logon refused").field(tag::LINES_OF_TEXT, 1);
+        let record = Stored::encode(news.field(tag::TEXT, text), 0, self.cx.time);
+        publish(self.cx, self.name, &record);
+        self.close(text);
     }
 
     /// Makes a reset due if it was configured, and its time has passed, since the last Logon.
@@ -131,7 +146,7 @@ impl<A: Application> Turn<'_, '_, A> {
 mod tests {
     use super::*;
     use crate::fix::input::{Input, Request};
-    use crate::fix::{self, Dictionary, Outgoing, Sessions};
+    use crate::fix::{self, Dictionary, Sessions};
     use crate::service::IdentityName;
     use crate::testing::Harness;
     use crate::typed::{Cell, Cx, Machine};
@@ -315,6 +330,21 @@ mod tests {
         assert_has(&alice.at(32).log_on(2, None), "35=A");
         assert_has(&alice.at(41).send("D", 3, ORDER), "58=The session is closed");
         assert_eq!(alice.orders(), 0);
+    }
+
+    #[test]
+    fn refusal_has_no_number_while_a_report_waits() {
+        let (mut alice, terms) = (Alice::new(), open(&[(0, 17), (32, 41)]));
+        alice.log_on(1, Some(&terms));
+        assert_has(&alice.send("D", 2, ORDER), "35=8|34=2");
+        alice.request(Request::Disconnect);
+        for number in 3..6 {
+            let records = alice.at(20).log_on(number, Some(&terms));
+            assert_has(&records, "35=B|34=0");
+            assert_has(&records, "58=The session is closed until");
+            assert!(!records.contains("35=5"), "{records}");
+        }
+        assert_has(&alice.at(32).log_on(3, Some(&terms)), "35=A|34=3");
     }
 
     #[test]

@@ -35,7 +35,8 @@ impl<A: Application> Turn<'_, '_, A> {
             party.unconfirmed_reset = is_unconfirmed.then_some(now);
         }
         let (since, refusal) = (logon.time(tag::SENDING_TIME), refusal(received, &party));
-        let refusal = self.refusal_by_schedule(terms).or(refusal);
+        let closed = self.refusal_by_schedule(terms);
+        let (is_closed, refusal) = (closed.is_some(), closed.or(refusal));
         let is_recovered = party.generation != self.cx.stream_generation();
         // A bad Logon, or one that a stalled gateway has delayed, must not disturb a working connection.
         if let Some(current) = party.connection.filter(|_| !is_recovered)
@@ -81,6 +82,7 @@ impl<A: Application> Turn<'_, '_, A> {
         self.instruct(Instruction::Open { reset_at });
         match refusal {
             _ if needs_reset => self.log_out_after_recovery(),
+            Some(reason) if is_closed => self.turn_away(&reason),
             Some(reason) => self.abort(&reason[..]),
             None => self.accept(logon),
         }
