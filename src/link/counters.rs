@@ -239,14 +239,15 @@ macro_rules! shared_words {
     };
 }
 
+// The comments on the single values become the rows of `docs/reference/status.md`.
 shared_words! {
-    /// End of the verified log (core). Sync writes up to here; acquire/release.
+    /// The end of the log, which the status calls `tail` (core); acquire/release.
     verified,
-    /// Commit position (core). Outside readers stop here; acquire/release.
+    /// The end of the committed log, where outside readers stop (core); acquire/release.
     commit,
-    /// Durable position (sync); acquire/release.
+    /// The end of the log on disk (sync); acquire/release.
     durable,
-    /// Number of truncations so far (core). `verified` belongs to this epoch.
+    /// Truncations of the log so far. `verified` belongs to this epoch (core).
     cut_epoch,
     /// End of the last applied entry (core).
     applied,
@@ -254,21 +255,21 @@ shared_words! {
     applied_sequence,
     /// Sequence of the last entry of the log (core).
     tail_sequence,
-    /// Leadership: generation (core).
+    /// The current generation (core).
     generation,
-    /// Leadership: term (core).
+    /// The current term (core).
     term,
     /// 1 follower, 2 leader, 0 neither (core).
     role,
     /// The leader's node id plus one; 0: unknown (core).
     leader,
-    /// 1 on a leader that has fresh echoes from a majority (core).
+    /// 1 on a leader that hears a quorum (core).
     quorum,
-    /// Start of the hot log (core).
+    /// The first position held in memory (core).
     hot_base,
     /// State hash at `hash_sequence` (core).
     state_hash,
-    /// See `state_hash` (core).
+    /// The entry of the last state hash (core).
     hash_sequence,
     /// Generation of the last frame of the log (core).
     last_generation,
@@ -280,7 +281,7 @@ shared_words! {
     sessions,
     /// Commands applied (core).
     commands_applied,
-    /// Commands refused with back-pressure (core).
+    /// Commands refused for overload (core).
     back_pressure,
     /// Resent commands that were already appended or applied (core).
     duplicates,
@@ -294,11 +295,11 @@ shared_words! {
     bytes_received,
     /// Bytes sent (core).
     bytes_sent,
-    /// NAKs sent (core).
+    /// Retransmission requests sent (core).
     naks_sent,
-    /// NAKs received (core).
+    /// Retransmission requests received (core).
     naks_received,
-    /// Repairs sent (core).
+    /// Retransmissions (core).
     repairs_sent,
     /// Duplicate log bytes received (core).
     bytes_duplicate,
@@ -306,15 +307,15 @@ shared_words! {
     dropped_garbage,
     /// Datagrams of another protocol version (core).
     dropped_version,
-    /// Datagrams of another group (core).
+    /// Datagrams of another cluster (core).
     dropped_group,
     /// Datagrams of another leadership, incarnation or client channel (core).
     dropped_stale,
     /// Datagrams outside the window, or for which there was no room (core).
     dropped_window,
-    /// Datagrams that the fault layer dropped (core).
+    /// Datagrams dropped by fault injection (core).
     dropped_fault,
-    /// Received frames that failed verification (core).
+    /// Received frames that failed their checksum (core).
     bad_frames,
     /// Datagrams that the operating system refused to send (core).
     send_failures,
@@ -330,29 +331,29 @@ shared_words! {
     control_refused,
     /// Leaderships of this node that ended for lack of a quorum (core).
     quorum_losses,
-    /// Client requests and hellos refused for lack of a quorum (core).
+    /// Client requests refused for lack of a quorum (core).
     no_quorum_refusals,
-    /// Commands and hellos refused because no segment can be allocated (core).
+    /// Client requests refused because no segment can be allocated (core).
     no_space_refusals,
-    /// The durability policy in force, encoded by `Durability::value` (core).
+    /// The leader's durability level, plus the followers' level shifted left by 8 bits (core).
     durability,
-    /// Free bytes on the disk plus one; 0: unknown (keeper).
+    /// Free bytes on the disk plus one; 0: unknown (segment allocator).
     free_bytes,
-    /// 1 while no segment can be allocated (keeper).
+    /// 1 while no segment can be allocated (segment allocator).
     segments_blocked,
     /// Datagrams forwarded between the leader and clients that cannot reach it (core).
     forwarded,
-    /// Local queries answered (core).
+    /// Local reads answered (core).
     local_answers,
-    /// Local queries refused: too stale, behind, no room (core).
+    /// Local reads refused because the node is behind, or has no room (core).
     local_refusals,
-    /// Hellos and commands refused because their session does not exist (core).
+    /// Client requests refused because their session does not exist (core).
     unknown_session_refusals,
-    /// Hellos refused because the session limit is reached (core).
+    /// New sessions refused because the session limit is reached (core).
     sessions_full_refusals,
     /// Commands and queries refused because they are too long (core).
     too_long_refusals,
-    /// Hellos and client channels refused because the node is stopping or has halted (core).
+    /// Clients refused because the node is stopping or has halted (core).
     stopping_refusals,
     /// Datagrams refused at the data port because they have no MAC (core).
     refused_untagged,
@@ -362,9 +363,9 @@ shared_words! {
     refused_wrong_tag,
     /// Datagrams refused as replays, or as older than their sender's last start (core).
     refused_replayed,
-    /// Client datagrams and hellos refused as replays (core).
+    /// Client datagrams refused as replays (core).
     clients_replayed,
-    /// Time of control's last duty cycle, on the monotonic clock of `heard` and `leader_heard` (control).
+    /// The monotonic time of the control thread's last duty cycle (control).
     clock,
     /// The same moment, ns since the Unix epoch (control).
     time,
@@ -382,23 +383,23 @@ shared_words! {
     dropped_kernel,
     /// Batches for which the kernel refused segmentation offload (core).
     offload_refused,
-    /// Receive calls that failed (core).
+    /// Receive calls that failed, and corrupt shared-memory rings (core).
     receive_failures,
-    /// Datagrams received by multicast from the current leader, if it chooses per member (core).
+    /// Datagrams received from the leader by multicast, with `transport.kind = "auto"` (core).
     multicasts_received,
-    /// Bit N: voter N is silent. Bit 16: the group has never had a leader (control).
+    /// Bit N: voter N is silent. Bit 16: the cluster has never had a leader (control).
     absent_voters,
     /// Clients that are connected through shared memory (core).
     shared_memory_clients,
-    /// Datagrams received through shared memory (core).
+    /// Datagrams received through shared memory, which `datagrams_received` includes (core).
     shared_memory_datagrams,
     /// Bytes a second by which the leader lets the log grow, so that snapshots keep up; 0: no limit (control).
     intake_limit,
     /// Times that the leader paused its intake for that limit (core).
     intake_pauses,
-    /// The feature level that the applied entries have switched to: 0, or at least 3 (core).
+    /// The feature level of the applied entries: 0, or at least 3 (core).
     feature_level,
-    /// When the core last began a duty cycle, on the clock of `clock`; updated every 5 ms (core).
+    /// The monotonic time at which the core last began a duty cycle; updated every 5 ms (core).
     core_clock,
     /// On a follower, the highest commit position that its leader has sent; otherwise 0 (core).
     leader_commit,
@@ -416,7 +417,7 @@ shared_words! {
     events_emitted,
     /// The number of the last service event whose acknowledgement is committed (core).
     events_acknowledged,
-    /// Session and upgrade hooks that have overlooked a refused call (core); acquire/release.
+    /// Session and upgrade hooks in which a call was refused, reported as Q-1505 (core); acquire/release.
     hook_failures,
     /// The rejection code of the last such call (core).
     failed_hook_code,

@@ -5,6 +5,7 @@
 #![cfg(test)]
 
 mod error_texts;
+mod generated;
 mod layers;
 mod manual;
 mod names;

@@ -9,12 +9,16 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 #[non_exhaustive]
 pub struct Site {
+    /// The site's name.
     pub name: String,
     /// `active` or `standby`. During a switch, the target is `activating`, and a site that still
     /// votes is `deactivating`.
     pub state: String,
+    /// The site's nodes.
     pub members: Vec<u16>,
+    /// The members that vote.
     pub voters: Vec<u16>,
+    /// The members that answer.
     pub reachable: Vec<u16>,
     /// The members that vote while the site is active, can write to disk, and lag by at most a second.
     pub current: Vec<u16>,
@@ -23,8 +27,9 @@ pub struct Site {
     /// Whether `current` is a majority of the members that vote while the site is active, and
     /// one of them hears enough members to lead.
     pub ready: bool,
-    /// The lag of the site's most advanced member, if it is known.
+    /// The entries that the site's most advanced member lacks, or null if that is unknown.
     pub lag_entries: Option<u64>,
+    /// The age of the oldest of those entries, or null if that is unknown.
     pub lag_seconds: Option<f64>,
 }
 

@@ -1,7 +1,8 @@
-//! The answer to the admin command `status`. `docs/reference/status.md` describes every key.
+//! The answer to the admin command `status`. The comments on the fields become the rows of
+//! `docs/reference/status.md`.
 //!
 //! Fields serialize in declaration order, and scripts rely on their names. Keys that an older node does not send take their
-//! defaults.
+//! defaults, so `output_history`, `health`, `upgrade` and `clock.sync` may be `None`.
 
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -38,54 +39,92 @@ macro_rules! objects {
 pub struct Status {
     #[serde(flatten)]
     pub identity: Identity,
+    /// `leader`, `follower`, or `none` while the node waits for an election or has diverged.
     pub role: Role,
+    /// The current generation.
     pub generation: String,
+    /// The current term.
     pub term: u64,
+    /// The target of the running leadership transfer.
     pub handing_to: Option<u16>,
+    /// `voter`, `observer`, `provisional` (may have lost acknowledged entries), `stateless` (has no stored state),
+    /// `diverged` or `removed`.
     pub standing: VoterStatus,
+    /// The current durability levels.
     pub durability: Durability,
+    /// The last applied entry.
     pub sequence: u64,
+    /// Positions in the log.
     pub positions: Positions,
+    /// The last computed state hash.
     pub state_hash: String,
+    /// The members that respond.
     pub present: Vec<u16>,
+    /// One object for each site.
     pub sites: Vec<Site>,
     /// The page of counters, which describes its own layout: see `counters::describe`.
     #[serde(flatten)]
     pub counters: Map<String, Value>,
+    /// Datagrams dropped at the control port, by reason.
     pub control_dropped: ControlDropped,
+    /// The leader's id, or null if none is heard.
     pub leader: Option<u16>,
+    /// On a leader, whether it hears a quorum. Elsewhere, whether the node hears a leader.
     pub quorum: bool,
+    /// When `quorum`, `leader` or `term` last changed.
     pub since: String,
+    /// How long ago that was.
     pub since_ms: u64,
+    /// The result of the last leadership transfer.
     pub last_transfer: Option<String>,
+    /// The event that reported a diverged log, if there was one. The text output then starts with `DIVERGED`.
     pub diverged: Option<Divergence>,
+    /// The running members that do not share this node's history.
     pub histories: Histories,
+    /// The entry before which applying is paused. The key is present only during a pause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_before: Option<String>,
+    /// The state of snapshots.
     pub snapshot: Snapshots,
+    /// Transfers of the log and of snapshots between nodes.
     pub catch_up: CatchUp,
+    /// What the node keeps of its log.
     pub retention: Retention,
+    /// The resident memory of the process.
     pub memory_bytes: Option<u64>,
+    /// The disk of the data directory.
     pub disk: Disk,
+    /// The outputs to which the node writes its events.
     pub event_outputs: EventOutputs,
+    /// The wall clock.
     pub clock: Clock,
+    /// The cluster settings that `quorate set` changes.
     pub controls: Controls,
+    /// The service version. The text output has it once `newest` exceeds 1.
     pub service_version: ServiceVersion,
+    /// The progress of `quorate stop --cluster`.
     pub group_stop: GroupStop,
+    /// The background search for corruption.
     pub scrub: Scrub,
+    /// The keys and the certificate.
     pub keys: Keys,
+    /// The server of the output streams. Null without an output port.
     pub subscribers: Option<Subscribers>,
-    /// `None` from an older node.
+    /// Whether the node stores every output message within its retention.
     pub output_history: Option<OutputHistory>,
+    /// On a leader, how it sends the log to each member.
     pub member_transports: Vec<MemberTransport>,
+    /// The data socket's last send error.
     pub send_error: Option<String>,
+    /// Elections since the node started.
     pub elections: Elections,
+    /// The histograms of the metrics page, since the node started.
     pub latency: Latency,
-    /// `None` from an older node.
+    /// The answers of `/healthz` and `/readyz`.
     pub health: Option<Health>,
-    /// `None` from an older node.
+    /// The progress of an upgrade. The text output has it until the upgrade is finalized.
     pub upgrade: Option<Upgrade>,
-    /// Empty from an older node.
+    /// The limits that can be raised. The text output has a line `limit_NAME` for each.
     pub capacities: Vec<Capacity>,
 }
 
@@ -100,288 +139,435 @@ impl<'de> Deserialize<'de> for Status {
 objects! {
     /// Totals since the node started.
     struct Elections {
+        /// New terms that the node took part in.
         terms: u64,
+        /// Terms in which it saw a leader.
         leaders: u64,
     }
 
     struct Latency {
+        /// On the leader, the time from receiving a sampled entry to committing it.
         commit: Histogram,
+        /// The time to write and sync one batch of the log.
         sync: Histogram,
     }
 
     /// Totals since the node started. `counts` has one entry for each upper bound, and one for longer times.
     struct Histogram {
+        /// The number of samples.
         count: u64,
+        /// Their sum.
         sum_ns: u64,
+        /// The upper bounds of the buckets.
         bounds_ns: Vec<u64>,
+        /// The samples in each bucket, with one more count for longer times.
         counts: Vec<u64>,
     }
 
     /// The answers of `/healthz` and `/readyz`.
     struct Health {
+        /// Whether `/healthz` succeeds.
         alive: bool,
+        /// Whether `/readyz` succeeds.
         ready: bool,
+        /// Why the node is not alive or not ready.
         problems: Vec<String>,
+        /// The time since the core thread's last cycle.
         core_cycle_age_ms: Option<u64>,
+        /// The time since the applied state was last known to be current.
         apply_lag_ms: Option<u64>,
     }
 
     /// The part of the status that is known at start.
     struct Identity {
+        /// The node's id.
         node: u16,
+        /// The node's name.
         name: String,
+        /// The cluster's id.
         group: String,
+        /// The cluster's name.
         group_name: String,
+        /// The name of the service.
         service: String,
+        /// `multicast` or `unicast`.
         transport: String,
+        /// The process id.
         process: u32,
+        /// The version of Quorate.
         version: String,
     }
 
     /// Whether the cluster uses everything that this node's release supports.
     struct Upgrade {
+        /// `not_finalized`, `finalizing`, `finalized`, or `unknown` before the first entry is applied.
         state: UpgradeState,
+        /// The feature level that the log uses.
         feature_level: u64,
+        /// The highest feature level of this release.
         newest_level: u64,
     }
 
     /// A limit that can be raised, this node's room for it, and its use if that is measured.
     struct Capacity {
+        /// The limit's name, such as `sessions_max`.
         name: String,
+        /// The value in force.
         limit: u64,
+        /// The highest value for which this node has memory.
         room: u64,
+        /// The amount in use, or null if it is not measured.
         used: Option<u64>,
     }
 
     /// The service version in force, and the range that this node's build can run.
     struct ServiceVersion {
+        /// The version whose rules apply.
         in_force: u32,
+        /// The oldest version that this node's build can run.
         oldest: u32,
+        /// The newest version that it can run.
         newest: u32,
     }
 
     struct Durability {
+        /// The leader's level: `memory` or `disk`.
         leader: String,
+        /// The level of each follower.
         follower: String,
     }
 
     struct Positions {
+        /// The end of the log.
         tail: u64,
+        /// The end of the part that is on disk.
         durable: u64,
+        /// The end of the committed part.
         commit: u64,
+        /// The end of the applied part.
         applied: u64,
     }
 
     /// Datagrams dropped at the control port, by reason.
     struct ControlDropped {
+        /// Malformed datagrams.
         garbage: u64,
+        /// Datagrams of another protocol version.
         version: u64,
+        /// Datagrams of another cluster.
         group: u64,
+        /// Datagrams from a node that is not a member.
         stranger: u64,
     }
 
     /// The event that reported a diverged log.
     struct Divergence {
+        /// The event's code.
         code: String,
+        /// The event's text.
         text: String,
     }
 
     /// The running members that do not share this node's history.
     struct Histories {
+        /// The members whose log has diverged.
         diverged: Vec<u16>,
+        /// The members that are in another generation.
         other_generation: Vec<u16>,
-        /// A node of another generation that also has a leader.
+        /// A node of a second history that also has a leader. The text output then has a line `SPLIT`.
         split_brain: Option<u16>,
-        /// Why this node serves nothing, if another history has superseded its own.
+        /// Why this node has stopped serving its history. Unless the node has diverged, the text output then starts
+        /// with `SUPERSEDED`.
         superseded: Option<String>,
     }
 
     struct Snapshots {
+        /// The newest snapshot.
         newest: Option<Snapshot>,
+        /// The number of the last request for a snapshot that was answered.
         answered: u64,
+        /// The last failure.
         failure: Option<String>,
+        /// The log that the snapshot thread has yet to replay.
         backlog_bytes: u64,
+        /// On a leader, the member for whose snapshots it has slowed commands in the last 5 s.
         slowed_by: Option<u16>,
     }
 
     struct Snapshot {
+        /// Its position in the log.
         position: u64,
+        /// Its last entry.
         sequence: u64,
+        /// The state hash at that entry.
         state_hash: String,
+        /// Its size.
         bytes: u64,
     }
 
     struct CatchUp {
+        /// Whether the node needs to catch up.
         behind: bool,
+        /// The transfer that this node is receiving.
         taking: Option<Transfer>,
-        /// The totals are absent if the node's environment has no catch-up transport.
+        /// Bytes received in all. This and the next two keys are absent if the node has no catch-up transport.
         #[serde(skip_serializing_if = "Option::is_none")]
         taken_bytes: Option<u64>,
+        /// Bytes sent in all.
         #[serde(skip_serializing_if = "Option::is_none")]
         served_bytes: Option<u64>,
+        /// Rejected connections and frames, by reason: `stranger`, `garbage`, `oversize`, `checksum`, `version`,
+        /// `group`, `generation`, `misdirected`, `too_many`, `tls`, `certificate`, `timed_out` and `no_room`.
         #[serde(skip_serializing_if = "Option::is_none")]
         refused: Option<Counts>,
     }
 
     /// A catch-up in progress.
     struct Transfer {
+        /// The node that sends it.
         from: u16,
+        /// `catch-up`, `snapshot` or `leader-sync`.
         #[serde(rename = "for")]
         purpose: String,
+        /// The position of the snapshot, if one is transferred.
         snapshot: Option<u64>,
+        /// How far the transfer has come.
         position: u64,
+        /// Where it ends.
         goal: u64,
+        /// Its rate.
         bytes_per_second: u64,
     }
 
     struct Retention {
+        /// The first position of the log.
         first: u64,
+        /// The positions of the snapshots.
         snapshots: Vec<u64>,
+        /// What keeps the oldest segment: `limits`, `snapshots` or `member`.
         pinned_by: Option<PinnedBy>,
+        /// The node that keeps it, if a member does.
         member: Option<u16>,
+        /// The last failure to archive or delete a segment.
         failure: Option<String>,
+        /// The progress of the other members.
         members: Vec<MemberProgress>,
     }
 
     struct MemberProgress {
+        /// The member's id.
         node: u16,
+        /// Its durable position, if that is known.
         durable: Option<u64>,
     }
 
     struct Disk {
+        /// `good`, `low`, `full` or `stalled`.
         state: String,
+        /// The free space of the file system.
         free_bytes: Option<u64>,
+        /// True while no segment can be allocated.
         segments_blocked: bool,
+        /// Segment files that were reused.
         recycled_segments: u64,
+        /// `io_uring` or `pwrite`.
         write_mode: String,
+        /// Why the node uses `pwrite`.
         write_mode_reason: Option<String>,
+        /// Batches that were written with `io_uring`.
         io_uring_batches: u64,
+        /// The free inodes of the file system, if it has a fixed number.
         free_inodes: Option<u64>,
+        /// Why no segment can be allocated.
         allocation_error: Option<String>,
+        /// The last `probe-disk` request that was answered.
         probed: u64,
     }
 
     /// The output server. All but `connected` and `stalled` are totals since the node started.
     struct Subscribers {
+        /// Subscribers that are connected now.
         connected: u64,
+        /// The most subscribers that the node accepts.
         limit: u64,
+        /// Connected subscribers that do not read.
         stalled: u64,
+        /// Logins since the node started.
         logins: u64,
+        /// Refusals since the node started.
         refusals: u64,
+        /// Messages sent since the node started.
         messages: u64,
+        /// The totals of the `MoldUDP64` publisher.
         mold: Mold,
     }
 
     /// Whether the node stores every output message within its retention. The numbers count messages.
     struct OutputHistory {
+        /// `complete`, `filling`, or `lost` if no member has the rest.
         state: String,
+        /// Messages that the node lacks.
         missing: u64,
+        /// Missing messages that no member has.
         lost: u64,
+        /// Missing messages that the node has restored.
         filled: u64,
     }
 
     struct Mold {
+        /// Datagrams sent.
         datagrams: u64,
+        /// Retransmission requests that were answered.
         requests_answered: u64,
+        /// Retransmission requests that were ignored.
         requests_ignored: u64,
+        /// Failures of the publisher.
         failures: u64,
     }
 
     struct EventOutputs {
+        /// The event file.
         file: EventOutput,
+        /// Standard error, if the node writes events to it.
         stderr: Option<EventOutput>,
     }
 
     struct EventOutput {
+        /// Lines that wait to be written.
         pending: u64,
+        /// Lines that were dropped.
         dropped: u64,
     }
 
     /// Clock problems, which are `None` while there are none, and the kernel's view of the clock.
     struct Clock {
+        /// The clock's difference from the cluster's, while it is reported as Q-1250.
         skew_ms: Option<i64>,
+        /// How far cluster time is ahead of the clock, while it is reported as Q-1252.
         cluster_time_ahead_ms: Option<i64>,
-        /// `synchronised`, `unsynchronised` or `unknown`. Release 0.1.2 does not report it.
+        /// The kernel's state of the clock: `synchronised`, `unsynchronised` or `unknown`.
         sync: Option<String>,
         /// Why `sync` is `unknown`.
         sync_failure: Option<String>,
+        /// The kernel's upper bound on the clock's error.
         max_error_us: Option<u64>,
+        /// The kernel's estimate of that error.
         estimated_error_us: Option<u64>,
     }
 
     /// The cluster settings.
     struct Controls {
+        /// The durability policy.
         durability: Control,
+        /// Whether a member with a higher priority takes the leadership.
         takeover: Control,
+        /// How long a starting cluster waits for its preferred leader.
         #[serde(rename = "start-wait")]
         start_wait: Control,
     }
 
     /// One cluster setting. `by`, `entry` and `since` are present if `from` is `log`.
     struct Control {
+        /// The value in force.
         value: String,
+        /// `default`, `configuration` or `log`.
         from: String,
+        /// Who changed it. This and the next two keys are present only for a value from the log.
         #[serde(skip_serializing_if = "Option::is_none")]
         by: Option<String>,
+        /// The entry that changed it.
         #[serde(skip_serializing_if = "Option::is_none")]
         entry: Option<u64>,
+        /// When it was changed.
         #[serde(skip_serializing_if = "Option::is_none")]
         since: Option<String>,
     }
 
     struct GroupStop {
+        /// Whether the cluster is stopping.
         under_way: bool,
+        /// Why the stop failed.
         failure: Option<String>,
+        /// Where the log ends.
         end: Option<GroupEnd>,
+        /// The members that the stop leaves out.
         left_out: Vec<u16>,
     }
 
-    /// The last entry of a group that has stopped.
+    /// The last entry of a cluster that has stopped.
     struct GroupEnd {
+        /// The last position.
         position: u64,
+        /// The last entry.
         entry: u64,
     }
 
     struct Scrub {
+        /// The position that is being checked.
         position: Option<u64>,
+        /// The current round.
         round: Option<ScrubRound>,
+        /// The last completed round.
         last_round: Option<ScrubRound>,
+        /// Completed rounds.
         rounds: u64,
+        /// Corruptions found.
         found: u64,
+        /// Files that are corrupt now.
         flawed_files: usize,
+        /// Descriptions of up to 16 of them.
         flaws: Vec<String>,
+        /// Segments that were repaired.
         repaired: u64,
+        /// Bytes fetched from other members for those repairs.
         taken_bytes: u64,
     }
 
     struct ScrubRound {
+        /// Bytes checked.
         bytes: u64,
+        /// Segments checked.
         segments: u64,
+        /// Snapshots checked.
         snapshots: u64,
+        /// Corruptions found.
         flaws: u64,
+        /// The round's duration.
         took_ms: u64,
     }
 
     struct Keys {
+        /// Whether the cluster authenticates datagrams.
         keyed: bool,
+        /// The ids of the group keys, signing key first.
         group: Vec<u8>,
+        /// The ids of the client keys, signing key first.
         client: Vec<u8>,
+        /// Datagrams that failed authentication.
         refused: KeyRefusals,
+        /// When the certificate chain expires.
         certificate_until: Option<String>,
+        /// The encryption mode.
         encryption: String,
+        /// The phase of a rotation, or null outside one.
         rotation: Option<String>,
     }
 
     /// Datagrams that failed authentication, by port and reason.
     struct KeyRefusals {
+        /// At the data port, by reason: `untagged`, `unknown_key`, `wrong_tag` and `replayed`.
         data: Counts,
+        /// At the control port, by the same reasons.
         control: Counts,
     }
 
     /// How the leader sends the log to one member.
     struct MemberTransport {
+        /// The member's id.
         node: u16,
+        /// `multicast` or `unicast`.
         transport: String,
+        /// The largest datagram that it gets.
         datagram_bytes: u64,
     }
 }

@@ -1,4 +1,4 @@
-//! The node's Prometheus metrics. `docs/reference/metrics.md` lists them.
+//! The node's Prometheus metrics. `docs/reference/metrics.md` is generated from their help texts.
 
 use std::time::SystemTime;
 
@@ -83,7 +83,7 @@ fn info(page: &mut Page, identity: &Identity, ready: bool) {
         ("service", identity.service.as_str()),
         ("version", identity.version.as_str()),
     ];
-    page.metric("info", "The node's identity and version.").series(&labels, 1);
+    page.metric("info", "Always 1. The labels identify the node.").series(&labels, 1);
     page.metric("ready", "1 if /readyz succeeds.").flag(ready);
 }
 
@@ -104,7 +104,7 @@ fn node(page: &mut Page, status: &Status) {
     page.metric("upgrade_pending", "1 while an upgrade is not finalized.")
         .flag(matches!(upgrade.state, UpgradeState::NotFinalized | UpgradeState::Finalizing));
     let events = rows(status, "events").iter();
-    page.metric("events_total", "Events by code.")
+    page.metric("events_total", "Events by code. A series appears with its first event.")
         .by("code", events.filter_map(|row| Some((row["code"].as_str()?, number(&row["count"])))));
 }
 
@@ -125,12 +125,12 @@ fn security(page: &mut Page, status: &Status, http_until: Option<SystemTime>) {
     let http = http_until.and_then(|until| Timestamp::try_from(until).ok());
     page.metric(
         "certificate_expiry_timestamp_seconds",
-        "When the first certificate of a chain expires.",
+        "When the first certificate of a chain expires, including its root.",
     );
     for (certificate, until) in [("node", node), ("http", http)] {
         page.by("certificate", until.map(|until| (certificate, until.as_second())));
     }
-    page.metric("encryption_info", "The encryption mode of datagrams.")
+    page.metric("encryption_info", "Always 1. The label is the encryption mode of datagrams.")
         .series(&[("mode", status.keys.encryption.as_str())], 1);
 }
 
@@ -143,12 +143,12 @@ fn role(page: &mut Page, current: Role, quorum: bool) {
 
 fn consensus(page: &mut Page, status: &Status) {
     role(page, status.role, status.quorum);
-    page.metric("diverged", "1 if the node's log contradicts the group's.")
+    page.metric("diverged", "1 if the node's log contradicts the cluster's.")
         .flag(status.standing == VoterStatus::Diverged);
     page.metric("split_brain", "1 if two generations have a leader.")
         .flag(status.histories.split_brain.is_some());
     page.metric("term", "The current term.").value(status.term);
-    page.metric("elections_total", "New terms that the node has taken part in.")
+    page.metric("elections_total", "New terms that the node has taken part in, won or not.")
         .value(status.elections.terms);
     page.metric("leader_changes_total", "Terms in which the node has seen a leader.")
         .value(status.elections.leaders);
@@ -200,7 +200,7 @@ fn members(page: &mut Page, sample: &Sample) {
     by_member("member_lag_bytes", "Log that the member lacks, on the leader.", &|node| {
         follower(node, "behind").map(|bytes| bytes as f64)
     });
-    by_member("member_silence_seconds", "Time since the leader last heard the member.", &|node| {
+    by_member("member_silence_seconds", "Time since this leader last heard the member.", &|node| {
         follower(node, "silent_ms").map(seconds_of_ms)
     });
 }
@@ -210,10 +210,10 @@ fn sites(page: &mut Page, sites: &[Site]) {
         let series = sites.iter().filter_map(|site| Some((site.name.as_str(), value(site)?)));
         page.metric(name, help).by("site", series);
     };
-    by_site("site_active", "1 if only this site votes.", |site| {
+    by_site("site_active", "1 if only this site votes; 0 for all during a switch.", |site| {
         Some((site.state == Site::ACTIVE).into())
     });
-    by_site("site_ready", "1 if a majority of the site is current.", |site| {
+    by_site("site_ready", "1 if the cluster could switch to the site.", |site| {
         Some(site.ready.into())
     });
     by_site("site_lag_entries", "Entries that the site's most advanced member lacks.", |site| {
@@ -230,9 +230,9 @@ fn clients(page: &mut Page, status: &Status) {
         .value(status.counter("local_answers"));
     page.metric("refusals_total", "Refused client requests.")
         .by("reason", REFUSALS.map(|(reason, counter)| (reason, status.counter(counter))));
-    page.metric("sessions", "Open client sessions.").value(status.counter("sessions"));
+    page.metric("sessions", "Open sessions of the cluster.").value(status.counter("sessions"));
     let output = status.subscribers.clone().unwrap_or_default();
-    page.metric("subscribers", "Connected subscribers.").value(output.connected);
+    page.metric("subscribers", "This node's subscribers.").value(output.connected);
     page.metric("subscribers_stalled", "Subscribers that do not read.").value(output.stalled);
     page.metric("subscriber_messages_total", "Messages sent to subscribers.")
         .value(output.messages);

@@ -11,6 +11,8 @@ mod disk;
 pub(super) mod exposition;
 pub(crate) mod message;
 mod metrics;
+#[cfg(test)]
+mod metrics_page_tests;
 mod outage;
 mod probes;
 mod routes;

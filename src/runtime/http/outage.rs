@@ -22,9 +22,9 @@ pub(super) fn render(vitals: &Reading) -> String {
     let mut page = Page::default();
     page.metric("phase", "1 for the node's current phase.")
         .by("phase", PHASES.map(|(name, phase)| (name, u8::from(vitals.phase == phase))));
-    page.metric("replay_done_bytes", "Log that the start has replayed.")
+    page.metric("replay_done_bytes", "Log that a starting node has replayed.")
         .optional(vitals.replay.map(|(done, _)| done));
-    page.metric("replay_goal_bytes", "Log that the start replays in all.")
+    page.metric("replay_goal_bytes", "Log that a starting node must replay.")
         .optional(vitals.replay.map(|(_, goal)| goal));
     page.metric("control_cycle_age_seconds", "Time since the control thread's last duty cycle.")
         .optional(vitals.control_age_ns.map(seconds));

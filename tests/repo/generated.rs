@@ -1,0 +1,197 @@
+//! Generates the status page's tables from doc comments, and the limits page's numbers from constants.
+//! `QUORATE_BLESS=1 cargo rules` rewrites the pages.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+
+use super::source::{files, relative, root};
+
+const END_OF_TABLE: &str = "<!-- End of the generated table -->";
+const SECOND_NS: u64 = 1_000_000_000;
+
+#[test]
+fn status_page_is_current() {
+    let types = read("src/runtime/admin/status.rs") + &read("src/runtime/admin/sites.rs");
+    let mut keys = String::from("| Key | Meaning |\n|---|---|\n");
+    write_keys(&mut keys, &types, "Status", "", &mut BTreeMap::new());
+
+    let mut counters = String::from("| Name | Meaning | Written by |\n|---|---|---|\n");
+    for field in fields(&read("src/link/counters.rs"), "\nshared_words! {\n") {
+        let parts = field.doc.rsplit_once(" (");
+        let parts = parts.and_then(|(meaning, rest)| Some((meaning, rest.split_once(')')?.0)));
+        let Some((meaning, thread)) = parts else {
+            panic!("the comment on the counter {} must end with its (thread)", field.key)
+        };
+        writeln!(counters, "| `{}` | {meaning}. | {thread} |", field.key).unwrap();
+    }
+
+    let page = read("docs/reference/status.md");
+    let page = with_table(&page, "src/runtime/admin/status.rs", &keys);
+    assert_current(
+        "docs/reference/status.md",
+        &with_table(&page, "src/link/counters.rs", &counters),
+    );
+}
+
+#[test]
+fn limits_page_is_current() {
+    let page = read("docs/reference/limits.md");
+    let paths: Vec<_> = files("src", "rs").iter().map(|file| relative(file)).collect();
+    let rows = page.lines().map(|row| with_constants(row, |name| constant(&paths, name)) + "\n");
+    assert_current("docs/reference/limits.md", &rows.collect::<String>());
+}
+
+#[test]
+fn an_outdated_limit_is_rewritten_in_its_unit() {
+    let value = |name: &str| if name == "A" { 2048 * 1024 } else { 3 * SECOND_NS };
+    assert_eq!(
+        with_constants("| Top 10 | 1 MiB, in 1,000 s, 7 times <!-- A B --> | 431 |", value),
+        "| Top 10 | 2 MiB, in 3 s, 7 times <!-- A B --> | 431 |"
+    );
+    assert_eq!(with_constants("| N | 5 <!-- A --> |", value), "| N | 2,097,152 <!-- A --> |");
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).unwrap()
+}
+
+fn assert_current(path: &str, text: &str) {
+    if std::env::var_os("QUORATE_BLESS").is_some() {
+        fs::write(root().join(path), text).unwrap();
+    }
+    assert!(read(path) == text, "{path} is out of date; run QUORATE_BLESS=1 cargo rules");
+}
+
+/// Replaces the table that is generated from `source`.
+fn with_table(page: &str, source: &str, table: &str) -> String {
+    let marker = page.find(&format!("<!-- Generated from {source}")).unwrap();
+    let start = marker + page[marker..].find('\n').unwrap();
+    let end = start + page[start..].find(END_OF_TABLE).unwrap();
+    format!("{}\n\n{table}\n{}", &page[..start], &page[end..])
+}
+
+#[derive(Default)]
+struct Field {
+    key: String,
+    type_name: String,
+    doc: String,
+    is_flattened: bool,
+}
+
+/// The fields that follow `opening`, up to a line with `}` or `;`.
+fn fields(source: &str, opening: &str) -> Vec<Field> {
+    let Some((_, body)) = source.split_once(opening) else { return Vec::new() };
+    let (mut all, mut field) = (Vec::new(), Field::default());
+    for line in body.lines().map(str::trim).take_while(|line| !matches!(*line, "}" | ";")) {
+        if let Some(text) = line.strip_prefix("///") {
+            field.doc.push_str(text);
+        } else if let Some((_, rest)) = line.split_once("rename = \"") {
+            rest.split('"').next().unwrap().clone_into(&mut field.key);
+        } else if line.starts_with("#[") {
+            field.is_flattened |= line.contains("flatten");
+        } else if let Some(line) = line.trim_start_matches("pub ").strip_suffix(',') {
+            let (name, type_name) = line.split_once(": ").unwrap_or((line, ""));
+            if field.key.is_empty() {
+                name.clone_into(&mut field.key);
+            }
+            (field.type_name, field.doc) = (type_name.into(), field.doc.trim().into());
+            all.push(std::mem::take(&mut field));
+        }
+    }
+    all
+}
+
+/// Writes a row for each field of a struct, and of the structs within it. `seen` has the key under
+/// which each struct is already described.
+fn write_keys(
+    table: &mut String,
+    source: &str,
+    name: &str,
+    prefix: &str,
+    seen: &mut BTreeMap<String, String>,
+) {
+    for field in fields(source, &format!("struct {name} {{\n")) {
+        let inner = field.type_name.trim_end_matches('>').rsplit('<').next().unwrap();
+        if field.is_flattened {
+            write_keys(table, source, inner, prefix, seen);
+            continue;
+        }
+        let key = format!("{prefix}{}", field.key);
+        assert!(!field.doc.is_empty(), "the status key {key} needs a doc comment in {name}");
+        if let Some(first) = seen.get(inner) {
+            writeln!(table, "| `{key}` | {} It has the keys of `{first}`. |", field.doc).unwrap();
+            continue;
+        }
+        writeln!(table, "| `{key}` | {} |", field.doc).unwrap();
+        if source.contains(&format!("struct {inner} {{\n")) {
+            let list = if field.type_name.contains("Vec<") { "[]" } else { "" };
+            write_keys(table, source, inner, &format!("{key}{list}."), seen);
+            seen.insert(inner.to_owned(), key);
+        }
+    }
+}
+
+/// Rewrites the first numbers of the cell whose comment names constants, one number for each name.
+fn with_constants(row: &str, value: impl Fn(&str) -> u64) -> String {
+    let Some((before, comment)) = row.split_once("<!-- ").filter(|_| row.starts_with('|')) else {
+        return row.to_owned();
+    };
+    let (start, cell) = before.rsplit_once('|').unwrap();
+    let mut names = comment.split(' ').take_while(|name| *name != "-->");
+    let mut words: Vec<String> = cell.split(' ').map(str::to_owned).collect();
+    for at in 1..words.len() {
+        let (word, unit) = (&words[at - 1], words[at].trim_end_matches([',', '.']));
+        if !word.starts_with(|first: char| first.is_ascii_digit()) {
+            continue;
+        }
+        let Some(name) = names.next() else { break };
+        let scale = match unit {
+            "KiB" => 1 << 10,
+            "MiB" => 1 << 20,
+            "s" => SECOND_NS,
+            _ => 1,
+        };
+        assert_eq!(value(name) % scale, 0, "{name} is not a whole number of {unit}");
+        let punctuation = &word[word.trim_end_matches([',', '.']).len()..];
+        words[at - 1] = with_commas(value(name) / scale) + punctuation;
+    }
+    assert_eq!(names.next(), None, "more constants than numbers: {row}");
+    format!("{start}|{}<!-- {comment}", words.join(" "))
+}
+
+fn with_commas(number: u64) -> String {
+    match number / 1000 {
+        0 => number.to_string(),
+        thousands => format!("{},{:03}", with_commas(thousands), number % 1000),
+    }
+}
+
+/// The value of `NAME` in `src/limits.rs`, or of `END/OF/PATH::NAME`. Durations are in nanoseconds.
+fn constant(paths: &[String], name: &str) -> u64 {
+    let (path, name) = name.split_once("::").unwrap_or(("src/limits", name));
+    let paths: Vec<_> = paths.iter().filter(|file| file.ends_with(&format!("{path}.rs"))).collect();
+    assert_eq!(paths.len(), 1, "{path} must name one file: {paths:?}");
+    evaluate(&read(paths[0]), name)
+}
+
+/// Evaluates the few forms that limits take: products, shifts, durations and other constants.
+fn evaluate(source: &str, expression: &str) -> u64 {
+    let expression = expression.trim();
+    if let Some((left, right)) = expression.split_once("<<") {
+        evaluate(source, left) << evaluate(source, right)
+    } else if let Some((left, right)) = expression.split_once('*') {
+        evaluate(source, left) * evaluate(source, right)
+    } else if let Some(seconds) = expression.strip_prefix("Duration::from_secs(") {
+        evaluate(source, seconds.trim_end_matches(')')) * SECOND_NS
+    } else if let Some((_, rest)) = source.split_once(&format!("const {expression}: ")) {
+        evaluate(source, rest.split(['=', ';']).nth(1).unwrap())
+    } else if expression == "Nanos::SECOND" {
+        SECOND_NS
+    } else if expression == "u64::BITS as usize" {
+        u64::BITS.into()
+    } else {
+        let number = expression.replace('_', "").parse();
+        number.unwrap_or_else(|_| panic!("cannot find or evaluate {expression}"))
+    }
+}
