@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
+use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
+use quorate::limits::SEGMENT_BYTES_DEFAULT;
 use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::{ConfigBuilder, Settings};
 use quorate::text::escape;
@@ -25,6 +26,8 @@ use crate::cli::launcher::{self, Process};
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// How often the nodes are asked for their status.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(20);
+/// The segments that a node under load keeps in memory. A container often has less shared memory.
+const HOT_SEGMENTS: u64 = 5;
 
 /// A running cluster. Dropping it kills the nodes and removes their directories.
 pub(super) struct Group {
@@ -78,7 +81,9 @@ impl Group {
             ))
         })?;
         let memory = Path::new(MEMORY_DIRECTORY);
-        let hot = if memory.is_dir() { memory.join(&name) } else { folder.join("hot") };
+        let hot_bytes = u64::from(args.nodes) * HOT_SEGMENTS * SEGMENT_BYTES_DEFAULT;
+        let has_room = free_bytes(memory).is_ok_and(|free| free >= hot_bytes);
+        let hot = if has_room { memory.join(&name) } else { folder.join("hot") };
         fs::create_dir_all(&hot).map_err(|error| Failure::file(&hot, error))?;
         let keep = args.keep.is_some();
         let group =
@@ -201,10 +206,10 @@ impl Group {
         command.args(["--observers", &args.observers.to_string()]);
         command.args(["--service", args.service.name(), "--transport", &args.transport]);
         command.arg("--dir").arg(&self.folder);
-        let follower = "memory".to_owned();
+        let (leader, follower) = args.durability();
         let mut set = vec![
-            ("group.durability.leader", args.durability.clone()),
-            ("group.durability.follower", follower),
+            ("group.durability.leader", leader.to_owned()),
+            ("group.durability.follower", follower.to_owned()),
         ];
         if args.console {
             // The demo runs for hours if nobody stops it.

@@ -121,7 +121,7 @@ impl Watcher<'_, '_> {
         self.group.check()
     }
 
-    /// Kills the leader if there is one, and starts it again once another one leads; returns when the group is whole.
+    /// Kills the leader if there is one, and starts it again once another one leads; returns when the cluster is whole.
     fn kill_leader(&mut self) -> Result<(), Failure> {
         let Some(dead) = leader(&self.group.statuses()) else { return Ok(()) };
         let nodes = self.group.settings().count();

@@ -13,7 +13,7 @@ use hdrhistogram::Histogram;
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate::error::EXIT_USAGE;
 use quorate::io::clock::SystemClock;
-use quorate::limits::COMMAND_BYTES_MAX;
+use quorate::limits::{COMMAND_BYTES_MAX, PIPELINE_MAX};
 use quorate::runtime::config::Settings;
 use quorate::runtime::{ConnectOptions, UdpClient};
 use quorate::service::ServiceKind;
@@ -34,8 +34,8 @@ use crate::cli::failure::Failure;
 const OUTSTANDING_MAX: usize = 64;
 /// Commands that are sent one at a time, at most. They are also at most half of all commands.
 const SINGLE_COMMANDS_MAX: u64 = 2_000;
-/// How long commands are sent one at a time, at most.
-const SINGLE_NS_MAX: u64 = 400 * Nanos::MILLISECOND;
+/// How long each of them may take on average. A slower cluster answers fewer of them.
+const SINGLE_NS_MAX: u64 = 1500 * Nanos::MICROSECOND;
 /// How long to look for a leader.
 const CONNECT_NS: u64 = 30 * Nanos::SECOND;
 /// How long to wait for the last replies.
@@ -161,9 +161,7 @@ impl Load {
         let rate = args.rate();
         let mut options = ConnectOptions::of(settings, "quorate demo");
         let measures = rate == 0 && args.kills() == 0;
-        if !measures {
-            options.in_flight_max = OUTSTANDING_MAX.min(options.in_flight_max);
-        }
+        options.in_flight_max = if measures { PIPELINE_MAX } else { OUTSTANDING_MAX };
         let in_flight = options.in_flight_max;
         let mut client = UdpClient::new(options).map_err(Failure::failed)?;
         let deadline = client.now().plus(CONNECT_NS);
@@ -182,6 +180,7 @@ impl Load {
         sending.load.in_flight = in_flight;
         if measures {
             sending.singles = total.map_or(u64::MAX, |total| total / 2).min(SINGLE_COMMANDS_MAX);
+            sending.singles_deadline = sending.start.plus(sending.singles * SINGLE_NS_MAX);
         }
         let mut command = Vec::new();
         let kills_left = || args.kills() > 0 && !progress.kills_done();
@@ -209,7 +208,7 @@ impl Load {
                         return Err(Failure::usage(text));
                     }
                     Err(Refusal::Closed) => {
-                        return Err(Failure::failed("the group closed the session"));
+                        return Err(Failure::failed("the cluster closed the session"));
                     }
                     Err(_) => {}
                 }
@@ -249,6 +248,8 @@ struct Sending {
     due_from: VecDeque<(ClientSequence, Nanos)>,
     /// Commands that are still to be sent one at a time.
     singles: u64,
+    /// When the rest of those are given up.
+    singles_deadline: Nanos,
     /// When the last of those was answered.
     singles_end: Nanos,
     total: Option<u64>,
@@ -281,6 +282,7 @@ impl Sending {
             last_answer: start,
             due_from: VecDeque::new(),
             singles: 0,
+            singles_deadline: start,
             singles_end: start,
             total,
             shown: start,
@@ -363,7 +365,7 @@ impl Sending {
             self.load.latency_ns.saturating_record(waited_ns);
             if self.is_single() {
                 self.load.single_latency_ns.saturating_record(waited_ns);
-                let has_time = now.since(self.start) < SINGLE_NS_MAX;
+                let has_time = now < self.singles_deadline;
                 (self.singles, self.singles_end) =
                     (if has_time { self.singles - 1 } else { 0 }, now);
             }

@@ -1,4 +1,4 @@
-//! `quorate demo`: runs a group on this machine, sends it commands, and verifies the nodes' logs.
+//! `quorate demo`: runs a cluster on this machine, sends it commands, and verifies the nodes' logs.
 
 mod acknowledged;
 mod console;
@@ -9,6 +9,7 @@ mod load;
 mod report;
 mod verify;
 
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,20 +20,23 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
 use quorate::service::ServiceKind;
+use quorate::text::counted;
 
 use self::group::Group;
 use self::load::Source;
 use self::report::Report;
 use crate::cli::failure::{Failure, Outcome};
 
-/// The default of `--commands`.
-const COMMANDS: u64 = 100_000;
+/// Whether the compiler has optimised this program. Otherwise its timings mean nothing.
+const IS_OPTIMISED: bool = !matches!(env!("QUORATE_OPT_LEVEL").as_bytes(), b"0");
+/// The default of `--commands`. A shorter run would end before the cluster reaches its full rate.
+const COMMANDS: u64 = if IS_OPTIMISED { 1_000_000 } else { 100_000 };
 /// The default of `--rate` with `--kill-leader`. At a fixed rate, an outage is measured from when a command was due.
 const KILLING_RATE: u64 = 1000;
 /// The default of `--rate` with `--console`.
 const CONSOLE_RATE: u64 = 2000;
 
-/// Run a temporary group on this machine, send it orders and verify the logs
+/// Run a temporary cluster on this machine, send it orders and verify the logs
 ///
 /// Needs no configuration or privileges, and removes its files afterwards.
 ///
@@ -57,7 +61,7 @@ pub(crate) struct Args {
     /// Read commands from this file, as `quorate send` does; - is standard input [default: generate them]
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Generate this many commands [default: 100000; with --kill-leader, until the last kill]
+    /// Generate this many commands [default: 1000000, or 100000 in an unoptimised build; with --kill-leader, until the last kill]
     #[arg(long, value_name = "N")]
     commands: Option<u64>,
     /// Send this many commands per second; 0 is unthrottled [default: 0; with --kill-leader, 1000; with --console, 2000]
@@ -69,7 +73,7 @@ pub(crate) struct Args {
     /// Show edge failover instead: cut a remote location's link, kill its edge, and recover (about a minute)
     #[arg(long, conflicts_with_all = ["kill_leader", "input", "commands", "rate"])]
     edge: bool,
-    /// Keep the group under load until Ctrl-C, and print the address of its web console
+    /// Keep the cluster under load until Ctrl-C, and print the address of its web console
     #[arg(long, conflicts_with_all = ["kill_leader", "input", "commands", "edge"])]
     console: bool,
     /// Kill the leader this many times
@@ -79,8 +83,9 @@ pub(crate) struct Args {
     /// Set the size of each generated command (echo and sequencer)
     #[arg(long, value_name = "BYTES", default_value = "32", value_parser = units::size)]
     payload: u64,
-    /// Set the leader's durability level; followers use memory
-    #[arg(long, value_name = "LEVEL", default_value = "disk", value_parser = ["memory", "disk"])]
+    /// Set where entries are stored before they commit; with a single level, followers use memory
+    #[arg(long, value_name = "LEADER/FOLLOWERS", default_value = "disk/memory",
+          value_parser = ["memory/memory", "disk/memory", "disk/disk", "memory", "disk"])]
     durability: String,
     /// Drop this fraction of the datagrams at every node and at the client, 0 to 1
     #[arg(long, value_name = "FRACTION", default_value = "0", value_parser = fraction)]
@@ -115,6 +120,10 @@ impl Args {
         let default = if self.console { CONSOLE_RATE } else { 0 };
         self.rate.unwrap_or(if self.kill_leader { KILLING_RATE } else { default })
     }
+    /// The durability levels of the leader and of the followers.
+    fn durability(&self) -> (&str, &str) {
+        self.durability.split_once('/').unwrap_or((&self.durability, "memory"))
+    }
     fn kills(&self) -> usize {
         if self.kill_leader { self.kills.into() } else { 0 }
     }
@@ -144,20 +153,38 @@ fn show(args: &Args, report: &Report) -> u8 {
             report.json(out)?;
         } else {
             report.human(out)?;
+            if report.is_good() {
+                suggest_next(args, out)?;
+            }
         }
         Ok(if report.is_good() { EXIT_DONE } else { EXIT_FINDINGS })
     })
 }
 
+/// Ends the report with the next command to try.
+fn suggest_next(args: &Args, out: &mut dyn Write) -> io::Result<()> {
+    if !IS_OPTIMISED {
+        return writeln!(out, "\nNext, get real timings:\n  cargo run --release -- demo");
+    }
+    let (purpose, flag) = if args.kill_leader {
+        ("watch a cluster in its web console", "--console")
+    } else {
+        ("kill the leader under load", "--kill-leader")
+    };
+    // After `cargo run`, the program is not in `PATH`.
+    let program = std::env::args_os().next().map_or_else(|| "quorate".into(), PathBuf::from);
+    let program = program.to_str().filter(|path| path.chars().all(needs_no_quotes));
+    writeln!(out, "\nNext, {purpose}:\n  {} demo {flag}", program.unwrap_or("quorate"))
+}
+
+fn needs_no_quotes(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "/._-".contains(character)
+}
+
 fn demo(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Result<Report, Failure> {
     let mut group = Group::start(args, seed)?;
-    eprintln!(
-        "quorate: {} nodes, service {}, durability {}, seed {seed}, in {}",
-        args.nodes,
-        args.service,
-        args.durability,
-        group.folder().display()
-    );
+    let (nodes, folder) = (counted(args.nodes, "node"), group.folder().display());
+    eprintln!("quorate: started {nodes} in {folder}, seed {seed}");
     let mut load = kill::run(args, seed, &mut group, source, stop)?;
     let statuses = group.settle(stop)?;
     group.stop()?;

@@ -7,9 +7,11 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Args;
+use quorate::text::counted;
+
 use super::load::Load;
 use super::verify::Verified;
+use super::{Args, IS_OPTIMISED};
 
 /// The fields are the keys of `--json`.
 #[derive(Serialize)]
@@ -18,7 +20,9 @@ pub(super) struct Report {
     observers: u16,
     transport: Option<String>,
     service: &'static str,
+    /// The leader's level.
     durability: String,
+    follower_durability: String,
     commands: u64,
     acknowledged: u64,
     rejected: u64,
@@ -40,6 +44,10 @@ pub(super) struct Report {
     naks: u64,
     outages_ms: Vec<f64>,
     seed: u64,
+    optimised: bool,
+    /// Without the commands that were sent one at a time.
+    #[serde(skip)]
+    under_load_us: Latency,
     /// The fixed rate; 0 is unthrottled.
     #[serde(skip)]
     rate: u64,
@@ -71,12 +79,16 @@ impl Report {
         };
         let transport = statuses.first().and_then(|status| status["transport"].as_str());
         let acknowledged = load.acknowledged.count();
+        let (leader, follower) = args.durability();
+        let mut under_load_ns = load.latency_ns.clone();
+        under_load_ns.subtract(&load.single_latency_ns).expect("the first contains the second");
         Self {
             nodes: args.nodes,
             observers: args.observers,
             transport: transport.map(str::to_owned),
             service: args.service.name(),
-            durability: args.durability.clone(),
+            durability: leader.to_owned(),
+            follower_durability: follower.to_owned(),
             commands: load.sent,
             acknowledged,
             rejected: load.rejected,
@@ -96,6 +108,8 @@ impl Report {
             naks: counter("naks_sent"),
             outages_ms: load.outages_ns.iter().copied().map(ms).collect(),
             seed,
+            optimised: IS_OPTIMISED,
+            under_load_us: Latency::of(&under_load_ns),
             rate: args.rate(),
             differences: verified.differences,
         }
@@ -112,48 +126,91 @@ impl Report {
     }
 
     pub(super) fn human(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Self { nodes, service, durability, commands, acknowledged, rejected, unknown, .. } =
-            self;
+        let Self { service, durability, follower_durability, .. } = self;
+        let nodes = counted(self.nodes, "node");
         let transport = self.transport.as_deref().unwrap_or("an unknown transport");
-        writeln!(
-            out,
-            "{nodes} nodes over {transport}, service {service}, durability {durability}"
-        )?;
+        let durability = format!("{durability}/{follower_durability}");
+        writeln!(out, "\ncluster      {nodes} over {transport}, service {service}")?;
+        let meaning = format!(
+            "A command commits when the leader has it {}, and a majority has it {}.",
+            place(&self.durability),
+            place(follower_durability)
+        );
+        explained(out, "durability", &durability, &meaning)?;
+        let Self { commands, acknowledged, rejected, unknown, .. } = self;
         writeln!(
             out,
             "commands     {commands} sent, {acknowledged} acknowledged \
              ({rejected} of them rejected by the service), {unknown} unknown"
         )?;
         if self.stale_dropped > 0 {
-            writeln!(
-                out,
-                "stale        {} orders dropped by LOBSTER messages",
-                self.stale_dropped
-            )?;
+            let orders = counted(self.stale_dropped, "order");
+            writeln!(out, "stale        {orders} dropped by LOBSTER messages")?;
         }
-        let Self { per_second, in_flight, bytes, .. } = self;
-        let (load, latency) = match self.rate {
-            0 => (format!("saturated, {in_flight} in flight"), "all commands, with queueing"),
-            rate => (format!("fixed rate of {rate}"), "at that rate"),
-        };
-        if self.one_at_a_time_us.count > 0 {
-            writeln!(out, "latency      one at a time: {}", self.one_at_a_time_us)?;
+        self.timings(out)?;
+        if self.naks > 0 {
+            let (datagrams, naks) = (counted(self.repairs, "datagram"), counted(self.naks, "NAK"));
+            let meaning = "A NAK is a request to send lost datagrams again.";
+            explained(out, "repairs", &format!("{datagrams} for {naks}"), meaning)?;
         }
-        writeln!(out, "throughput   {load}: {per_second} per second, {bytes} bytes in total")?;
-        writeln!(out, "under load   {latency}: {}", self.latency_us)?;
-        if let Some(outages) = outages(&self.outages_ms) {
-            writeln!(out, "outages      {outages}")?;
-        }
-        writeln!(out, "repairs      {} sent for {} NAKs", self.repairs, self.naks)?;
-        let logs = if self.agree { "all agree" } else { "DIFFER" };
-        writeln!(out, "logs         {logs} at entry {}, state {}", self.sequence, self.state_hash)?;
+        let verdict = if self.agree { "all agree" } else { "DIFFER" };
+        let logs = format!("{verdict} at entry {}, state {}", self.sequence, self.state_hash);
+        explained(out, "logs", &logs, "Each node's log was read from disk and applied again.")?;
         writeln!(out, "lost         {} acknowledged commands", self.lost)?;
-        writeln!(out, "duplicated   {}", self.duplicated)?;
+        writeln!(out, "duplicated   {} commands", self.duplicated)?;
         for difference in &self.differences {
             writeln!(out, "difference   {difference}")?;
         }
+        if !self.optimised {
+            writeln!(out, "\nThis build is not optimised, so its timings mean nothing.")?;
+        }
         Ok(())
     }
+
+    fn timings(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.one_at_a_time_us.count > 0 {
+            let commands = counted(self.one_at_a_time_us.count, "command");
+            let meaning = format!("The time until the reply, for {commands} sent one at a time.");
+            explained(out, "latency", &self.one_at_a_time_us, &meaning)?;
+        }
+        let (load, waiting) = match self.rate {
+            0 => (
+                format!(
+                    "One client sent without a pause, with up to {} in flight.",
+                    self.in_flight
+                ),
+                "The time until the reply at that rate. It includes the wait behind other commands.",
+            ),
+            rate => (
+                format!("One client sent at a fixed rate of {rate} a second."),
+                "The time until the reply, from when each command was due.",
+            ),
+        };
+        explained(out, "throughput", &format!("{} commands a second", self.per_second), &load)?;
+        if self.under_load_us.count > 0 {
+            explained(out, "under load", &self.under_load_us, waiting)?;
+        }
+        if let Some(outages) = outages(&self.outages_ms) {
+            let meaning = "The longest wait for a reply after each kill of the leader.";
+            explained(out, "outages", &outages, meaning)?;
+        }
+        Ok(())
+    }
+}
+
+/// Prints a result, and below it what it means.
+fn explained(
+    out: &mut dyn Write,
+    name: &str,
+    value: &dyn fmt::Display,
+    meaning: &str,
+) -> io::Result<()> {
+    writeln!(out, "{name:13}{value}\n{:13}{meaning}", "")
+}
+
+/// Where a durability level keeps an entry.
+fn place(level: &str) -> &'static str {
+    if level == "disk" { "on disk" } else { "in memory" }
 }
 
 /// Milliseconds, rounded to one decimal.
@@ -174,9 +231,18 @@ fn outages(list: &[f64]) -> Option<String> {
 
 impl fmt::Display for Latency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [p50, p90, p99, top, max] = [self.p50, self.p90, self.p99, self.p99_9, self.max]
-            .map(|us| us.map_or("-".into(), |us| format!("{us:.1}")));
-        write!(f, "p50 {p50} us, p90 {p90}, p99 {p99}, p99.9 {top}, max {max}")
+        let all = [
+            ("median", self.p50),
+            ("p90", self.p90),
+            ("p99", self.p99),
+            ("p99.9", self.p99_9),
+            ("max", self.max),
+        ];
+        let known = all.into_iter().filter_map(|(name, us)| match us? {
+            us if us < 1000.0 => Some(format!("{name} {us:.1} us")),
+            us => Some(format!("{name} {:.1} ms", us / 1000.0)),
+        });
+        f.write_str(&known.collect::<Vec<_>>().join(", "))
     }
 }
 

@@ -92,7 +92,21 @@ fn demo_of_the_book_agrees() {
     assert!(report["latency_us"]["p99"].as_f64() >= report["latency_us"]["p50"].as_f64());
     let singles = report["one_at_a_time_us"]["count"].as_u64().unwrap();
     assert!((1..=1000).contains(&singles), "{report}");
-    assert_eq!(report["in_flight"], 256);
+    assert_eq!(report["in_flight"], 8192);
+}
+
+#[test]
+fn demo_explains_its_figures_and_ends_with_the_next_command() {
+    let output = demo(&["--commands", "100", "--nodes", "1", "--durability", "disk/disk"]);
+    let text = out(&output);
+    assert_eq!(output.status.code(), Some(0), "{text}\n{}", err(&output));
+    assert!(text.contains("durability   disk/disk\n"), "{text}");
+    assert!(text.contains(" sent one at a time.\n"), "{text}");
+    assert!(!text.contains("p99"), "100 commands are too few for that percentile: {text}");
+    let is_optimised = env!("QUORATE_OPT_LEVEL") != "0";
+    assert_eq!(text.contains("timings mean nothing"), !is_optimised, "{text}");
+    let next = if is_optimised { " demo --kill-leader\n" } else { " --release -- demo\n" };
+    assert!(text.ends_with(next), "{text}");
 }
 
 #[test]
