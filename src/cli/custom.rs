@@ -35,7 +35,7 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     }
 
     /// Passes the service's events to `handler` instead of printing them. It runs on the leader, in
-    /// its own thread, and gets each event's number, the event, and a client of the group.
+    /// its own thread, and gets each event's number, the event, and a client of the cluster.
     ///
     /// An event is acknowledged after `Ok`. After an error or a panic it is retried, with a delay of
     /// up to 5 seconds, and later events wait. After a restart or a change of leader an event may be

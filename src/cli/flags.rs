@@ -2,12 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::runtime::config::{ConfigBuilder, ConfigErrors, Settings, default_file};
+use quorate::runtime::ClientConfig;
+use quorate::runtime::config::{
+    ConfigBuilder, ConfigError, ConfigErrors, Origin, Rule, Settings, default_file,
+};
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args)]
 pub(crate) struct ConfigFlags {
-    /// Configuration file [default: the file or directory in `QUORATE_CONFIG`]
+    /// A node's configuration file, or a directory that holds it [default: `QUORATE_CONFIG`]
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -28,7 +31,8 @@ impl ConfigFlags {
     }
     /// Reads and validates the file, the environment and the flags. `file` replaces `--config`.
     pub(crate) fn load(&self, file: Option<&Path>) -> Result<Settings, ConfigErrors> {
-        self.read(file)?.check()
+        let file = self.file(file)?;
+        self.read(&file).check().map_err(|errors| client_file_error(file).unwrap_or(errors))
     }
     /// Whether `--config` or `--set` was given.
     pub(crate) fn is_given(&self) -> bool {
@@ -36,15 +40,30 @@ impl ConfigFlags {
     }
     /// The configuration before validation.
     pub(crate) fn layers(&self) -> Result<ConfigBuilder, ConfigErrors> {
-        self.read(None)
+        Ok(self.read(&self.file(None)?))
     }
-    fn read(&self, file: Option<&Path>) -> Result<ConfigBuilder, ConfigErrors> {
-        let file = match file.or(self.config.as_deref()) {
-            Some(file) => file.to_owned(),
-            None => default_file(|name| std::env::var_os(name))?,
-        };
-        Ok(self.set.apply(ConfigBuilder::new().file(&file).environment(std::env::vars_os())))
+    /// The file to read. A path on the command line takes the place of `QUORATE_CONFIG`.
+    fn file(&self, given: Option<&Path>) -> Result<PathBuf, ConfigErrors> {
+        default_file(|name| match given.or(self.config.as_deref()) {
+            Some(path) if name == "QUORATE_CONFIG" => Some(path.into()),
+            _ => std::env::var_os(name),
+        })
     }
+    fn read(&self, file: &Path) -> ConfigBuilder {
+        self.set.apply(ConfigBuilder::new().file(file).environment(std::env::vars_os()))
+    }
+}
+
+/// The one error to report if `path` is a client file.
+fn client_file_error(path: PathBuf) -> Option<ConfigErrors> {
+    // A pipe cannot be read a second time.
+    if !path.is_file() || ClientConfig::load(&path).is_err() {
+        return None;
+    }
+    let message = "is a client file, not a node's configuration; `send`, `query`, `subscribe`, \
+                   `tail` and `schema` take it with --client";
+    let (origin, rule) = (Origin::File { path, line: 0 }, Rule::Syntax { message: message.into() });
+    Some(ConfigErrors(vec![ConfigError { origin, key: String::new(), found: None, rule }]))
 }
 
 impl SetFlags {

@@ -35,20 +35,33 @@ use self::program::Program;
 use self::security::{cert, identity, key, operator, rotate};
 
 const GROUPS: Groups = &[
-    ("Get started", &["demo", "init", "node", "config"]),
-    ("Send and read data", &["send", "query", "subscribe", "tail", "replay", "schema"]),
-    ("Monitor", &["status", "health", "members", "events", "doctor"]),
     (
-        "Operate",
-        &["transfer", "step-down", "set", "member", "site", "readdress", "upgrade", "stop"],
+        "Common commands",
+        &[
+            "demo",
+            "init",
+            "node",
+            "status",
+            "health",
+            "doctor",
+            "events",
+            "send",
+            "query",
+            "subscribe",
+            "backup",
+            "stop",
+        ],
     ),
-    ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
+    ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
+    ("Maintain", &["transfer", "step-down", "upgrade", "snapshot"]),
+    ("Read the log", &["tail", "replay", "schema"]),
+    ("Recover", &["restore", "recover", "skip"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
 ];
 
-/// Run and operate a Quorate group: a cluster of nodes that replicate a state machine
+/// Run and operate a Quorate cluster, whose nodes replicate a state machine
 ///
 /// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
 #[derive(Parser)]

@@ -17,7 +17,7 @@ pub enum Obstacle {
     WrongKey,
     /// `group.sessions_max` sessions are open.
     SessionsFull,
-    /// A new group elects its first leader only once all its voters are running.
+    /// A new cluster elects its first leader only once all its voters are running.
     Bootstrapping {
         /// Bit N is set if voter N has not been heard.
         absent: u16,
@@ -87,7 +87,7 @@ impl fmt::Display for Obstacle {
         match *self {
             Self::WrongKey => f.write_str(
                 "the nodes are running but do not accept this client's key: it was removed, or is \
-                 another group's. Replace keys.file or key_file with `quorate key clients`",
+                 another cluster's. Replace keys.file or key_file with `quorate key clients`",
             ),
             Self::BadCredential => f.write_str(
                 "the leader does not accept this credential: it was revoked, replaced or altered, \
@@ -99,7 +99,7 @@ impl fmt::Display for Obstacle {
             ),
             Self::NotEncrypted => f.write_str(
                 "this client requires encryption, but the nodes do not encrypt: run `quorate key \
-                 reload` on each, or restart the client with the group's current client key file",
+                 reload` on each, or restart the client with the cluster's current client key file",
             ),
             Self::SessionsFull => f.write_str(
                 "the session table is full (group.sessions_max): close other clients, or wait for \
@@ -107,7 +107,7 @@ impl fmt::Display for Obstacle {
             ),
             Self::Bootstrapping { absent } => {
                 f.write_str(
-                    "no quorum (NO_QUORUM): a new group needs all voters for its first election",
+                    "no quorum (NO_QUORUM): a new cluster needs all voters for its first election",
                 )?;
                 write_nodes(f, ", and is waiting for ", absent)
             }

@@ -146,7 +146,7 @@ const FLOOD_MESSAGE_BYTES: usize = 32 << 10;
 /// # Errors
 /// The first [`Failure`].
 pub fn check<N: Network>(group: Group<N>, wait: impl FnMut()) -> Result<Passed, Failure> {
-    assert!(group.nodes.len() >= 3, "a group has three nodes here");
+    assert!(group.nodes.len() >= 3, "a cluster has three nodes here");
     let mut suite = Suite::new(group, wait);
     suite.quiet()?;
     suite.room()?;

@@ -37,7 +37,7 @@ pub enum Failure {
     #[error("{0}")]
     Host(#[source] std::io::Error),
     /// The transport did not provide distinct addresses for a group.
-    #[error("the transport did not provide distinct addresses for a group")]
+    #[error("the transport did not provide distinct addresses for a cluster")]
     Addresses,
     /// A node's networks could not be opened.
     #[error("{0}")]

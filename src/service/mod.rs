@@ -339,9 +339,9 @@ impl Rejection {
             Self::MALFORMED_BATCH => Some("the lengths in the batch do not add up"),
             Self::REPLY_TOO_LONG => Some("the reply exceeds the size limit"),
             Self::DIVERGED => {
-                Some("this node's log has diverged from the group's; ask another node")
+                Some("this node's log has diverged from the cluster's; ask another node")
             }
-            Self::SKIPPED => Some("an operator had the group skip the command"),
+            Self::SKIPPED => Some("an operator had the cluster skip the command"),
             Self::QUERY_PANICKED => {
                 Some("the service panicked on the query; see the node's event Q-1500")
             }

@@ -47,7 +47,7 @@ impl Default for SessionLimits {
 
 /// The session table is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the group's limit on open sessions is reached")]
+#[error("the cluster's limit on open sessions is reached")]
 pub struct SessionsFull;
 
 /// What is to be done with a command.

@@ -23,9 +23,9 @@ const GRACE_NS: u64 = 1500 * Nanos::MILLISECOND;
 /// Why a node is not current.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Stale {
-    #[error("the node was removed from the group")]
+    #[error("the node was removed from the cluster")]
     Removed,
-    #[error("the node's log has diverged from the group's")]
+    #[error("the node's log has diverged from the cluster's")]
     Diverged,
     #[error("{0} (Q-1422)")]
     Superseded(Superseded),

@@ -103,7 +103,7 @@ fn a_node_that_is_removed_while_it_runs_is_told_so() {
         group.wait_until("it knows", |statuses| statuses[removed]["standing"] == "removed");
         assert_eq!(group.events_with(removed, "Q-1002"), 1, "{}", group.events(removed));
         let order = group.run(removed, "set", &["takeover", "automatic"]);
-        assert!(err(&order).contains("was removed from the group"), "{}", err(&order));
+        assert!(err(&order).contains("was removed from the cluster"), "{}", err(&order));
         group.stop(removed);
         // Nor does it forget that it cannot come back by itself.
         group.start_node(removed);

@@ -87,7 +87,7 @@ pub(crate) struct CapacityArgs {
     /// Skip the unpacked and the packed baseline
     #[arg(long)]
     no_floor: bool,
-    /// Also measure a group with AES-256-GCM encryption in each round, and print the ratio
+    /// Also measure a cluster with AES-256-GCM encryption in each round, and print the ratio
     #[arg(long)]
     encryption: bool,
     /// Give each node and the client a network namespace with a 1,500-byte link; needs root
@@ -285,7 +285,7 @@ impl Case {
         Ok(())
     }
 
-    /// Commands per second of a group that encrypts; `None` without `--encryption`.
+    /// Commands per second of a cluster that encrypts; `None` without `--encryption`.
     fn encrypted_rate(
         &self,
         settings: &GroupSettings,
@@ -302,7 +302,7 @@ impl Case {
         let (when, times, _) = measured?;
         let status = ask_value(&nodes[0].node.admin_socket, "status");
         if status.map_err(Failure::host("reading the status"))?["keys"]["encryption"] != "on" {
-            let what = "the group does not encrypt".to_owned();
+            let what = "the cluster does not encrypt".to_owned();
             return Err(Failure::during("the encrypted round", what));
         }
         Ok(Some(times.count() as f64 / when.lasted.as_secs_f64()))

@@ -78,7 +78,7 @@ impl Floor {
     }
     /// `nodes` processes (at least one) and the client.
     pub(crate) fn skeleton(settings: FloorSettings, nodes: usize) -> Self {
-        assert!(nodes > 0, "a group has a leader");
+        assert!(nodes > 0, "a cluster has a leader");
         Self { name: "skeleton", settings, nodes: Some(nodes), round: None }
     }
 }

@@ -86,7 +86,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
-              summary: "a hears a second cluster with another history. Stop one with quorate stop --group."
+              summary: "a hears a second cluster with another history. Stop one with quorate stop --cluster."
               runbook: "docs/how-to/respond-to-alerts.md#quoratesplitbrain"
   - name: TimerFailing
     interval: 10s

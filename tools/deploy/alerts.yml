@@ -42,7 +42,7 @@ groups:
         expr: quorate_split_brain == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} hears a second cluster with another history. Stop one with quorate stop --group."
+          summary: "{{ $labels.instance }} hears a second cluster with another history. Stop one with quorate stop --cluster."
           runbook: "docs/how-to/respond-to-alerts.md#quoratesplitbrain"
       - alert: QuorateTimerFailing
         expr: rate(quorate_timer_failures_total[1m]) > 0

@@ -61,7 +61,7 @@ pub(crate) fn verify(path: &Path, json: bool) -> Outcome {
             let manifest = &checked.manifest;
             writeln!(
                 out,
-                "backup of group {:016x}: {verdict}: {}, {} bytes, positions {} to {}, up to entry {}; {}",
+                "backup of cluster {:016x}: {verdict}: {}, {} bytes, positions {} to {}, up to entry {}; {}",
                 manifest.group.0,
                 counted(manifest.files.len(), "file"),
                 manifest.bytes(),

@@ -1,4 +1,4 @@
-//! `quorate config client`: prints a client file with the group's current members.
+//! `quorate config client`: prints a client file with the cluster's current members.
 
 use quorate::runtime::ClientConfig;
 use quorate::runtime::admin::protocol::Request;

@@ -25,7 +25,7 @@ pub(crate) enum Args {
     Check(FileArgs),
     /// Print the effective value of every key, and its origin
     Show(FileArgs),
-    /// Print a client file: the group's id and current members
+    /// Print a client file: the cluster's id and current members
     ///
     /// The file expects the output of `key clients` beside it as client.key, readable only by its
     /// owner. With output.tls, subscribers also need the output of `cert trust` as trust.pem.
@@ -115,7 +115,7 @@ fn check(args: &FileArgs) -> u8 {
 fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
     writeln!(
         out,
-        "good: node {} ({}) of {} in group {:016x}, service {}, {}",
+        "good: node {} ({}) of {} in cluster {:016x}, service {}, {}",
         settings.node.id,
         settings.own().name,
         settings.members.len(),

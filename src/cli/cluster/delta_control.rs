@@ -104,7 +104,7 @@ fn switch(name: &str, value: &str) -> Result<Option<bool>, String> {
     }
 }
 
-/// Describes how the list at `path` is invalid, or differs from the group's members.
+/// Describes how the list at `path` is invalid, or differs from the cluster's members.
 fn compare_members(path: &Path, settings: &Settings) -> Option<String> {
     let place = escape::path(path);
     let listed = match member_file::read(path) {
@@ -134,8 +134,8 @@ fn compare_members(path: &Path, settings: &Settings) -> Option<String> {
     let members = members.join(", ");
     (!listed.eq_ignore_ascii_case(&members)).then(|| {
         format!(
-            "{place} lists {listed}, but the group has {members}. Editing that file \
-             does not change an existing group; run `quorate member` or `quorate readdress`"
+            "{place} lists {listed}, but the cluster has {members}. Editing that file \
+             does not change an existing cluster; run `quorate member` or `quorate readdress`"
         )
     })
 }

@@ -1,4 +1,4 @@
-//! `quorate recover --discard`: discards a node's divergent entries so that it can rejoin its group.
+//! `quorate recover --discard`: discards a node's divergent entries so that it can rejoin its cluster.
 
 use std::io::{self, Write};
 
@@ -45,13 +45,13 @@ pub(super) fn run<S: Service>(
 
 fn show(out: &mut dyn Write, settings: &Settings, found: &DiscardPlan) -> io::Result<()> {
     let (node, entry) = (settings.node.id, found.at.sequence);
-    writeln!(out, "The group is running: node {} is in contact with the leader.\n", found.by)?;
+    writeln!(out, "The cluster is running: node {} is in contact with the leader.\n", found.by)?;
     if found.all {
-        writeln!(out, "kept      nothing: node {node} fetches the whole log from the group")?;
+        writeln!(out, "kept      nothing: node {node} fetches the whole log from the cluster")?;
     } else {
         writeln!(
             out,
-            "kept      the log of node {node} up to entry {entry}, which the group also has"
+            "kept      the log of node {node} up to entry {entry}, which the cluster also has"
         )?;
     }
     let uncounted = found.uncounted().map(|why| format!("; {why}")).unwrap_or_default();

@@ -14,7 +14,7 @@ use crate::cli::flags::ConfigFlags;
 ///
 /// Tests ports, multicast, path MTU, clocks, keys and certificates. Prints each problem with its
 /// fix, and exits with 1 if there is one. The local node need not run. The checks do not disturb a
-/// running group.
+/// running cluster.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]

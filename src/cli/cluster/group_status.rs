@@ -1,4 +1,4 @@
-//! `quorate status --group`: shows every member in one table.
+//! `quorate status --cluster`: shows every member in one table.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -85,7 +85,7 @@ fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
         Some(leader) if table.quorum => format!("node {leader} leads in term {}", table.term),
         _ => "NO QUORUM".to_owned(),
     };
-    writeln!(out, "group {}, seen from node {}: {state}", escape::text(name), table.node)?;
+    writeln!(out, "cluster {}, seen from node {}: {state}", escape::text(name), table.node)?;
     let mut rows = vec![HEADINGS.map(str::to_owned)];
     rows.extend(table.members.iter().map(cells));
     print_table(out, &rows)?;

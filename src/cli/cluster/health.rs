@@ -7,7 +7,7 @@ use quorate::runtime::AdminError;
 use quorate::runtime::config::units;
 use quorate::runtime::status::{Disk, Health, OutputHistory, VoterStatus};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::text::escape;
+use quorate::text::{counted, escape};
 use serde_json::json;
 
 use crate::cli::admin::{NodeFlags, Target};
@@ -55,9 +55,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
         std::thread::sleep(POLL_INTERVAL);
     };
     if let OutputHistory { missing: missing @ 1.., lost, .. } = history {
-        complain(&format_args!(
-            "warning: the node lacks {missing} output messages; no member has {lost} of them"
-        ));
+        let missing = counted(missing, "output message");
+        let lost = if lost > 0 { format!("; no member has {lost} of them") } else { String::new() };
+        complain(&format_args!("warning: the node lacks {missing}{lost}"));
     }
     let (passed, word) = if args.alive { (health.alive, "alive") } else { (health.ready, "ready") };
     let line = if args.json {

@@ -1,4 +1,4 @@
-//! `quorate init`: writes the configuration, keys and certificates of a new group.
+//! `quorate init`: writes the configuration, keys and certificates of a new cluster.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -29,13 +29,13 @@ use crate::cli::security::cert::DAYS;
 
 /// Port pairs to try before giving up.
 const PORT_TRIES: usize = 200;
-/// Ports for loopback groups. They lie below Linux's ephemeral range (32,768 and up), so that no
+/// Ports for loopback clusters. They lie below Linux's ephemeral range (32,768 and up), so that no
 /// outgoing connection holds one when a node starts.
 const PORTS: Range<u16> = 20_000..32_000;
-/// Ports for edge listeners, apart from [`PORTS`], which a group that is not running yet may use.
+/// Ports for edge listeners, apart from [`PORTS`], which a cluster that is not running yet may use.
 const EDGE_PORTS: Range<u16> = 16_000..20_000;
 
-/// Create the configuration files, keys and certificates of a new group
+/// Create the configuration files, keys and certificates of a new cluster
 ///
 /// Writes one configuration per node, and prints the paths of all files. Never overwrites a file.
 #[derive(clap::Args)]
@@ -69,7 +69,7 @@ pub(crate) struct Args {
     /// Create no keys or certificates; anyone on the network can then pose as a node
     #[arg(long)]
     no_keys: bool,
-    /// Encrypt all datagrams with AES-256-GCM; clients of release 0.1.0 cannot connect
+    /// Encrypt all datagrams with AES-256-GCM
     #[arg(long, conflicts_with = "no_keys")]
     encrypt: bool,
     #[command(flatten)]
@@ -174,7 +174,7 @@ fn observer(place: usize) -> (String, String) {
     (format!("members.{place}.observer"), "true".to_owned())
 }
 
-/// The nodes of a group, the places of its observers, and a port for multicast.
+/// The nodes of a cluster, the places of its observers, and a port for multicast.
 struct Listed {
     members: Vec<BootstrapMember>,
     /// Settings for the members' sites, and for the addresses of members with DNS names.
@@ -237,7 +237,7 @@ fn on_loopback(args: &Args) -> Result<(Vec<BootstrapMember>, u16), Failure> {
     }
 }
 
-/// A random even port, so that groups created at the same time rarely collide.
+/// A random even port, so that clusters created at the same time rarely collide.
 fn first_port(ports: &Range<u16>) -> u16 {
     ports.start + (random_u64() % u64::from(ports.end - ports.start)) as u16 / 2 * 2
 }

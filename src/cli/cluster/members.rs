@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for a new leader before the old one is removed or demoted.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Show the members of the group
+/// Show the members of the cluster
 ///
 /// A member that this node has not heard for 3 s is marked UNREACHABLE.
 #[derive(clap::Args)]
@@ -44,7 +44,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Add, remove or change a member of a running group
+/// Add, remove or change a member of a running cluster
 ///
 /// Exits with 1 if the change is refused or times out.
 #[derive(clap::Args)]
@@ -52,13 +52,21 @@ pub(crate) struct ChangeArgs {
     #[command(flatten)]
     node: NodeFlags,
     #[command(subcommand)]
-    change: Change,
+    subcommand: MemberCommand,
     /// Wait this long for the change to commit (a bare number is seconds; capped at 600s)
     #[arg(long, value_name = "TIME", default_value_t = 30, value_parser = units::seconds, global = true)]
     wait: u64,
     /// Print the new member list as one JSON object
     #[arg(long, global = true)]
     json: bool,
+}
+
+#[derive(Subcommand)]
+enum MemberCommand {
+    /// Show the members, as `quorate members` does
+    List,
+    #[command(flatten)]
+    Change(Change),
 }
 
 #[derive(Subcommand)]
@@ -96,7 +104,7 @@ enum Change {
         /// Node id or name
         node: String,
     },
-    /// Remove a node from the group
+    /// Remove a node from the cluster
     Remove {
         /// Node id or name
         node: String,
@@ -168,16 +176,23 @@ impl Addresses {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let target = args.node.target()?;
-    let answer: Value = target.admin().ask(&Request::Members)?;
+    show(args.node.target()?.admin(), args.all, args.json)
+}
+
+fn show(admin: Admin<'_>, all: bool, json: bool) -> Outcome {
+    let answer: Value = admin.ask(&Request::Members)?;
     let list = decode(&answer)?;
-    Ok(with_stdout(|out| print(out, &list, &answer, args.all, args.json).map(|()| EXIT_DONE)))
+    Ok(with_stdout(|out| print(out, &list, &answer, all, json).map(|()| EXIT_DONE)))
 }
 
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
     let admin = target.admin();
-    let action = action(&args.change, &admin.ask(&Request::Members)?)?;
+    let change = match &args.subcommand {
+        MemberCommand::List => return show(admin, false, args.json),
+        MemberCommand::Change(change) => change,
+    };
+    let action = action(change, &admin.ask(&Request::Members)?)?;
     if matches!(action, MemberAction::Solo(_, Some(_))) && !admin.status()?.quorum {
         return Err(Failure::refused(
             "this node does not lead and has no quorum, so the other voter cannot agree; to let \
@@ -188,7 +203,7 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         transfer_leadership_from(admin, node.0, &deadline)?;
     }
     // Fetched first, so that a failure leaves the member list unchanged.
-    let template = match &args.change {
+    let template = match change {
         Change::Add { dir: Some(dir), .. } if target.settings().is_none() => {
             let text = target.export(&Request::ExportConfiguration)?.unwrap_or_default();
             let layers = ConfigBuilder::new().text(target.address(), &text);

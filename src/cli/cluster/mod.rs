@@ -1,4 +1,4 @@
-//! Subcommands that create, run, inspect and change a group.
+//! Subcommands that create, run, inspect and change a cluster.
 
 mod accept_loss;
 mod client_file;

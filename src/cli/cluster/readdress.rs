@@ -15,11 +15,11 @@ use super::member_file::{self, MemberFileError};
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// Change the addresses of all members while the group is stopped
+/// Change the addresses of all members while the cluster is stopped
 ///
 /// Run it for every node, with the same addresses, and then start the nodes. Each uses the addresses
 /// in its configuration file instead of the logged ones, until the new leader has logged them. To
-/// move one member of a running group, use `quorate member address`.
+/// move one member of a running cluster, use `quorate member address`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]

@@ -35,7 +35,7 @@ use crate::cli::program::Program;
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
-    /// Keep this node's log even if another is newer; refused while the group has a leader
+    /// Keep this node's log even if another is newer; refused while the cluster has a leader
     #[arg(long, conflicts_with = "discard")]
     overwrite: bool,
     /// On a running node: refuse unless this many voters answer; above 1, they all vote again
@@ -47,10 +47,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "IDS", conflicts_with = "discard", value_delimiter = ',',
           value_parser = clap::value_parser!(u16).range(..NODES_MAX as i64))]
     assume_down: Vec<u16>,
-    /// Instead, discard this node's divergent entries so that it can rejoin the running group
+    /// Instead, discard this node's divergent entries so that it can rejoin the running cluster
     #[arg(long)]
     discard: bool,
-    /// With --discard: discard the whole log, and fetch it again from the group
+    /// With --discard: discard the whole log, and fetch it again from the cluster
     #[arg(long, requires = "discard")]
     pub(crate) all: bool,
     /// Instead, replay the log of a stopped node whose state has diverged

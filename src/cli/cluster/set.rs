@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
 
-/// Show or change the group's dynamic settings
+/// Show or change the cluster's dynamic settings
 ///
 /// A change is replicated through the log. The command waits until the change takes effect, and
 /// exits with 1 if it is refused or times out. The settings are:

@@ -111,7 +111,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         if args.json {
             writeln!(out, "{}", escape::json(&object.to_string()))?;
         } else if sites.is_empty() {
-            writeln!(out, "this group has no sites")?;
+            writeln!(out, "this cluster has no sites")?;
         } else if done {
             print(out, &sites)?;
         }
@@ -168,7 +168,9 @@ impl Caller<'_> {
         let (node, name) = (self.node, target.as_str());
         node.ask_leader::<Value>(&Request::SwitchSite(target))?;
         let unfinished = |why: &dyn std::fmt::Display| {
-            format!("{why}. The group continues a switch that has begun; check `quorate site list`")
+            format!(
+                "{why}. The cluster continues a switch that has begun; check `quorate site list`"
+            )
         };
         loop {
             sleep(POLL_INTERVAL);

@@ -1,4 +1,4 @@
-//! `quorate skip`: gets a group past an entry on which its service panics.
+//! `quorate skip`: gets a cluster past an entry on which its service panics.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Skip an entry on which the service panics
 ///
 /// Stop every member, run this command with --pause for each, and start them again. Then run it
-/// once without --pause, which needs the role `unsafe`. The group skips the entry only if every
+/// once without --pause, which needs the role `unsafe`. The cluster skips the entry only if every
 /// member confirms that it has never applied it; otherwise the command exits with 1.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         format!("node {} will pause before entry {entry}", settings.node.id)
     } else if args.cancel {
         cancel(node, entry, &deadline)?;
-        format!("asked the group to resume at entry {entry}; each paused node reports Q-1273")
+        format!("asked the cluster to resume at entry {entry}; each paused node reports Q-1273")
     } else {
         skip(node, entry, &deadline)?;
         format!("skipped entry {entry}")

@@ -44,8 +44,8 @@ const COUNTERS: [&str; 12] = [
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
-    /// Show every member in one table; exit with 1 if the group has no quorum
-    #[arg(long, conflicts_with = "is_leader")]
+    /// Show every member in one table; exit with 1 if the cluster has no quorum
+    #[arg(long = "cluster", alias = "group", conflicts_with = "is_leader")]
     group: bool,
     /// Print nothing; exit with 0 if the node is the leader, otherwise with 1
     #[arg(long)]

@@ -1,4 +1,4 @@
-//! `quorate stop`: stops one node, or the whole group at one log position.
+//! `quorate stop`: stops one node, or the whole cluster at one log position.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A program that embeds the node may keep the data directory locked after the node has stopped.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Stop a node cleanly, or the whole group
+/// Stop a node cleanly, or the whole cluster
 ///
 /// Waits until the node has stopped. Exits with 1 if the request is refused, or if the node still
 /// runs when the wait ends.
@@ -28,7 +28,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
     /// Stop all nodes, each with the same log on disk, except those with another history
-    #[arg(long)]
+    #[arg(long = "cluster", alias = "group")]
     group: bool,
     /// Wait this long for the stop; a node waits up to 10 s each for its disk and for the other nodes
     #[arg(long, value_name = "TIME", default_value_t = 30, value_parser = units::seconds)]
@@ -66,13 +66,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
     Ok(match end {
         _ if args.json => print_line(json!({"stopped": true, "group": end, "left_out": left_out})),
         Some(GroupEnd { position, entry, .. }) => {
-            print_line(format_args!("the group stopped at position {position}, entry {entry}"))
+            print_line(format_args!("the cluster stopped at position {position}, entry {entry}"))
         }
         None => print_line("stopped"),
     })
 }
 
-/// Has the leader stop the group, and returns its confirmation. Silence is none: the leader may
+/// Has the leader stop the cluster, and returns its confirmation. Silence is none: the leader may
 /// have crashed.
 fn stop_group(node: Admin<'_>, deadline: &Deadline) -> Result<GroupStop, Failure> {
     let before: Value = node.ask_leader(&Request::AwaitStop)?;
@@ -100,7 +100,7 @@ fn stop_group(node: Admin<'_>, deadline: &Deadline) -> Result<GroupStop, Failure
         }
     }
     Err(Failure::failed(
-        "the leader did not confirm the group's stop, so nodes may still run; check each with \
+        "the leader did not confirm the cluster's stop, so nodes may still run; check each with \
          `quorate status`",
     ))
 }

@@ -93,7 +93,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     if matches!(DivergencePoint::noted(&from), Ok(Some(_))) {
         complain(
-            &"warning: this node has diverged (Q-1182); the backup has its history, not the group's",
+            &"warning: this node has diverged (Q-1182); the backup has its history, not the cluster's",
         );
     }
     let status = Admin(&settings.node.admin_socket).status().ok();
@@ -167,7 +167,7 @@ fn committed(settings: &Settings) -> Result<Taking, Failure> {
         let (found, expected) = (reader.group().0, settings.group.id.0);
         let directory = settings.node.data_dir.display();
         return Err(Failure::usage(format!(
-            "{directory} belongs to group {found:016x}, but group.id is {expected:016x}"
+            "{directory} belongs to cluster {found:016x}, but group.id is {expected:016x}"
         )));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! How a client subcommand reaches its group: through a node's configuration, or through a client file.
+//! How a client subcommand reaches its cluster: through a node's configuration, or through a client file.
 
 use std::path::PathBuf;
 
@@ -76,7 +76,7 @@ impl ClientFlags {
         }
         let layers = ConfigBuilder::new().set("group.service", client.service.name());
         let layers = REQUIRED_KEYS.iter().fold(layers, |layers, (key, text)| layers.set(key, text));
-        // The session learns the group's limit from the leader.
+        // The session learns the cluster's limit from the leader.
         Ok(GroupSettings {
             command_bytes_max: COMMAND_BYTES_MAX,
             ..set.apply(layers).check()?.group.clone()

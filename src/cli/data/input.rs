@@ -37,7 +37,7 @@ pub(crate) struct InputFlags {
     /// A regular file is validated before its first line is sent.
     #[arg(long, value_name = "FILE", default_value = "-")]
     pub(super) input: PathBuf,
-    /// Validate the input and exit, without contacting the group
+    /// Validate the input and exit, without contacting the cluster
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Ignore the cluster's schema, and send bytes

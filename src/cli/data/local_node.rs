@@ -1,4 +1,4 @@
-//! Asks the node on this host whether the log in its data directory is the group's newest.
+//! Asks the node on this host whether the log in its data directory is the cluster's newest.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};

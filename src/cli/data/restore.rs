@@ -1,4 +1,4 @@
-//! `quorate restore`: restores a backup into a node's data directory, or seeds a new group with it.
+//! `quorate restore`: restores a backup into a node's data directory, or seeds a new cluster with it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -38,8 +38,9 @@ pub(crate) struct Args {
     from: PathBuf,
     #[command(flatten)]
     point: PointFlags,
-    /// Start a new group from the backup; an ID, if given, must equal group.id
-    #[arg(long, value_name = "ID", value_parser = identity)]
+    /// Start a new cluster from the backup; an ID, if given, must equal group.id
+    #[arg(long = "as-new-cluster", alias = "as-new-group")]
+    #[arg(value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
     as_new_group: Option<Option<GroupId>>,
     #[command(flatten)]
@@ -54,7 +55,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let group = settings.group.id;
     if let Some(wanted) = args.as_new_group.flatten().filter(|wanted| *wanted != group) {
         return Err(Failure::usage(format!(
-            "--as-new-group {:016x} differs from group.id {:016x}; set the new id in the \
+            "--as-new-cluster {:016x} differs from group.id {:016x}; set the new id in the \
              configuration of every node",
             wanted.0, group.0
         )));
@@ -170,7 +171,7 @@ fn report(args: &Args, settings: &Settings, restored: &Restored, plan: Option<Va
     }
     let size = if plan.is_some() { String::new() } else { format!(", {} bytes", manifest.bytes()) };
     print_line(format_args!(
-        "{}: restored the log of group {:016x} up to entry {} at position {}{size}",
+        "{}: restored the log of cluster {:016x} up to entry {} at position {}{size}",
         settings.node.data_dir.display(),
         settings.group.id.0,
         end.sequence,

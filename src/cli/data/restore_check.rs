@@ -96,7 +96,7 @@ fn check_snapshots<S: Service>(
     if loaded.is_none() {
         complain(
             &"warning: this backup of an earlier release does not record its service and settings. \
-              Unless [group] is as in the old group, commands may get other results",
+              Unless [group] is as in the old cluster, commands may get other results",
         );
     }
     Ok(())

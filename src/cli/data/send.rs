@@ -33,7 +33,7 @@ use crate::cli::program::Program;
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 
-/// Send commands to a running group and print the replies
+/// Send commands to a running cluster and print the replies
 ///
 /// Each input line is one command, and each output line is one reply. The `book` service takes orders such as
 /// `new buy 100 @ 585.33 id 7`, and LOBSTER messages. `echo` and `sequencer` take any bytes. A typed service takes
@@ -99,7 +99,7 @@ pub(super) fn run_with(
     let timeout_ns = args.timeout.saturating_mul(Nanos::SECOND);
     let connected = connection.session("quorate send", timeout_ns, |options| {
         if args.session.is_some() {
-            // The longest timeout that the group allows, so that a later run can resume.
+            // The longest timeout that the cluster allows, so that a later run can resume.
             (options.session_timeout_ns, options.resume) = (u64::MAX, saved.ticket);
         }
     });
@@ -313,7 +313,7 @@ impl Sender {
 
     fn close(mut self) -> Self {
         self.wait_for_replies();
-        // Giving up leaves the session open in the group, so that it can be resumed.
+        // Giving up leaves the session open in the cluster, so that it can be resumed.
         if self.client.client.unanswered() > 0 {
             if let Some(cause) = self.client.diagnosis() {
                 complain(&cause);

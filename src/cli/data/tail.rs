@@ -36,7 +36,7 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// Print the committed log and follow it as it grows
 ///
 /// Reads the node's data directory; the node may be running or stopped. If the directory is not on
-/// this host, or with --remote, subscribes to the log at the nodes' output addresses. That needs
+/// this host, or with --network, subscribes to the log at the nodes' output addresses. That needs
 /// the group key, or a credential that may read all streams.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -55,7 +55,7 @@ pub(crate) struct Args {
     #[arg(long)]
     json: bool,
     /// Read over the network even if the data directory is here
-    #[arg(long = "remote")]
+    #[arg(long = "network", alias = "remote")]
     force_remote: bool,
     #[command(flatten)]
     remote: RemoteFlags,
@@ -160,7 +160,7 @@ fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
 
 fn warning(stale: &Stale) -> String {
     format!(
-        "this log may lack committed entries: {}; read another node, or use --remote",
+        "this log may lack committed entries: {}; read another node, or use --network",
         stale.reason
     )
 }

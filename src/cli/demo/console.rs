@@ -1,4 +1,4 @@
-//! `quorate demo --console`: keeps a group and one edge under load, for a look at the web console.
+//! `quorate demo --console`: keeps a cluster and one edge under load, for a look at the web console.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -65,7 +65,7 @@ pub(super) fn run(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> 
         stop.store(true, Ordering::Relaxed);
         watched.and(sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })?;
-    // Fails if Ctrl-C has reached the nodes too, or if one is down. Dropping the group ends the rest.
+    // Fails if Ctrl-C has reached the nodes too, or if one is down. Dropping the cluster ends the rest.
     let _ = group.stop();
     Ok(EXIT_DONE)
 }
@@ -160,14 +160,14 @@ fn send(
 
 /// Starts the edge of the demo's location. It runs no modules.
 fn start_edge(group: &Group, leader: usize) -> Result<Process, Failure> {
-    let site = group.folder().join(LOCATION);
+    let files = group.folder().join(LOCATION);
     let mut create = this_program()?;
-    create.args(["cert", "site", LOCATION, "--to"]).arg(&site);
+    create.args(["cert", "location", LOCATION, "--to"]).arg(&files);
     run_on(group, leader, create)?;
     let doors = group.doors().iter().enumerate();
     let nodes: Vec<_> = doors.map(|(node, door)| format!("{node}={door}")).collect();
     let mut edge = this_program()?;
     edge.args(["edge", LOCATION, "--log-mib", "0", "--nodes", &nodes.join(",")]);
-    edge.arg("--data-dir").arg(&site).arg("--secret-file").arg(site.join("secret"));
-    Process::start(edge.arg("--trust").arg(site.join("trust.pem")).stdout(Stdio::null()))
+    edge.arg("--data-dir").arg(&files).arg("--secret-file").arg(files.join("secret"));
+    Process::start(edge.arg("--trust").arg(files.join("trust.pem")).stdout(Stdio::null()))
 }

@@ -22,7 +22,9 @@ use crate::cli::failure::{Failure, Outcome};
 /// Seconds of a day.
 const DAY_S: u64 = 24 * 3600;
 
-/// Call a location's modules as a client, such as a room panel
+/// Call an edge location's modules, as a room panel does
+///
+/// For a client of the cluster's service, use `quorate config client` and `quorate send` instead.
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
     /// Create the credentials file for a new client

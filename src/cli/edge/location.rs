@@ -30,7 +30,7 @@ const SETTINGS_FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// Manage remote locations, their systems and their modules
 ///
-/// A location is a remote site whose devices are driven by either its edge or the cluster. Exit
+/// A location is a remote place whose devices are driven by either its edge or the cluster. Exit
 /// code 1 means that a change was rejected or timed out.
 #[derive(clap::Args)]
 pub(crate) struct Args {

@@ -202,7 +202,7 @@ fn all(
     Ok(ids.into_iter().zip(ends).collect())
 }
 
-/// Changes the repository; if that went well the group keeps the commit, and the modules start again if that is wanted.
+/// Changes the repository; if that went well the cluster keeps the commit, and the modules start again if that is wanted.
 fn repository(
     caller: &LocationCaller,
     request: &LocationRequest,

@@ -21,20 +21,21 @@ use crate::cli::flags::ConfigFlags;
 
 /// The default validity of a node certificate, in days.
 pub(crate) const DAYS: u32 = 3650;
-/// How long the group may take to register a location.
+/// How long the cluster may take to register a location.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Issue TLS certificates for nodes and credentials for edges
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Create a certificate authority for the group, in a new file
+    /// Create a certificate authority for the cluster, in a new file
     Authority(AuthorityArgs),
     /// Write a new private key and certificate to this node's keys.certificate file
     Node(NodeArgs),
-    /// Write the trust file with which edges verify the group's nodes; it holds no secret
+    /// Write the trust file with which edges verify the cluster's nodes; it holds no secret
     Trust(TrustArgs),
-    /// Create the credentials of a location's edge, and register them with the running group
-    Site(SiteArgs),
+    /// Create the credentials of a location's edge, and register them with the running cluster
+    #[command(alias = "site")]
+    Location(LocationArgs),
 }
 
 #[derive(clap::Args)]
@@ -47,7 +48,7 @@ pub(crate) struct TrustArgs {
 }
 
 #[derive(clap::Args)]
-pub(crate) struct SiteArgs {
+pub(crate) struct LocationArgs {
     #[command(flatten)]
     node: NodeFlags,
     /// Id of the location; it is created if necessary, and must not have a secret yet
@@ -86,7 +87,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let written = match args {
         Args::Authority(AuthorityArgs { node, to }) => authority(node.target()?.group()?, to),
         Args::Trust(args) => trust(&args.node.target()?, &args.to),
-        Args::Site(args) => site(args, &args.node.target()?),
+        Args::Location(args) => location(args, &args.node.target()?),
         Args::Node(args) => {
             let settings = args.config.settings()?;
             let Some(path) = &settings.keys.certificate else {
@@ -127,7 +128,7 @@ fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
     Ok(format!("wrote {}; copy it to each edge", to.display()))
 }
 
-/// The text of a location's guard key, if the group uses guards.
+/// The text of a location's guard key, if the cluster uses guards.
 fn guard_key(target: &Target, location: RecordId) -> Result<Option<String>, Failure> {
     let Some(settings) = target.settings() else {
         return target.export(&Request::ExportGuardKey(location));
@@ -136,8 +137,8 @@ fn guard_key(target: &Target, location: RecordId) -> Result<Option<String>, Fail
     Ok(key.transpose().map_err(Failure::refused)?.map(|key| key.text()))
 }
 
-fn site(args: &SiteArgs, target: &Target) -> Result<String, Failure> {
-    let SiteArgs { location, to, .. } = args;
+fn location(args: &LocationArgs, target: &Target) -> Result<String, Failure> {
+    let LocationArgs { location, to, .. } = args;
     let id = RecordId::new(location).filter(is_id);
     let id = id.ok_or_else(|| {
         Failure::refused(format_args!("{} is not a valid location id", escape::quoted(location)))

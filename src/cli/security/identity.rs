@@ -94,7 +94,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let changed = match &args.action {
         Action::List { json } => return list(node, *json),
         Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
-            return Err(Failure::usage("keys.file is not set: identities need a group with keys"));
+            return Err(Failure::usage(
+                "keys.file is not set: identities need a cluster with keys",
+            ));
         }
         Action::Issue { names, dir, replace } => {
             let path = |name: &IdentityName| dir.join(format!("{name}.credential"));
@@ -168,7 +170,7 @@ fn apply_all<T: Ord>(
     refusal
 }
 
-/// A new or just upgraded group reaches the level of identities a moment after it has a leader.
+/// A new or just upgraded cluster reaches the level of identities a moment after it has a leader.
 /// After the deadline, the leader's refusal gives the reason.
 fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {

@@ -33,8 +33,7 @@ pub(crate) enum Args {
     Clients(ConfigFlags),
     /// Turn AES-256-GCM encryption of datagrams on or off in the key file
     ///
-    /// Copy the key file to every node and run `reload` on each; the group keeps running. Turning
-    /// encryption on locks out clients of release 0.1.0.
+    /// Copy the key file to every node and run `reload` on each; the cluster keeps running.
     Encryption(EncryptionArgs),
 }
 
@@ -55,11 +54,9 @@ pub(crate) struct KindArgs {
     #[command(flatten)]
     config: ConfigFlags,
     /// Change the keys shared with clients, instead of those used between nodes
-    #[arg(long)]
+    #[arg(long = "client-key", alias = "client")]
     client: bool,
-    /// Change the keys from which client credentials are derived
-    ///
-    /// New credentials come from the key in use. Removing a key invalidates its credentials.
+    /// Change the keys from which client credentials are derived; removing one invalidates its credentials
     #[arg(long, conflicts_with = "client")]
     identity: bool,
 }
@@ -180,7 +177,7 @@ fn rewrite(
 
 fn key_file(settings: &Settings) -> Result<&Path, Failure> {
     let unset =
-        || Failure::usage("keys.file is not set: this group does not authenticate datagrams");
+        || Failure::usage("keys.file is not set: this cluster does not authenticate datagrams");
     settings.keys.file.as_deref().ok_or_else(unset)
 }
 
@@ -192,7 +189,7 @@ fn reload(target: &Target) -> Outcome {
     let keys: KeysInUse =
         node.accept(node.0.ask(&Request::ReloadKeys, Route::Direct).map_err(unanswered)?)?;
     let encryption = if keys.encryption.as_deref() == Some("on") {
-        "; encryption on in the key file (`quorate status --group` lists nodes that still lag)"
+        "; encryption on in the key file (`quorate status --cluster` lists nodes that still lag)"
     } else {
         ""
     };

@@ -291,7 +291,7 @@ pub enum CatchUpError {
     #[error("protocol version {0}, this program speaks {LANE_VERSION}")]
     Version(u8),
     /// The frame belongs to this other cluster.
-    #[error("the message is for group {:016x}", .0.0)]
+    #[error("the message is for cluster {:016x}", .0.0)]
     Group(GroupId),
     /// The frame belongs to this other generation.
     #[error("the message is from generation {0}")]

@@ -9,7 +9,7 @@ use crate::types::NodeId;
 pub(crate) enum VersionRefusal {
     #[error("service version {0} is in force, and the version cannot be lowered")]
     Lower(u32),
-    #[error("node {0} does not respond; start it or remove it from the group")]
+    #[error("node {0} does not respond; start it or remove it from the cluster")]
     Absent(NodeId),
     #[error("node {0} has not reported its service versions (feature level 2); upgrade it")]
     Unreported(NodeId),

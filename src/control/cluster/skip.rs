@@ -97,7 +97,7 @@ pub(crate) fn skip_count(bytes: &[u8]) -> usize {
 /// Why an entry is not skipped, or a pause is not cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum SkipRefusal {
-    #[error("the group has already skipped {SKIPPED_MAX} entries, which is the limit")]
+    #[error("the cluster has already skipped {SKIPPED_MAX} entries, which is the limit")]
     Full,
     #[error(
         "node {0} has not reported a pause before this entry; stop it, run `quorate skip --pause` \

@@ -235,7 +235,7 @@ impl Controller {
                 self.restart_for(Order::Discard { leader, conflict, by: None });
             }
             Some(Reaction::Overwrite) if self.levels.in_use() < OUTPUT_LEVEL => {
-                let why = "the group has not reached feature level 3";
+                let why = "the cluster has not reached feature level 3";
                 self.outputs.report(Report::OverwriteIgnored(why));
             }
             // The use is durable before the log changes, so that no crash can repeat the overwrite.

@@ -105,7 +105,7 @@ catalogue! {
         "The node started with an empty data directory."
         "None if the node is new or was emptied on purpose. It votes once a leader admits it.",
     1002 NODE_REMOVED Warning
-        "This node was removed from the group. Its `standing` is `removed`."
+        "This node was removed from the cluster. Its `standing` is `removed`."
         "Stop the node.",
     1003 MEMBER_ADDED Info "A node was added to the member list." "",
     1004 MEMBER_REMOVED Info
@@ -154,15 +154,15 @@ catalogue! {
         "Free space or inodes in `node.data_dir` or `node.hot_dir`, as the text says.",
     1109 SEGMENT_ALLOCATION_RESUMED Info "Log segments can be allocated again." "",
     1110 FOREIGN_DATAGRAMS Warning
-        "The data port receives datagrams of another group or protocol version. They are counted and ignored."
-        "Give each group its own addresses and multicast group.",
+        "The data port receives datagrams of another cluster or protocol version. They are counted and ignored."
+        "Give each cluster its own addresses and multicast group.",
     1111 BAD_FRAME Warning
         "A received frame failed its checksum and is requested again."
         "If it recurs, check the network cards and memory of both hosts.",
     1112 NODE_RECOVERING Warning
         "This node may have lost acknowledged entries: it has no state while others do, or lost power at durability `memory`. It waits for a leader to readmit it."
         "If there is no leader, start all voters.",
-    1113 GROUP_BOOTSTRAPPED Info "The group was bootstrapped." "",
+    1113 GROUP_BOOTSTRAPPED Info "The cluster was bootstrapped." "",
     1114 CLOCK_JUMPED Warning "The wall clock jumped." "Check the host's time synchronization.",
     1115 TRANSFER_COMPLETED Info "A leadership transfer completed." "",
     1116 TRANSFER_FAILED Warning
@@ -185,9 +185,9 @@ catalogue! {
     1123 TRUNCATION_REPORT_FAILED Warning
         "Truncated entries could not be counted."
         "Run `quorate-log loss`.",
-    1124 GROUP_STOPPED Info "The whole group stops at the same entry." "",
+    1124 GROUP_STOPPED Info "The whole cluster stops at the same entry." "",
     1125 GROUP_STOP_FAILED Warning
-        "`quorate stop --group` failed and the group keeps running."
+        "`quorate stop --cluster` failed and the cluster keeps running."
         "Check the named node and retry.",
     1130 SNAPSHOT_TAKEN Info "A snapshot was taken." "",
     1131 SNAPSHOT_UNUSABLE Warning
@@ -213,10 +213,10 @@ catalogue! {
         "",
     1146 LOCATION_CHANGED Info "A location, system or module was created, changed or removed." "",
     1147 LOCATION_OWNER_CHANGED Info
-        "A location is now owned by the group, by its edge, or briefly by neither."
-        "If the group took over, check why the edge is silent.",
+        "A location is now owned by the cluster, by its edge, or briefly by neither."
+        "If the cluster took over, check why the edge is silent.",
     1148 LOCATION_CONFLICT Error
-        "The group and the edge both ran a location at the same time."
+        "The cluster and the edge both ran a location at the same time."
         "Run `quorate location incidents`, review what both sides did, then run `quorate location ack`.",
     1149 EDGE_REJECTED Warning
         "An edge or one of its clients failed authentication or is revoked. Reported at most every 10 seconds."
@@ -308,9 +308,9 @@ catalogue! {
         "Grant it, or remove the setting.",
     1193 CONTROL_DATAGRAMS_DROPPED Warning
         "The control port receives datagrams that are not from a member. Reported at most once a minute."
-        "Other group or version: as for Q-1110. Otherwise check the firewall.",
+        "Other cluster or version: as for Q-1110. Otherwise check the firewall.",
     1194 UNAUTHENTICATED_DATAGRAMS Warning
-        "Datagrams of this group failed authentication. Reported at most once a minute."
+        "Datagrams of this cluster failed authentication. Reported at most once a minute."
         "Check that all nodes and clients have the current key files.",
     1195 KEYS_RELOADED Info
         "The key and certificate files were reloaded. A warning if the reload failed and the old ones stay in use."
@@ -385,10 +385,10 @@ catalogue! {
         "A thread that runs the service panicked. The event names the entry, if one was being applied. The node halts or does not start, unless the service catches the panic."
         "Start a fixed build, or skip the entry with `quorate skip`.",
     1271 APPLY_PAUSED Warning
-        "At start: the node applies nothing from the named entry on, until the group skips the entry or resumes."
+        "At start: the node applies nothing from the named entry on, until the cluster skips the entry or resumes."
         "Run `quorate skip` once all members are paused.",
     1272 ENTRY_SKIPPED Warning
-        "The group has committed a record that skips the named entry. The service never sees it."
+        "The cluster has committed a record that skips the named entry. The service never sees it."
         "Fix the service before a client sends the same command again.",
     1273 APPLY_RESUMED Info "The pause has ended, and the named entry is applied." "",
     1280 RESTART_FAILED Error
@@ -454,7 +454,7 @@ catalogue! {
         "At start: `DELTACONTROL_ALWAYS_SLAVE` is set, so this process never leads."
         "",
     1371 STARTUP_OVERWRITE_USED Warning
-        "This node cannot join the group, and `DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set. It forces a generation that overwrites the other nodes. Q-1180 follows."
+        "This node cannot join the cluster, and `DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set. It forces a generation that overwrites the other nodes. Q-1180 follows."
         "Remove the variable, and read the other nodes' Q-1122.",
     1372 STARTUP_OVERWRITE_IGNORED Warning
         "`DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set but has no effect, for the reason in the text."
@@ -473,7 +473,7 @@ catalogue! {
         "Upgrade the edge.",
     1420 SPLIT_BRAIN Error
         "Two generations each have a leader and accept commands, because one side runs an older release or has other `[group]` settings. The node is not ready. Repeated every minute."
-        "Run `quorate stop --group` on one side, and choose a history.",
+        "Run `quorate stop --cluster` on one side, and choose a history.",
     1421 SPLIT_BRAIN_ENDED Info
         "The node no longer hears two leaders."
         "Check that one has stopped.",

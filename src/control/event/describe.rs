@@ -54,7 +54,7 @@ describe! { pub Event:
     Self::Intruder { node, why } => PEER_REJECTED { peer: node, error: why.to_string() }
         "node {node} {why}; ignoring its messages";
     Self::Founded { generation } => GROUP_BOOTSTRAPPED { generation: generation }
-        "group bootstrapped, generation {generation}";
+        "cluster bootstrapped, generation {generation}";
     Self::RoleChange { leadership, leads, tail } => ROLE_CHANGED {
         role: role(*leads), generation: leadership.generation, term: leadership.term.0, tail: tail.0
     } "this node is {} in leadership {leadership}; its log ends at {tail}", role(*leads);
@@ -98,7 +98,7 @@ describe! { pub Event:
          is an observer until it is promoted";
     Self::KeepsLog { position, sequence, bound } => GENERATION_CONFLICT
         { position: position, entry: sequence, to: bound }
-        "the group continued without this node's entries after {sequence}, at position {position}. \
+        "the cluster continued without this node's entries after {sequence}, at position {position}. \
          This node may have reported them as committed up to {bound}, so it does not follow. To \
          discard them, run `quorate recover --discard`";
     Self::StateHashMismatch { sequence, own, majority } => STATE_HASH_MISMATCH {
@@ -133,7 +133,7 @@ describe! { pub Event:
         (Some((found, own)), _) => {
             format!("datagrams of protocol version {found}; this node uses version {own}")
         }
-        (None, Some(group)) => format!("datagrams of another group ({group:016x})"),
+        (None, Some(group)) => format!("datagrams of another cluster ({group:016x})"),
         (None, None) => "foreign datagrams".to_owned(),
     };
     Self::BadFrame { position } => BAD_FRAME { position: position }

@@ -49,7 +49,7 @@ pub(crate) struct Survivor {
 /// Why a running node is not recovered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Refusal {
-    #[error("node {0} is in contact with a leader, so the group has a quorum")]
+    #[error("node {0} is in contact with a leader, so the cluster has a quorum")]
     Led(NodeId),
     #[error("a quorum answers and can elect a leader; wait for the election")]
     Quorum,

@@ -35,7 +35,7 @@ pub enum OverrideRefusal {
     #[error("node {0} is an observer")]
     Observer(NodeId),
     /// The node has never been part of the cluster.
-    #[error("node {0} has never been part of the group: it has no data to recover from")]
+    #[error("node {0} has never been part of the cluster: it has no data to recover from")]
     Stateless(NodeId),
     /// The node is already the only voter.
     #[error("node {0} is already the only voter; start it, and it becomes leader")]
@@ -49,7 +49,7 @@ pub enum OverrideRefusal {
     #[error(
         "node {0} is in contact with a leader, but this node cannot rejoin because an earlier \
          recovery was interrupted here; empty its data directory and start it to copy everything \
-         from the group"
+         from the cluster"
     )]
     Astray(NodeId),
     /// The named peer is reachable but sends no valid response.
@@ -75,8 +75,8 @@ pub enum OverrideRefusal {
     },
     /// The named peer has a leader, so an overwrite would create a second cluster.
     #[error(
-        "node {0} is in contact with a leader, so two groups would run side by side; stop that \
-         group first (quorate stop --group)"
+        "node {0} is in contact with a leader, so two clusters would run side by side; stop that \
+         cluster first (quorate stop --cluster)"
     )]
     Leads(NodeId),
     /// The other reachable nodes can elect a leader, which would create a second cluster.
@@ -95,7 +95,7 @@ pub enum OverrideRefusal {
     Leaderless,
     /// No divergence from the cluster's log is recorded.
     #[error(
-        "no divergence from the group's log is recorded; start this node, and it reports Q-1182 \
+        "no divergence from the cluster's log is recorded; start this node, and it reports Q-1182 \
          if its log has diverged"
     )]
     NoParting,

@@ -97,7 +97,7 @@ pub enum Refusal {
     #[error("node {0} is the leader; transfer leadership first")]
     Leads(NodeId),
     /// The member list is full.
-    #[error("a group has at most {NODES_MAX} nodes")]
+    #[error("a cluster has at most {NODES_MAX} nodes")]
     Full,
 }
 

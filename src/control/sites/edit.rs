@@ -141,7 +141,7 @@ fn assign(
         return Err(OTHER_CASE);
     }
     let sites = sites.with_member(node, site, site != sites.active());
-    let sites = sites.ok_or("a group has at most 4 sites")?;
+    let sites = sites.ok_or("a cluster has at most 4 sites")?;
     Ok(if matches!(request, MembershipChange::Add { .. }) { sites.filled(site) } else { sites })
 }
 

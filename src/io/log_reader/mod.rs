@@ -100,7 +100,7 @@ pub enum OpenError {
     },
     /// The directory has segments of two groups.
     #[error(
-        "{}: belongs to group {:016x}, but the earlier segments belong to group {:016x}",
+        "{}: belongs to cluster {:016x}, but the earlier segments belong to cluster {:016x}",
         path.display(),
         found.0,
         expected.0

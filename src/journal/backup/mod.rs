@@ -95,8 +95,8 @@ pub enum BackupError {
     Manifest(#[source] ManifestError),
     /// The backup belongs to a different group than the configured one.
     #[error(
-        "the backup is from group {:016x}, but the configuration is for group {:016x}; pass \
-         --as-new-group to restore into a different group",
+        "the backup is from cluster {:016x}, but the configuration is for cluster {:016x}; pass \
+         --as-new-cluster to restore into a different cluster",
         found.0,
         expected.0
     )]
@@ -108,7 +108,7 @@ pub enum BackupError {
     },
     /// A new group was requested, but with the backup's own group id.
     #[error(
-        "the backup is already from group {:016x}; a new group needs a different group.id",
+        "the backup is already from cluster {:016x}; a new cluster needs a different group.id",
         group.0
     )]
     SameGroup {

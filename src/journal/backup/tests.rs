@@ -492,7 +492,7 @@ fn a_new_group_has_the_same_entries_and_nothing_that_fits_the_old_one() {
             assert_ne!(old.before.chain, new.before.chain);
         }
         let refused = start(&disk, GROUP).map(|node| node.tail).unwrap_err();
-        assert!(refused.to_string().contains("belongs to group 000000000000beef"), "{refused}");
+        assert!(refused.to_string().contains("belongs to cluster 000000000000beef"), "{refused}");
         let node = start(&disk, NEW_GROUP).unwrap();
         assert_eq!((node.tail, node.stateless), (new, true));
         assert!(node.report.rewritten.is_empty(), "{}", node.report);

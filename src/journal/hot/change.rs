@@ -50,7 +50,7 @@ impl fmt::Display for AddRefusal {
         match self {
             Self::Base { expected } => write!(f, "the segment at {expected} comes next"),
             Self::Size { payload_bytes } => {
-                write!(f, "a payload of {payload_bytes} bytes is not the group's segment size")
+                write!(f, "a payload of {payload_bytes} bytes is not the cluster's segment size")
             }
             Self::Full => write!(f, "{HOT_SEGMENTS_MAX} segments are already in memory"),
             Self::Header => write!(f, "its header page is missing or invalid"),

@@ -102,7 +102,7 @@ impl Scan {
         let (block, offset) = (Block::decode(bytes).map_err(|error| (0, error))?, self.bytes());
         let info = block.info;
         if group.is_some_and(|group| group != info.group) {
-            return Err((0, FormatError::Field("group id")));
+            return Err((0, FormatError::Field("cluster id")));
         }
         if info.segment != segment || (offset > 0 && info.follows != offset) {
             return Err((0, FormatError::Field("block address")));

@@ -215,7 +215,7 @@ pub enum RecoveryError {
     #[error(
         "{name}: the log before position {lowest} is missing, and no snapshot covers it; restore \
          the missing segments or a snapshot, or empty the data directory to copy everything from \
-         the group"
+         the cluster"
     )]
     NoStart {
         /// The oldest segment file that exists.
@@ -227,7 +227,7 @@ pub enum RecoveryError {
     #[error(
         "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
          that has these entries is running, or empty the data directory to copy everything from \
-         the group. If this node is the only voter, do not empty it: restore a backup, or run \
+         the cluster. If this node is the only voter, do not empty it: restore a backup, or run \
          `quorate recover --accept-loss`",
         super::indented(ranges)
     )]

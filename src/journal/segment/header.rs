@@ -95,7 +95,7 @@ pub enum HeaderError {
     #[error("header field {field} cannot be {value}")]
     Field { field: &'static str, value: u64 },
     /// The file belongs to another group.
-    #[error("belongs to group {:016x}, expected group {:016x}", found.0, expected.0)]
+    #[error("belongs to cluster {:016x}, expected cluster {:016x}", found.0, expected.0)]
     Group { found: GroupId, expected: GroupId },
     /// The file belongs to a log with another segment size.
     #[error("has a segment size of {found} bytes, but group.segment_bytes is {expected}")]

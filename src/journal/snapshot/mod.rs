@@ -100,7 +100,7 @@ pub enum SnapshotError {
     #[error("snapshot header field {field} cannot be {value}")]
     Field { field: &'static str, value: u64 },
     /// The snapshot belongs to another group.
-    #[error("belongs to group {:016x}, expected group {:016x}", found.0, expected.0)]
+    #[error("belongs to cluster {:016x}, expected cluster {:016x}", found.0, expected.0)]
     Group { found: GroupId, expected: GroupId },
     /// Its position is not the one in its name: it has been renamed.
     #[error(

@@ -153,7 +153,7 @@ pub fn joining_file(
     }
     let settings = layers.check()?;
     let head = format!(
-        "# Node {node}, added to a running group. The member list in its log overrides the one below.\n\n"
+        "# Node {node}, added to a running cluster. The member list in its log overrides the one below.\n\n"
     );
     Ok(head + &chosen_toml(&settings, folder))
 }

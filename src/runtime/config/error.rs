@@ -255,7 +255,7 @@ impl fmt::Display for Rule {
             Self::Utf8 => write!(f, "is not valid UTF-8"),
             Self::Required { takes } => write!(f, "must be set: {takes}"),
             Self::Takes { takes } => write!(f, "expected {takes}"),
-            Self::MemberCount { max } => write!(f, "a group has 1 to {max} members"),
+            Self::MemberCount { max } => write!(f, "a cluster has 1 to {max} members"),
             Self::MemberNumber { other } => {
                 write!(f, "must be greater than members.{other}.id; list members by ascending id")
             }

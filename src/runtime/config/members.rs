@@ -66,7 +66,7 @@ pub enum MemberLineError {
         line: usize,
     },
     /// The list has more members than a group can.
-    #[error("a group has at most {NODES_MAX} nodes")]
+    #[error("a cluster has at most {NODES_MAX} nodes")]
     TooMany,
     /// The list has no members.
     #[error("no members found; expected one `host,port` per line")]

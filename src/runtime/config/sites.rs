@@ -64,7 +64,7 @@ pub(super) fn read(members: &[MemberSettings]) -> Result<Option<Sites>, (String,
             return Err(wrong(place, "the first member has a site, so every member needs one"));
         }
         let added = sites.with_member(member.id, name(place)?, !member.observer);
-        sites = added.ok_or_else(|| wrong(place, "a group has at most 4 sites"))?;
+        sites = added.ok_or_else(|| wrong(place, "a cluster has at most 4 sites"))?;
     }
     if members.iter().filter(|member| member.host.is_some()).count() == NODES_MAX {
         return Err(wrong(0, "with sites, at most 15 members can have DNS names"));

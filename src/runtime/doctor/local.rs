@@ -61,7 +61,7 @@ pub(super) fn keys(settings: &Settings) -> (Check, Result<Option<Keyring>, ()>) 
     match read_keys(path, &KeyKind::ALL) {
         Ok(keys) => (Check::good(NAME, path.display().to_string()), Ok(Some(keys))),
         Err(error) => {
-            let fix = "copy the group's key file there with mode 600, and run as its owner";
+            let fix = "copy the cluster's key file there with mode 600, and run as its owner";
             (Check::finding(NAME, error.to_string(), fix), Err(()))
         }
     }

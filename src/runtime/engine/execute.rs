@@ -36,7 +36,7 @@ pub enum ExecuteError {
     #[error("the command was processed earlier, but its reply is no longer stored")]
     Forgotten,
     /// The command exceeds a size limit that was lowered during the session. It was not applied.
-    #[error("the command exceeds the group's current size limit and was not applied")]
+    #[error("the command exceeds the cluster's current size limit and was not applied")]
     TooLong,
     /// No reply arrived before the timeout. The command may or may not have been applied.
     #[error("timed out waiting for the reply; the command may have been applied")]

@@ -92,7 +92,7 @@ impl Credential {
     pub(crate) fn prover(&self, group: GroupId) -> Result<Prover, CredentialError> {
         if group != self.group {
             return Err(CredentialError(format!(
-                "the credential of {} is for group {:016x}, not {:016x}",
+                "the credential of {} is for cluster {:016x}, not {:016x}",
                 self.name, self.group.0, group.0
             )));
         }

@@ -64,11 +64,11 @@ events! {
     events_dropped(output: &str, dropped: u64) => EVENTS_DROPPED
         "dropped {} because {output} was blocked or failing", counted(dropped, "event");
     admin_command(who: &str, order: &str, outcome: &str; result: &str) => ADMIN_COMMAND
-        "{who} sent admin command {order:?}: {result}";
+        "caller {who} sent admin command {order:?}: {result}";
     admin_denied(who: &str, order: &str, role: Text<'_>, count: u64; why: &str) => ADMIN_DENIED
         "{why} ({count} denied so far)";
     group_stopped(position: Position, entry: Sequence) => GROUP_STOPPED
-        "the group stops after entry {entry}, at position {position}";
+        "the cluster stops after entry {entry}, at position {position}";
     group_stop_failed(peers: &[NodeId]; why: &str) => GROUP_STOP_FAILED "{why}";
 }
 
@@ -76,12 +76,12 @@ events! {
 events! {
     member_list(members: &Value; list: &str) => MEMBER_LIST "the members are {list}";
     member_added(peer: u16, name: &str, data: &str) => MEMBER_ADDED
-        "node {peer} ({name:?}) was added to the group at {data}";
+        "node {peer} ({name:?}) was added to the cluster at {data}";
     member_removed(peer: u16, name: &str) => MEMBER_REMOVED
-        "node {peer} ({name:?}) was removed from the group";
-    node_removed() => NODE_REMOVED "this node was removed from the group";
+        "node {peer} ({name:?}) was removed from the cluster";
+    node_removed() => NODE_REMOVED "this node was removed from the cluster";
     removal_reported(peer: NodeId) => NODE_REMOVED
-        "this node was removed from the group, according to node {peer}";
+        "this node was removed from the cluster, according to node {peer}";
     priority_changed(peer: u16, priority: u8, before: u8) => PRIORITY_CHANGED
         "the priority of node {peer} changed from {before} to {priority}";
     few_voters(voters: usize, configured: usize) => FEW_VOTERS
@@ -147,7 +147,7 @@ events! {
         "{by} reset the diverged state to entry {entry}; the log is replayed";
     split_brain(peer: NodeId, generation: Generation) => SPLIT_BRAIN
         "split brain: node {peer} is in generation {generation}, which has its own leader; run \
-         `quorate stop --group` on one side, and choose a history";
+         `quorate stop --cluster` on one side, and choose a history";
     split_brain_ended() => SPLIT_BRAIN_ENDED "this node no longer hears two leaders";
     history_superseded(generation: Generation; why: Text<'_>) => HISTORY_SUPERSEDED "{why}";
     always_follower() => ALWAYS_FOLLOWER
@@ -245,7 +245,8 @@ events! {
     output_corrupt(file: &str, offset: u64) => OUTPUT_CORRUPT "{file} is corrupt at offset {offset}";
     output_deleted(file: &str) => OUTPUT_CORRUPT { offset: 0_u64 }
         "{file} was deleted by another program";
-    output_purged(segments: u64) => OUTPUT_PURGED "purged {segments} output segments";
+    output_purged(segments: u64) => OUTPUT_PURGED
+        "purged {}", counted(segments, "output segment");
     subscribers_refused(count: u64, last: &str) => SUBSCRIBER_REFUSED
         "refused subscribers, {count} so far; the latest: {last}";
     mold_failed(count: u64, last: &str) => MOLD_FAILED
@@ -264,7 +265,7 @@ events! {
     apply_paused(id: EntryId, unapplied: bool) => APPLY_PAUSED
         "applying is paused before entry {id}{}",
         if unapplied { "" } else { "; this node may have applied it before" };
-    entry_skipped(id: EntryId) => ENTRY_SKIPPED "the group skips entry {id}";
+    entry_skipped(id: EntryId) => ENTRY_SKIPPED "the cluster skips entry {id}";
     apply_resumed(id: EntryId) => APPLY_RESUMED "applying resumes at entry {id}";
     timer_failing(timer: u64, failures: u64; why: Rejection) => TIMER_FAILING { rejection: why.0 }
         "timers keep failing, {failures} times so far; timer {timer} was {why}";
@@ -316,7 +317,7 @@ events! {
         "{text}";
     clock_jumped(jump_ns: i64) => CLOCK_JUMPED "the wall clock jumped by {jump_ns} ns";
     clock_skewed(skew_ms: i64) => CLOCK_SKEWED
-        "this host's wall clock is {} ms {} the group's, and is not used for cluster time. Check \
+        "this host's wall clock is {} ms {} the cluster's, and is not used for cluster time. Check \
          the time synchronization of all hosts",
         skew_ms.unsigned_abs(), if skew_ms > 0 { "ahead of" } else { "behind" };
     clock_recovered() => CLOCK_RECOVERED "this host's wall clock is used for cluster time again";

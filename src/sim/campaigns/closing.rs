@@ -1,4 +1,4 @@
-//! The group stop phase (`quorate stop --group`), which some runs enter after they have converged.
+//! The group stop phase (`quorate stop --cluster`), which some runs enter after they have converged.
 //!
 //! The stop is requested with commands in flight, and possibly with one more fault. All machines then
 //! lose power. If the cluster has observers, one node's configured role changes. The cluster must then

@@ -65,7 +65,7 @@ fn init_writes_one_good_configuration_for_each_node() {
         let check = quorate(&folder, &["config", "check", &file]);
         assert_eq!(code(&check), 0, "{}", out(&check));
         assert!(
-            out(&check).starts_with(&format!("good: node {node} (node-{node}) of 3 in group "))
+            out(&check).starts_with(&format!("good: node {node} (node-{node}) of 3 in cluster "))
         );
         let show = out(&quorate(&folder, &["config", "show", "--json", &file]));
         let show: serde_json::Value = serde_json::from_str(&show).unwrap();
@@ -368,4 +368,21 @@ fn oversized_files_are_refused_without_being_read() {
         assert_ne!(code(&output), 0);
         assert!(text.contains(name) && text.contains(limit) && text.len() < 300, "{text}");
     }
+}
+
+#[test]
+fn config_flag_takes_a_directory_and_recognises_a_client_file() {
+    let folder = Folder::new();
+    quorate(&folder, &["init", "--nodes", "1", "--dir", "g"]);
+    let client = quorate(&folder, &["config", "client", "--config", "g"]);
+    assert_eq!(code(&client), 0, "{}", err(&client));
+
+    folder.write("client.toml", &out(&client));
+    let refused = quorate(&folder, &["status", "--config", "client.toml"]);
+    let error = err(&refused);
+    assert_eq!((code(&refused), error.lines().count()), (2, 1), "{error}");
+    assert!(
+        error.contains("client.toml: is a client file") && error.contains("--client"),
+        "{error}"
+    );
 }

@@ -230,7 +230,7 @@ fn values_that_do_not_fit_together_are_named_with_what_would_be_right() {
 
 #[test]
 fn a_group_has_a_bounded_number_of_members() {
-    assert!(read("").unwrap_err().contains("members: a group has 1 to 16 members"));
+    assert!(read("").unwrap_err().contains("members: a cluster has 1 to 16 members"));
     let member = |n: usize| {
         let (data, control) = (7000 + 2 * n, 7001 + 2 * n);
         format!("[[members]]\ndata = \"127.0.0.1:{data}\"\ncontrol = \"127.0.0.1:{control}\"\n")
@@ -242,7 +242,7 @@ fn a_group_has_a_bounded_number_of_members() {
     assert_eq!(read(&file(NODES_MAX)).unwrap().members.len(), NODES_MAX);
     let error = read(&file(NODES_MAX + 1)).unwrap_err();
     let line = 3 + 3 * NODES_MAX;
-    assert!(error.contains(&format!(".toml:{line}: members: a group has")), "{error}");
+    assert!(error.contains(&format!(".toml:{line}: members: a cluster has")), "{error}");
 }
 
 #[test]

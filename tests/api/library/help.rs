@@ -54,10 +54,23 @@ fn help_lists_every_subcommand_under_a_task() {
             .map(|row| row.0)
             .collect()
     };
+    let first = help.lines().find(|line| line.ends_with(':'));
+    assert_eq!(first, Some("Common commands:"), "{help}");
+    assert_eq!(listed("Common commands:").len(), 12, "{help}");
     assert_eq!(listed("Secure:"), ["rotate", "key", "cert", "identity", "operator"], "{help}");
     let ungrouped: &[&str] = if cfg!(feature = "sim") { &["simulate"] } else { &[] };
     assert_eq!(listed("Other:"), ungrouped, "{help}");
     assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");
+}
+
+#[test]
+fn help_says_cluster_and_never_calls_a_location_a_site() {
+    let reference = output(QUORATE, &["man", "--markdown"]);
+    for phrase in
+        ["the group's", " a group ", "running group", "--group", "cert site", "remote site"]
+    {
+        assert!(!reference.contains(phrase), "the help says {phrase:?}");
+    }
 }
 
 #[test]
@@ -78,7 +91,7 @@ fn version_names_the_commit_if_it_is_known() {
 
 #[test]
 fn completions_and_manual_pages_cover_nested_subcommands() {
-    assert!(output(QUORATE, &["completions", "bash"]).contains("--as-new-group"));
+    assert!(output(QUORATE, &["completions", "bash"]).contains("--as-new-cluster"));
     assert!(output(QUORATE, &["man", "cert", "node"]).contains(r"\-\-authority"));
     let unknown = Command::new(QUORATE).args(["man", "cert", "nod"]).output().unwrap();
     assert_eq!(unknown.status.code(), Some(2));

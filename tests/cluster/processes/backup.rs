@@ -258,7 +258,7 @@ fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
     for node in 0..3 {
         let plain = restore(&new, node, &to, &[]);
         assert_eq!(plain.status.code(), Some(2));
-        assert!(err(&plain).contains("--as-new-group"), "{}", err(&plain));
+        assert!(err(&plain).contains("--as-new-cluster"), "{}", err(&plain));
         let done = json(&restore(&new, node, &to, &as_new));
         assert_eq!(
             (&done["group"], &done["of_group"]),
@@ -328,7 +328,7 @@ fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
     new.start_node_with(2, &[&old_identity]);
     let ended = new.wait_end(2);
     assert_eq!(ended.code(), Some(3));
-    assert!(new.told(2).contains("belongs to group"), "{}", new.told(2));
+    assert!(new.told(2).contains("belongs to cluster"), "{}", new.told(2));
     new.stop_all();
 }
 

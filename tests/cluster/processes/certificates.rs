@@ -192,7 +192,7 @@ fn authorities_and_certificates_change_while_the_group_runs() {
     group.start_node(2);
     assert_refused(&group, "certificate", "not issued by a trusted authority");
     let other = Authority::read(old.as_ref(), GroupId(1)).unwrap_err().to_string();
-    assert!(other.contains("not a certificate authority of group"), "{other}");
+    assert!(other.contains("not a certificate authority of cluster"), "{other}");
 }
 
 /// Its certificate is good, and it is another node's.

@@ -52,7 +52,7 @@ fn counters_tell_what_followers_threads_and_events_did_and_outlive_the_node() {
         alive["events"].as_array().unwrap().iter().find(|event| event["code"] == "Q-1113");
     let founded = founded.expect("the group was founded since the node started");
     assert_eq!(founded["count"], 1);
-    assert!(founded["text"].as_str().unwrap().contains("group bootstrapped"), "{founded}");
+    assert!(founded["text"].as_str().unwrap().contains("cluster bootstrapped"), "{founded}");
     assert_eq!(founded["first"], founded["last"]);
     let follower = counters(&group, (leader + 1) % 3);
     assert_eq!(follower["followers"], serde_json::json!([]), "nobody follows a follower");

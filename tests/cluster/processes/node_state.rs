@@ -98,7 +98,7 @@ fn a_node_state_of_another_group_is_refused_by_name() {
     fs::copy(state(&group, 2), &path).unwrap();
     let told = refusal(&other, 2);
     let ids = [&group, &other].map(|group| format!("{:016x}", group.nodes[2].settings.group.id.0));
-    assert!(told.contains(&format!("to group {}, but group.id is {}", ids[0], ids[1])), "{told}");
+    assert!(told.contains(&format!("to cluster {}, but group.id is {}", ids[0], ids[1])), "{told}");
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
     let others: Vec<_> = (0..3).filter(|node| *node != survivor).collect();
 
     let (why, code) = refused(&group, survivor);
-    assert!(code == 1 && why.contains("the group has a quorum"), "{why}");
+    assert!(code == 1 && why.contains("the cluster has a quorum"), "{why}");
     // One of three is lost, and the others go on.
     group.stop(survivor);
     let (why, code) = refused(&group, survivor);
@@ -273,7 +273,7 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     assert!(why.contains("entries after ") && why.contains("committed up to "), "both: {why}");
     group.stop(late);
     let (why, code) = refused_with(&group, late, &["--overwrite"]);
-    assert!(code == 1 && why.contains("stop that group first"), "{why}");
+    assert!(code == 1 && why.contains("stop that cluster first"), "{why}");
     let (why, code) = refused_with(&group, third, &["--discard"]);
     assert!(code == 1 && why.contains("no divergence"), "{why}");
     group.stop(hasty);

@@ -322,7 +322,7 @@ fn invalid_requests_and_credentials_are_refused() {
     fails(&send(&group, "send", "mixed", "x"), 3, "does not accept this credential");
     let foreign = other.replace(&line(&other, 1), "group = '0000000000000001'");
     write_secret(&file(&group, "foreign"), &foreign);
-    fails(&send(&group, "send", "foreign", "x"), 2, "is for group 0000000000000001");
+    fails(&send(&group, "send", "foreign", "x"), 2, "is for cluster 0000000000000001");
     assert_eq!(ok(&send(&group, "send", "trader2", "x")), "x\n");
     fs::set_permissions(file(&group, "trader2"), fs::Permissions::from_mode(0o644)).unwrap();
     fails(&send(&group, "send", "trader2", "x"), 2, "gives every user access");

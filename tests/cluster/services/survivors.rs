@@ -30,7 +30,7 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
     let mut group = Group::start(3, "echo", SMALL);
     let kept = commit(&group, 10);
     wait_until_whole(&mut group);
-    refused(&group, 2, "recover", &["--yes", "--overwrite"], "the group has a quorum");
+    refused(&group, 2, "recover", &["--yes", "--overwrite"], "the cluster has a quorum");
     group.stop(2);
     commit(&group, 6);
     group.settle();

@@ -76,7 +76,7 @@ pub enum NodeStateError {
     Version { found: u16 },
     /// The state of another group.
     #[error(
-        "{NODE_STATE_NAME}: belongs to group {:016x}, but group.id is {:016x}; check \
+        "{NODE_STATE_NAME}: belongs to cluster {:016x}, but group.id is {:016x}; check \
          node.data_dir",
         found.0,
         expected.0

@@ -82,7 +82,7 @@ pub(crate) enum Refusal {
     /// The node is not the leader, and hears none.
     #[error(
         "this node does not lead and has no quorum: it hears no leader that a majority of the \
-         voters follow. Try again if an election is under way, or check `quorate status --group`"
+         voters follow. Try again if an election is under way, or check `quorate status --cluster`"
     )]
     NoQuorum,
     #[error(

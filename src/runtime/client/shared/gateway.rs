@@ -90,7 +90,7 @@ impl Multiplexed {
 impl Carrier for Multiplexed {
     fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError> {
         if config.group != self.config.group {
-            return Err(ConnectError::Environment("the gateway belongs to another group".into()));
+            return Err(ConnectError::Environment("the gateway belongs to another cluster".into()));
         }
         let host = match &mut self.host {
             Some(host) => host,

@@ -40,7 +40,7 @@ pub enum ClientError<E = Infallible> {
     #[error("{0}")]
     Unanswered(ReadOutcome),
     /// The request succeeded, but this reply does not match the expected type.
-    #[error("the reply cannot be decoded; check that the group runs this client's service")]
+    #[error("the reply cannot be decoded; check that the cluster runs this client's service")]
     Undecodable(Vec<u8>),
     /// The client's types differ from the cluster's, as the text says. Nothing was sent.
     #[error("{0}")]

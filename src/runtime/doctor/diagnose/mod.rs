@@ -230,7 +230,8 @@ fn multicast(local: &Local, seen: &Observed) -> Option<Check> {
     let network = "enable multicast on the path (IGMP querier, routing, transport.ttl, firewalls)";
     Some(match (seen.info().map(|info| info.multicast), &seen.multicast_out, &seen.multicast_in) {
         (Some(theirs), ..) if theirs != Some(group) => {
-            let theirs = theirs.map_or_else(|| "no group".to_owned(), |it| it.to_string());
+            let theirs =
+                theirs.map_or_else(|| "no multicast group".to_owned(), |it| it.to_string());
             let fix = "give both nodes the same transport.kind and transport.group";
             problem(format!("the peer has joined {theirs}, not {group}"), fix)
         }

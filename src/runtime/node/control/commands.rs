@@ -336,7 +336,7 @@ impl ControlThread {
             return Err(Refusal::OnlyLeaderAuthorizes);
         }
         if self.controller.is_removed() {
-            return Err(Refusal::declined("this node was removed from the group"));
+            return Err(Refusal::declined("this node was removed from the cluster"));
         }
         // Without certificates the leader cannot tell who forwards a command.
         let leader = self.monitor.view.leader().filter(|_| self.security.has_certificate());

@@ -140,7 +140,7 @@ fn count<D: Disk>(
 /// No snapshot would remain below the divergence point.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0}; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the group"
+    "{0}; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the cluster"
 )]
 pub(super) struct NeedsAll(TruncationError);
 

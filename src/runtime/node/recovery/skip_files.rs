@@ -66,7 +66,7 @@ pub enum PauseError {
     Node(NodeError),
     /// Other members rely on the current pause.
     #[error(
-        "the node has confirmed its pause before entry {0}, and only the group can end it; start \
+        "the node has confirmed its pause before entry {0}, and only the cluster can end it; start \
          the node, and run `quorate skip {0}` with or without --cancel"
     )]
     Confirmed(EntryId),

@@ -9,7 +9,7 @@ use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 use super::provider;
 
 /// The explanation for a certificate of an unknown issuer.
-pub(super) const UNKNOWN_ISSUER: &str = "not issued by a trusted authority: the certificate belongs to another group, the authority was replaced, or an intermediate certificate is missing";
+pub(super) const UNKNOWN_ISSUER: &str = "not issued by a trusted authority: the certificate belongs to another cluster, the authority was replaced, or an intermediate certificate is missing";
 
 /// A failed verification of a certificate chain.
 #[derive(Debug, thiserror::Error)]

@@ -524,8 +524,9 @@ impl Authority {
         let authority = Self { group, issuer, certificate };
         // Another group's authority has another name, so no node would trust its certificates.
         let tried = authority.certify(NodeId(0), SystemTime::now(), 1).map_err(wrong)?;
-        Credentials::parse(&tried, group, NodeId(0))
-            .map_err(|_| wrong(format!("not a certificate authority of group {:016x}", group.0)))?;
+        Credentials::parse(&tried, group, NodeId(0)).map_err(|_| {
+            wrong(format!("not a certificate authority of cluster {:016x}", group.0))
+        })?;
         Ok(authority)
     }
 
@@ -666,6 +667,9 @@ mod tests {
         Credentials::parse(&text, GROUP, NodeId(1)).unwrap();
         assert_eq!(trusted(&path).unwrap(), read.certificate);
         let other = Authority::read(&path, GroupId(1)).unwrap_err().to_string();
-        assert!(other.contains("not a certificate authority of group 0000000000000001"), "{other}");
+        assert!(
+            other.contains("not a certificate authority of cluster 0000000000000001"),
+            "{other}"
+        );
     }
 }

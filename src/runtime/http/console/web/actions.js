@@ -240,7 +240,7 @@ export const ACTIONS = {
     return {
       title: solo ? `Stop allowing ${name} to continue alone?` : `Allow ${name} to continue alone?`,
       text: solo
-        ? "The group will need both voters to commit."
+        ? "The cluster will need both voters to commit."
         : `${name} becomes the designated primary. It continues in a new generation when the other voter is unreachable.`,
       fields: solo ? [] : [wait],
       confirm: solo ? "Revoke solo" : "Allow solo",
@@ -333,7 +333,7 @@ export const ACTIONS = {
   remove(state, target) {
     const { node, name } = memberOf(state, target);
     return {
-      title: `Remove ${name} from the group?`,
+      title: `Remove ${name} from the cluster?`,
       text: "The node stops receiving the log, and you should then stop it. If it leads, it hands over first.",
       confirm: "Remove member",
       dangerous: true,
@@ -368,7 +368,7 @@ export const ACTIONS = {
 
   takeOver: (_, id) => ({
     title: `Take over ${id}?`,
-    text: "The group runs the location's modules instead of its edge.",
+    text: "The cluster runs the location's modules instead of its edge.",
     fields: [
       {
         name: "what",
@@ -383,13 +383,13 @@ export const ACTIONS = {
     confirm: "Take over",
     async run({ what }) {
       await changeLocation(what, id, ({ who }) => who === "group");
-      return `The group owns ${id}.`;
+      return `The cluster owns ${id}.`;
     },
   }),
 
   restore: (_, id) => ({
     title: `Restore ${id} to its edge?`,
-    text: "The group stops the location's modules, and the edge starts them. The edge must be connected.",
+    text: "The cluster stops the location's modules, and the edge starts them. The edge must be connected.",
     confirm: "Restore",
     async run() {
       await changeLocation("restore", id, ({ who }) => who === "edge");
@@ -399,7 +399,7 @@ export const ACTIONS = {
 
   acknowledge: (_, id) => ({
     title: `Acknowledge the incidents of ${id}?`,
-    text: "The edge and the group both ran this location at the same time. Review what each did before you close the incidents.",
+    text: "The edge and the cluster both ran this location at the same time. Review what each did before you close the incidents.",
     confirm: "Acknowledge",
     async run() {
       await changeLocation("ack", id, ({ incidents }) => incidents === 0);

@@ -56,7 +56,7 @@ export function summaryView(state) {
     ["Term", String(term), `generation ${generation}`],
     ["Applied entry", count(sequence), `on ${state.status.name}`],
     ["Durability", `${durability.leader}/${durability.follower}`, "leader/followers"],
-    ["Service", service, `group ${state.status.group_name}`],
+    ["Service", service, `cluster ${state.status.group_name}`],
     ...upgradeTile(state),
   ].map(([label, value, note]) =>
     html("div", {}, html("dt", {}, label), html("dd", {}, value, html("small", {}, note))),

@@ -31,7 +31,7 @@ function incidents({ in_charge: { incidents }, spans }) {
  * @returns {HTMLElement}
  */
 export function locationsView(locations) {
-  if (locations.length === 0) return placeholder("This group has no edge locations.");
+  if (locations.length === 0) return placeholder("This cluster has no edge locations.");
   const rows = locations.map((location) => {
     const { id, name, description, in_charge: owner } = location;
     const failover = location.failover ? `after ${location.timeout_ms / 1000} s` : "off";

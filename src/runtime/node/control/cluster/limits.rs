@@ -37,7 +37,7 @@ fn why_not_a_limit(name: &str, all: &[Limit]) -> String {
         }
         Some(Constant::WindowBytes | Constant::HashInterval) => format!(
             "it is a parameter of the replication protocol, not a limit; to change it, run \
-             `quorate stop --group`, edit {key} on every node, and start the nodes"
+             `quorate stop --cluster`, edit {key} on every node, and start the nodes"
         ),
         _ => {
             let names: Vec<_> = all.iter().map(|limit| limit.name).collect();

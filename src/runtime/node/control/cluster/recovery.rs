@@ -92,7 +92,7 @@ impl RecoveryHandler {
         } else if controller.members().list().sites().is_some() {
             controller.plan_take_over(now, terms, is_astray, random_u64())
         } else {
-            return Err(Refusal::declined("this group has no sites"));
+            return Err(Refusal::declined("this cluster has no sites"));
         };
         let Some(plan) = plan.map_err(Refusal::declined)? else { return Ok(Response::Waiting) };
         let probe =

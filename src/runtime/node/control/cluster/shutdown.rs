@@ -70,7 +70,7 @@ impl GroupStop {
         } else {
             format!("{} stopped responding", names(absent))
         };
-        let failure = format!("the group was not stopped and keeps running: {why}");
+        let failure = format!("the cluster was not stopped and keeps running: {why}");
         events.group_stop_failed(absent, &failure);
         self.failure = Some(failure);
     }

@@ -57,7 +57,7 @@ impl DropStats {
         });
         Some(format!(
             "dropped datagrams at the control port: so far {garbage} malformed, {version} of \
-             another version{versions}, {group} of another group, {stranger} from non-members"
+             another version{versions}, {group} of another cluster, {stranger} from non-members"
         ))
     }
 
@@ -88,7 +88,7 @@ mod tests {
         let versions =
             format!("1000 of another version (last seen 9, this node uses {CONTROL_VERSION})");
         assert!(
-            second.contains(&format!("{versions}, 1000 of another group, 1000 from")),
+            second.contains(&format!("{versions}, 1000 of another cluster, 1000 from")),
             "{second}"
         );
         assert_eq!(dropped.due_report(Nanos(9 * REPORT_NS)), None, "nothing new");
