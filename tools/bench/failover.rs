@@ -176,7 +176,8 @@ impl FailoverArgs {
     }
 
     fn to_text(&self) -> String {
-        let Self { nodes, payload, rate, rounds, transport, durability, idle, .. } = self;
+        let Self { nodes, payload, rate, rounds, transport, idle, .. } = self;
+        let durability = levels(&self.durability).join("/");
         format!(
             "{nodes} nodes, {payload}-byte commands, open loop at {rate}/s, {rounds} \
              rounds; transport {transport}, durability {durability}, idle {idle}"

@@ -129,7 +129,8 @@ impl GroupArgs {
     }
     /// A one-line summary.
     pub(crate) fn to_text(&self) -> String {
-        let Self { transport, durability, idle, .. } = self;
+        let Self { transport, idle, .. } = self;
+        let durability = levels(&self.durability).join("/");
         format!("cluster: transport {transport}, durability {durability}, idle {idle}")
     }
     /// Adds these flags to the settings of a report.
